@@ -1,16 +1,18 @@
-//! How fast could a cluster of three be on this machine? This one has a fixed leader, and can do
-//! nothing but `set` and `get`: no elections, no recovery, no limits, no checks. It does what no
-//! such store can leave out, in the same order as the product:
+//! A minimal three-node store that estimates the best possible performance on this machine.
+//!
+//! It has a fixed leader and supports only `set` and `get`, with no elections, recovery, limits or
+//! validation. It performs only the steps that any replicated store needs, in the same order as the
+//! real server:
 //!
 //! ```text
-//! read the requests -> send them to two followers, beside the log's write and sync
-//!                   -> one follower has synced them, too -> execute -> answer
+//! read the requests -> send them to two followers while writing and syncing the log
+//!                   -> one follower has also synced them -> execute -> reply
 //! ```
 //!
-//! So it shows about how much the product can still win. `benches/run compare --only floor,store`
-//! measures both in turn.
+//! The gap to this program shows roughly how much the real server could still gain. `benches/run
+//! compare --only floor,store` measures both in turn.
 //!
-//! `cargo run --release -p store-server --example floor PORT FOLDER`
+//! `cargo run --release -p store-server --example floor PORT DIR`
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -29,15 +31,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// The log begins again at its start after so many bytes. All of it is written once before, since a
-/// file that does not grow syncs faster.
+/// The size at which the log wraps around. The whole file is written in advance, because a file
+/// that does not grow syncs faster.
 const LOG_BYTES: u64 = 64 << 20;
 
-/// A frame to a follower starts with the number of its batch and the length of the rest. Without a
-/// rest, it only asks whether the leader still leads. The answer is the number.
+/// The size of the header of a frame to a follower, which holds the batch number and the payload
+/// length. An empty payload only asks the follower to confirm the leader. The follower replies with
+/// the batch number.
 const HEADER_BYTES: usize = 16;
 
-/// The most that is read from a client at once.
+/// The initial size of a client's read buffer.
 const READ_BYTES: usize = 16 << 10;
 
 type Items = HashMap<Vec<u8>, Vec<u8>, RandomState>;
@@ -99,11 +102,11 @@ fn follow(mut leader: std::net::TcpStream, mut log: Log) {
     }
 }
 
-/// Requests of several clients, as they came.
+/// The raw requests of several clients, in order of arrival.
 #[derive(Default)]
 struct Batch {
     bytes: Vec<u8>,
-    /// The clients in their order, each with the number of its bytes.
+    /// The clients in order, each with the length of its requests in `bytes`.
     clients: Vec<(Rc<TcpStream>, usize)>,
     number: u64,
     acknowledged: usize,
@@ -112,7 +115,8 @@ struct Batch {
 #[derive(Default)]
 struct Leader {
     items: Items,
-    /// Batches that arrive, and those that are under way: with writes, and only with reads.
+    /// The batches being collected. Here and in `under_way`, index 0 is for batches with writes,
+    /// and index 1 for read-only batches.
     next: [Batch; 2],
     under_way: [Option<Batch>; 2],
     /// The number of the last batch.
@@ -192,14 +196,14 @@ async fn serve(client: Rc<TcpStream>, leader: Rc<RefCell<Leader>>, work: Rc<Noti
 
 impl Leader {
     fn acknowledged(&mut self, number: u64) {
-        // The last one to acknowledge a batch may be too late for it.
+        // The last acknowledgement may arrive after its batch has completed.
         let batches = self.under_way.iter_mut().flatten();
         batches.filter(|batch| batch.number == number).for_each(|batch| batch.acknowledged += 1);
     }
 
-    /// Sends what has arrived, and answers what is decided.
+    /// Sends the collected batches, and replies to those that have enough acknowledgements.
     fn turn(&mut self, followers: &[UnboundedSender<Vec<u8>>], log: &mpsc::Sender<(u64, Vec<u8>)>) {
-        // Writes need two synced logs, reads the word of one follower.
+        // Writes need two synced logs. Reads need the confirmation of one follower.
         for (kind, needed) in [(0, 2), (1, 1)] {
             let done = self.under_way[kind].take_if(|batch| batch.acknowledged >= needed);
             if self.under_way[kind].is_none() && !self.next[kind].clients.is_empty() {
@@ -227,7 +231,7 @@ impl Leader {
             let (requests, rest) = bytes.split_at(*length);
             let mut out = Vec::new();
             execute(requests, &mut self.items, &mut out);
-            // A client that does not read its answers gets no more of them.
+            // Replies to a client that does not read them are dropped.
             let _ = client.try_write(&out);
             bytes = rest;
         }
@@ -249,7 +253,7 @@ enum Request<'a> {
     Other,
 }
 
-/// The first request, and its length; `None` if it is not complete.
+/// Parses the first request, and returns it with its length. Returns `None` if it is incomplete.
 fn parse(input: &[u8]) -> Option<(Request<'_>, usize)> {
     let end = input.iter().position(|byte| *byte == b'\n')? + 1;
     let mut words = input[..end].trim_ascii_end().split(|byte| *byte == b' ');

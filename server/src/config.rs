@@ -23,87 +23,93 @@ pub use web::HttpAccess;
 pub struct ServerConfig {
     /// The server's name, e.g. `srv-1`.
     pub name: String,
-    /// The server's folder, which holds `identity` and `lock`.
+    /// The server's directory, which holds the `identity` and `lock` files.
     pub dir: PathBuf,
-    /// The data folder around it, which says whether the store runs in Redis's place.
+    /// The data directory that contains `dir`. It records whether the store has replaced a Redis.
     pub data_dir: Option<PathBuf>,
-    /// The write-ahead log: a folder of segments; `DIR/log-file` by default.
+    /// The directory that holds the segments of the write-ahead log. Defaults to `DIR/log-file`.
     pub log_file: PathBuf,
     /// The checkpoint; `DIR/keystore-file` by default.
     pub keystore_file: PathBuf,
     /// The file with the cluster key.
     pub key_file: PathBuf,
-    /// Load balancers to register with; empty with `fixed`.
+    /// The load balancers to register with. Empty if `fixed` is set.
     pub lbs: Vec<Remote>,
     /// A cluster given by a configuration file instead of a load balancer.
     pub fixed: Option<FixedCluster>,
-    /// It joins its cluster as a standby.
+    /// Whether the server joins its cluster as a standby.
     pub standby: bool,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
     /// Range of the election timeout.
     pub election_timeout: (Duration, Duration),
-    /// The election timeout grows up to this while leaders are silent now and then.
+    /// The limit to which the election timeout grows when leaders stall intermittently.
     pub election_timeout_limit: Duration,
-    /// As leader, this server answers reads on a lease instead of asking a majority for each.
+    /// Whether this server, as leader, serves reads under a lease instead of confirming each with a
+    /// majority.
     pub lease_reads: bool,
-    /// The leader removes a voter after a silence of this length. Zero: never.
+    /// How long a voter may be silent before the leader removes it. Zero disables removal.
     pub dead_after: Duration,
     /// The largest accepted value, in bytes.
     pub max_value_bytes: usize,
-    /// A checkpoint is written when the log-file has grown by this many bytes, or by the size of
-    /// the data if that is more. This many bytes of the log are also kept for slow servers.
+    /// The growth of the log, in bytes, that triggers a checkpoint. If the data is larger than
+    /// this, its size is used instead. This many bytes of the log are also retained for slow
+    /// servers.
     pub checkpoint_after_bytes: u64,
-    /// Moves old segments of the log-file to its archive instead of reusing them.
+    /// Whether old log segments are moved to the archive instead of being reused.
     pub keep_log: bool,
-    /// The memory limit for items, in bytes. Beyond it, a leader refuses stores. `None`: no limit.
+    /// The memory limit for items in bytes, above which the leader refuses to store more. `None`
+    /// means no limit.
     pub memory_bytes: Option<u64>,
-    /// What a leader does at that limit.
+    /// What the leader does when `memory_bytes` is reached.
     pub eviction: EvictionPolicy,
-    /// The size of the history for watches, in bytes. Zero: there are no watches.
+    /// The size of the event history for watches, in bytes. Zero disables watches.
     pub history_bytes: u64,
-    /// Whether the history has only a small part of that size until the cluster's first watch.
+    /// Whether the history is limited to a fraction of `history_bytes` until the cluster's first
+    /// watch.
     pub history_starts_small: bool,
-    /// Scheduled backups. `None`: this server writes none.
+    /// The backup schedule, or `None` if this server writes no scheduled backups.
     pub backups: Option<BackupPlan>,
-    /// The options that were given, of those that are settings of the cluster. The fields above
-    /// count while the cluster has no value.
+    /// The explicitly given options that correspond to cluster settings. The fields above apply
+    /// while the cluster has no value for a setting.
     pub options: Options,
-    /// Access to the port for clients.
+    /// The access options of the client port.
     pub clients: PortOptions,
     /// Who may use the HTTP port.
     pub http: HttpAccess,
-    /// The program has restarted itself, and goes on with its incarnation. So if an operator has
-    /// removed the server meanwhile, it does not come back: nobody has started it since.
+    /// Whether the process has restarted itself, and so continues its previous incarnation. If an
+    /// operator has removed the server in the meantime, it stays removed, because nobody started it
+    /// deliberately.
     pub goes_on: bool,
     /// Whether the cluster is known to have no other server from which this one could fetch data.
     pub is_alone: bool,
-    /// Set if it shares its process and its thread with a load balancer.
+    /// Set if the server shares its process and thread with a load balancer.
     pub direct: Option<Arc<Direct>>,
 }
 
-/// Backups that the servers write by themselves, one of them at a time.
+/// A schedule of automatic backups. One server at a time writes a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupPlan {
     /// The time between two backups.
     pub every: Duration,
-    /// The place where they are kept.
+    /// Where the backups are stored.
     pub to: Location,
-    /// How many are kept, at least 1.
+    /// The number of backups to keep, at least 1.
     pub keep: usize,
-    /// The log is kept beside them.
+    /// Whether the log is stored alongside the backups.
     pub keep_log: bool,
 }
 
 impl BackupPlan {
-    /// The default plan for backups to this place.
+    /// Creates the default schedule for the location `to`: hourly, keeping 24 backups.
     pub fn to(to: Location) -> Self {
         BackupPlan { every: Duration::from_secs(3600), to, keep: 24, keep_log: false }
     }
 }
 
 impl ServerConfig {
-    /// The defaults for the server `name`, which has its files in `dir` and knows no others yet.
+    /// Creates the default settings for a server called `name` that keeps its files in `dir` and
+    /// knows no other nodes.
     pub fn new(name: &str, dir: &Path, key_file: PathBuf) -> Self {
         ServerConfig {
             name: name.to_owned(),
@@ -137,15 +143,15 @@ impl ServerConfig {
         }
     }
 
-    /// The options for opening the log-file.
+    /// Returns the options for opening the log.
     pub fn log_options(&self) -> LogOptions {
         LogOptions { keep: self.keep_log, ..LogOptions::default() }
     }
 }
 
-/// The only load balancer in a server's list that may found a cluster: the one with the smallest
-/// address. All servers with the same list agree on it, in whatever order they list them, so no two
-/// clusters are founded.
+/// Returns the only load balancer in a server's list that may found a cluster: the one with the
+/// lowest address. Servers that list the same load balancers in any order agree on it, so only one
+/// cluster is founded.
 pub fn founder(lbs: &[Remote]) -> Option<SocketAddr> {
     lbs.iter().map(Remote::address).min()
 }
@@ -157,33 +163,33 @@ pub struct FixedCluster {
     pub cluster: ClusterId,
     /// This server's id.
     pub id: ServerId,
-    /// All members. Their folder ids are derived from the configuration as well, because no node
-    /// distributes them. So a server with a wiped disk has the same folder id as the one that
-    /// voted. Its incarnations differ, and it is turned away for good.
+    /// All members. Their directory ids are also derived from the configuration, because no node
+    /// distributes them. A server with a wiped disk therefore has the same directory id as the one
+    /// that voted, but its incarnations differ, so it is permanently rejected.
     pub members: Vec<MemberRecord>,
-    /// The members whose addresses the configuration has as names.
+    /// The members whose addresses are configured as host names.
     pub named: Vec<NamedMember>,
 }
 
 /// A member of a fixed cluster whose addresses may change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamedMember {
-    /// Its id.
+    /// The member's id.
     pub id: ServerId,
-    /// Where other servers reach it.
+    /// The member's address for other servers.
     pub peer: Remote,
-    /// Where clients reach it.
+    /// The member's address for clients.
     pub client: Remote,
 }
 
 impl FixedCluster {
-    /// The folder id of this server.
+    /// Returns the directory id of this server.
     pub fn own_folder(&self) -> Option<FolderId> {
         self.members.iter().find(|member| member.id == self.id).map(|member| member.info.folder)
     }
 }
 
-/// Receives the progress of a start.
+/// A callback that receives progress reports during startup.
 pub type ProgressFn = Arc<dyn Fn(Progress) + Send + Sync>;
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! A store server: the loop of the crate `replica`, on real devices. Each room may use those above it:
+//! A store server, which runs the event loop of the `replica` crate on real sockets, files and
+//! threads. Each module may depend only on those listed above it:
 //!
-//! | room | contents |
+//! | Module | Contents |
 //! | --- | --- |
 //! | [`config`] | the options of a server |
-//! | `runtime` | the real devices: sockets, timers, threads, files |
-//! | [`embedding`] | replicas of other programs' state machines, for the crate `store-embed` |
+//! | `runtime` | the I/O layer: sockets, timers, threads, files |
+//! | [`embedding`] | replicas of other programs' state machines, for the `store-embed` crate |
 
 pub mod config;
 pub mod embedding;
@@ -18,7 +19,8 @@ pub use state::keystore::Program;
 #[expect(deprecated, reason = "programs for release b67f1a9 use it")]
 pub use embedding::v0 as embed;
 
-/// The place that a type of [`embed`]'s errors had in earlier releases.
+/// Keeps `LogError`, which appears in the errors of [`embed`], available at its path from earlier
+/// releases.
 #[deprecated(note = "use `store_storage::log_file`")]
 #[doc(hidden)]
 pub mod log_file {

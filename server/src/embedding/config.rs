@@ -18,21 +18,23 @@ pub(super) const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct ReplicaConfig {
     /// The members of the cluster, and their addresses.
     pub network: Network,
-    /// The replica's own folder, for its log and its newest snapshot. It is created if it is
-    /// missing.
+    /// The directory for the replica's log and its newest snapshot. It is created if it does not
+    /// exist, and must not be shared.
     pub dir: PathBuf,
-    /// A replica starts an election when it has heard no leader for this time, or up to twice as
-    /// long. Heartbeats come four times as often. At least 10 ms, and the same on all replicas.
+    /// The minimum election timeout. A replica starts an election when it has not heard from a
+    /// leader for one to two times this duration. The heartbeat interval is a quarter of it. Use at
+    /// least 10 ms, and the same value on all replicas.
     pub election_timeout: Duration,
     /// The time limit for a proposal or a read.
     pub deadline: Duration,
-    /// A snapshot is taken after this many entries. The same number of older entries is kept for
+    /// The number of entries between snapshots. The same number of older entries is retained for
     /// slow replicas.
     pub snapshot_entries: u64,
 }
 
 impl ReplicaConfig {
-    /// Elections after 200 to 400 ms, a deadline of 5 s, and a snapshot after each 10,000 entries.
+    /// Creates the default settings: an election timeout of 200 to 400 ms, a deadline of 5 s, and a
+    /// snapshot every 10,000 entries.
     pub fn new(network: Network, dir: impl Into<PathBuf>) -> Self {
         ReplicaConfig {
             network,
@@ -43,9 +45,9 @@ impl ReplicaConfig {
         }
     }
 
-    /// The settings of the server that replicates the state machine.
+    /// Builds the settings of the underlying server that replicates the state machine.
     pub(super) fn of_server(&self, id: NodeId) -> ServerConfig {
-        // The upper bound is far below the values at which adding to the present overflows.
+        // The upper bound keeps deadlines computed from the current time far from overflowing.
         let shortest = self.election_timeout.clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
         ServerConfig {
             fixed: Some(self.network.cluster(id)),
@@ -66,24 +68,25 @@ impl ReplicaConfig {
 /// The role of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
-    /// Follows a leader, or waits for one.
+    /// The replica follows a leader, or is waiting for one.
     Follower,
-    /// Asks for votes.
+    /// The replica is requesting votes.
     Candidate,
-    /// Leads. A leader that was cut off believes this for up to an election timeout longer.
+    /// The replica is the leader. A partitioned leader can keep reporting this for up to an
+    /// election timeout.
     Leader,
-    /// Was stopped, or has failed.
+    /// The replica was stopped, or has failed.
     Stopped,
 }
 
 /// A replica's view of itself and of the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Its role.
+    /// The replica's role.
     pub state: State,
-    /// Its term.
+    /// The replica's current term.
     pub term: Term,
-    /// The leader, if it knows one; itself when it leads.
+    /// The known leader, which may be the replica itself.
     pub leader: Option<NodeId>,
 }
 

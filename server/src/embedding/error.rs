@@ -1,4 +1,4 @@
-//! Errors, and what to do about them.
+//! The error types of embedded replicas.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,10 +9,10 @@ use replica::control::Ending;
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The id is not one of the cluster's.
+    /// The id is not a member of the network.
     #[error("{0} is not a member of the network: give one of the ids that it was made with")]
     NotAMember(NodeId),
-    /// A replica with this id runs in this process.
+    /// A replica with this id is already running in this process.
     #[error("{0} is running already: stop it, and wait until it has stopped")]
     Running(NodeId),
     /// The replica's address cannot be used.
@@ -23,28 +23,29 @@ pub enum StartError {
         /// The system's error.
         source: io::Error,
     },
-    /// There is no thread for the replica.
+    /// The replica's thread or runtime could not be created.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
-    /// The folder cannot be used: another process has it, it belongs to another replica, the disk
-    /// fails, or the state machine cannot take what is in it.
+    /// The directory cannot be used: another process holds it, it belongs to another replica, the
+    /// disk has failed, or the state machine rejected the stored state.
     #[error("{0}")]
     Folder(String),
-    /// The state machine panicked when it was given its snapshot.
+    /// The state machine panicked while restoring its snapshot.
     #[error("the state machine panicked while it took its snapshot: see its message")]
     Panicked,
 }
 
-/// The reason why a command has no reply.
+/// The reason why a proposed command produced no reply.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// Not executed: the command is longer than [`MAX_COMMAND_BYTES`](super::MAX_COMMAND_BYTES).
+    /// The command was not executed, because it is longer than
+    /// [`MAX_COMMAND_BYTES`](super::MAX_COMMAND_BYTES).
     #[error("not executed, because the command has {0} bytes: split it")]
     TooLarge(
-        /// Its length in bytes.
+        /// The length of the command in bytes.
         usize,
     ),
-    /// Not executed: no leader has taken the command.
+    /// The command was not executed, because no leader accepted it in time.
     #[error("not executed, because no leader took the command in time: propose it again")]
     NotExecuted,
     /// The command may or may not be executed, now or later.
@@ -53,12 +54,12 @@ pub enum ProposeError {
          look whether the command took effect before it is proposed again"
     )]
     OutcomeUnknown,
-    /// The replica has stopped. If it had taken the command, the outcome is unknown.
+    /// The replica has stopped. If it had accepted the command, the outcome is unknown.
     #[error("the replica has stopped, the outcome is unknown: ask another one")]
     Stopped,
 }
 
-/// The reason why a read has no answer. Reads change nothing, so they can be repeated.
+/// The reason why a read failed. Reads change nothing, so they are safe to retry.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
     /// No leader answered before the deadline.
@@ -72,12 +73,12 @@ pub enum ReadError {
 /// The reason why a replica stopped by itself.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Failure {
-    /// Its disk failed, or held something else than those of the others. Started again, the replica
-    /// recovers from what is on its disk and from the others.
+    /// The replica's disk failed, or its data differed from that of the other replicas. When
+    /// restarted, the replica recovers from its disk and from the other replicas.
     #[error("{0}")]
     Disk(String),
-    /// It must not go on until somebody has looked at it. For example, the state machine refused a
-    /// snapshot of the leader, or the folder is an older copy.
+    /// The replica must not continue until an operator has investigated. For example, the state
+    /// machine rejected a snapshot from the leader, or the directory is an outdated copy.
     #[error("{0}")]
     Refused(String),
     /// The state machine panicked.

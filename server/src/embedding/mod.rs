@@ -1,10 +1,11 @@
-//! Replicas of another program's state machine. The crate `store-embed` exports and explains them.
-//! They are here because [`v0`], their interface in release b67f1a9, is `embed` of this crate.
+//! Replicates the state machine of another program. The `store-embed` crate re-exports and
+//! documents this API. The code lives here because this crate still exports [`v0`], the API of
+//! release b67f1a9, as `embed`.
 //!
-//! | module | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `replica` | the handle that programs use, and the thread of its server |
-//! | `network` | the members, and cuts between them |
+//! | `replica` | the handle that programs use, and the thread that runs its server |
+//! | `network` | the members of a cluster, and simulated partitions between them |
 
 mod config;
 mod error;
@@ -21,32 +22,36 @@ pub use network::Network;
 pub(crate) use replica::Hooks;
 pub use replica::Replica;
 
-/// Longest command in bytes. A longer one would not fit into a message between replicas.
+/// The maximum size of a command in bytes. A larger command would not fit into a message between
+/// replicas.
 pub const MAX_COMMAND_BYTES: usize = model::limits::MAX_FRAME_BYTES - 64 * 1024;
 
-/// The state that is replicated.
+/// The application state that a cluster of replicas keeps in sync.
 pub trait StateMachine: Send + 'static {
-    /// The answer to a command.
+    /// The result of applying a command.
     type Reply: Send + 'static;
 
-    /// Applies the command of the entry at `index`. This is called once for each command, in order,
-    /// with ascending indexes that have gaps. It must do the same on all replicas. It must not
-    /// panic because of a senseless command, but answer it.
+    /// Applies the command of the log entry at `index`.
+    ///
+    /// This is called once for each command, in order. Indexes increase, but may have gaps. The
+    /// implementation must be deterministic, so that all replicas reach the same state. It must
+    /// handle an invalid command by returning a reply, not by panicking.
     fn apply(&mut self, index: Index, command: &[u8]) -> Self::Reply;
 
-    /// Returns the whole state as bytes. This is called about every
-    /// [`ReplicaConfig::snapshot_entries`] entries, on the replica's thread: while it runs, the
-    /// replica answers nobody.
+    /// Serializes the whole state.
+    ///
+    /// This is called about every [`ReplicaConfig::snapshot_entries`] entries. It runs on the
+    /// replica's thread, so the replica is unresponsive until it returns.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Replaces the whole state by that of a snapshot.
+    /// Replaces the whole state with the contents of a snapshot.
     ///
     /// # Errors
-    /// When the bytes are no snapshot. The replica then stops.
+    /// Fails if the bytes are not a valid snapshot. The replica then stops.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 }
 
-/// The reason why bytes are no snapshot of a state machine.
+/// The reason why a state machine could not restore a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RestoreError(String);

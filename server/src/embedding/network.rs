@@ -1,4 +1,4 @@
-//! The members of a cluster, and the cuts between them.
+//! The members of a cluster, and simulated partitions between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,29 +15,30 @@ use super::error::StartError;
 use crate::config::FixedCluster;
 use crate::{Embedding, NO_CLIENTS, Program};
 
-/// The members of a cluster and their addresses. Clones are the same network.
+/// The members of a cluster and their addresses. Clones refer to the same network.
 ///
-/// Tests can cut and heal its links. A cut link loses what arrives at replicas that were started with
-/// this network or a clone of it.
+/// Tests can cut and heal links. Messages on a cut link are dropped by the receiver, so a cut only
+/// affects replicas that were started with this network or a clone of it.
 #[derive(Clone)]
 pub struct Network(Arc<Inner>);
 
 struct Inner {
     key: ClusterKey,
     members: BTreeMap<NodeId, SocketAddr>,
-    /// Sockets of members in this process. While a replica is stopped, they keep its port.
+    /// The sockets of the members in this process. They keep a replica's port reserved while it is
+    /// stopped.
     sockets: BTreeMap<NodeId, UdpSocket>,
     /// The members that run in this process.
     running: Mutex<BTreeSet<NodeId>>,
-    /// Pairs of a sender and a receiver.
+    /// The links that are cut, as pairs of sender and receiver.
     cuts: RwLock<BTreeSet<(NodeId, NodeId)>>,
 }
 
 impl Network {
-    /// A network for replicas of one process. They use free ports of this host.
+    /// Creates a network for replicas in a single process, using free loopback ports.
     ///
     /// # Errors
-    /// When the system gives no port.
+    /// Fails if a UDP port cannot be bound.
     pub fn in_process(members: impl IntoIterator<Item = NodeId>) -> io::Result<Self> {
         let bind = |id| Ok((id, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?));
         let sockets: BTreeMap<_, _> = members.into_iter().map(bind).collect::<io::Result<_>>()?;
@@ -46,8 +47,8 @@ impl Network {
         Ok(Self::new(ClusterKey::generate(), members, sockets))
     }
 
-    /// A network of replicas at these UDP addresses, in one process or in several. All must have
-    /// the same key.
+    /// Creates a network of replicas at the given UDP addresses, in one or more processes. All
+    /// replicas must use the same key.
     pub fn udp(key: ClusterKey, members: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Self {
         Self::new(key, members.into_iter().collect(), BTreeMap::new())
     }
@@ -61,7 +62,7 @@ impl Network {
         Network(Arc::new(Inner { key, members, sockets, running, cuts }))
     }
 
-    /// The ids of the members, in order.
+    /// Returns the ids of the members in ascending order.
     pub fn members(&self) -> Vec<NodeId> {
         self.0.members.keys().copied().collect()
     }
@@ -99,7 +100,7 @@ impl Network {
         self.0.cuts.read().unwrap_or_else(PoisonError::into_inner).contains(&(from, to))
     }
 
-    /// The cluster, as the server of the member `id` knows it.
+    /// Builds the cluster configuration for the server of member `id`.
     pub(super) fn cluster(&self, id: NodeId) -> FixedCluster {
         let members = self.0.members.iter().map(|(id, peer)| MemberRecord {
             id: ServerId(id.0),
@@ -114,8 +115,9 @@ impl Network {
             },
         });
         let members: Vec<_> = members.collect();
-        // Distinguishes clusters with the same key and different members.
-        // Those of one process get other ports in the next one, and must still open their folders.
+        // Derive the cluster id from the members, to distinguish clusters that share a key.
+        // In-process networks omit the addresses, because they get different ports on each run and
+        // must still be able to open their directories.
         let describe = |member: &MemberRecord| match self.0.sockets.is_empty() {
             true => format!("{}={} ", member.id, member.info.peer),
             false => format!("{} ", member.id),
@@ -125,7 +127,7 @@ impl Network {
         FixedCluster { cluster, id: ServerId(id.0), members, named: Vec::new() }
     }
 
-    /// What the server of the member `id` gets from this program.
+    /// Builds the key, socket and state machine for the server of member `id`.
     pub(super) fn embedding(
         &self,
         id: NodeId,
@@ -144,7 +146,7 @@ impl Network {
         })
     }
 
-    /// Reserves the id for one replica.
+    /// Reserves `id` for a replica, so that it cannot be started twice in this process.
     pub(super) fn join(&self, id: NodeId) -> Result<Seat, StartError> {
         if !self.0.members.contains_key(&id) {
             return Err(StartError::NotAMember(id));
@@ -156,7 +158,7 @@ impl Network {
     }
 }
 
-/// The right to run as one of the members. It ends when this is dropped.
+/// A reservation of a member id, which is released on drop.
 pub(super) struct Seat {
     network: Network,
     id: NodeId,

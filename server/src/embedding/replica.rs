@@ -21,14 +21,14 @@ use super::{MAX_COMMAND_BYTES, StateMachine};
 use crate::config::ServerConfig;
 use crate::{Embedded, Embedding};
 
-/// At the deadline of a request, the replica itself says whether a command may have been executed.
-/// It has this much longer for that.
+/// The extra time to wait after a request's deadline, so that the server can report whether the
+/// command may have been executed.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// The item that the server stores a command in.
+/// The key under which the server stores each command.
 const COMMAND: &[u8] = b"command";
 
-/// A running replica of the state machine `M`. It stops when this is dropped.
+/// A running replica of the state machine `M`. Dropping this handle stops the replica.
 pub struct Replica<M: StateMachine> {
     id: NodeId,
     deadline: Duration,
@@ -41,12 +41,12 @@ pub struct Replica<M: StateMachine> {
     ended: watch::Receiver<Option<Result<(), Failure>>>,
 }
 
-/// What the earlier interface needs beyond a [`ReplicaConfig`].
+/// Extension points that the deprecated `v0` API needs in addition to a [`ReplicaConfig`].
 pub(crate) struct Hooks {
     /// Changes the settings of the server.
     pub(crate) tune: Box<dyn FnOnce(&mut ServerConfig) + Send>,
-    /// Gets the status and the last applied index of each report, on the replica's thread. The last
-    /// call has [`State::Stopped`] and 0, and comes when the folder has been released.
+    /// Called on the replica's thread with the status and the applied index of each report. The
+    /// last call passes [`State::Stopped`] and 0, after the directory has been released.
     pub(crate) observe: Arc<dyn Fn(Status, Index) + Send + Sync>,
 }
 
@@ -75,11 +75,12 @@ impl From<NoAnswer> for ReadError {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts the member `id` of the network, with what is in its folder. `machine` is the state
-    /// before the first command.
+    /// Starts member `id` of the network, restoring any state in its directory. `machine` is the
+    /// initial state, before the first command.
     ///
     /// # Errors
-    /// [`StartError`]. Then nothing is running.
+    /// Returns a [`StartError`] if the replica cannot be started. Nothing is left running in that
+    /// case.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn start(id: NodeId, config: ReplicaConfig, machine: M) -> Result<Self, StartError> {
         let hooks = Hooks { tune: Box::new(|_| ()), observe: Arc::new(|_, _| ()) };
@@ -113,7 +114,8 @@ impl<M: StateMachine> Replica<M> {
             let (runtime, server) = match start(settings, embedding) {
                 Ok(running) => running,
                 Err(error) => {
-                    // The caller may try again at once.
+                    // Release the id before reporting the error, because the caller may retry
+                    // immediately.
                     drop(seat);
                     return drop(started.send(Err(error)));
                 }
@@ -125,7 +127,7 @@ impl<M: StateMachine> Replica<M> {
             if let Err(failure) = &outcome {
                 tracing::error!(%failure, "replica stopped");
             }
-            // This closes the socket, and waits until the disk is done.
+            // Dropping the runtime closes the socket and waits for pending disk I/O.
             drop(runtime);
             drop(seat);
             announce.send_modify(|status| {
@@ -141,34 +143,37 @@ impl<M: StateMachine> Replica<M> {
         Ok(Replica { id, deadline, server, machine, replies, status, stop, ended })
     }
 
-    /// Its id.
+    /// Returns the id of this replica.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// Its role, its term and the leader, all of the same moment.
+    /// Returns a consistent view of the replica's role, term and leader.
     pub fn status(&self) -> Status {
         *self.status.borrow()
     }
 
-    /// Lets the caller wait for changes of the status. Quick changes may be seen as one.
+    /// Returns a receiver that is notified when the status changes. Rapid changes may be coalesced.
     pub fn changes(&self) -> watch::Receiver<Status> {
         let mut changes = self.status.clone();
         changes.mark_unchanged();
         changes
     }
 
-    /// Has a command replicated. Any replica takes it, waits for a leader if there is none, and
-    /// passes the command on to it. Returns the state machine's reply once a majority has the
-    /// command and it is applied here.
+    /// Proposes a command, and returns the state machine's reply once a majority has stored the
+    /// command and this replica has applied it.
+    ///
+    /// This can be called on any replica. The replica waits for a leader if there is none, and
+    /// forwards the command to it.
     ///
     /// # Errors
-    /// [`ProposeError`] says whether the command may have been executed.
+    /// The [`ProposeError`] indicates whether the command may have been executed.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<M::Reply, ProposeError> {
         self.send(command.into(), false).await
     }
 
-    /// Has a command replicated. If it `stays_here`, only this replica may put it into the log.
+    /// Proposes a command. If `stays_here` is set, the command is never forwarded to another
+    /// replica.
     pub(crate) async fn send(
         &self,
         command: Bytes,
@@ -192,25 +197,28 @@ impl<M: StateMachine> Replica<M> {
         self.in_time(outcome).await?
     }
 
-    /// Asks the state machine something, without an entry in the log. The answer reflects every
-    /// command that was acknowledged before this call, by any replica: the leader confirms with a
-    /// majority that it still leads, and this replica applies what was committed by then. `query`
-    /// runs on the replica's thread, so it should be quick.
+    /// Runs a linearizable query against the state machine, without adding a log entry.
+    ///
+    /// The result reflects every command that any replica acknowledged before this call: the leader
+    /// confirms its leadership with a majority, and this replica first applies everything committed
+    /// by then. `query` runs on the replica's thread, so it should return quickly.
     ///
     /// # Errors
-    /// [`ReadError`], if no leader confirms this before the deadline.
+    /// Returns a [`ReadError`] if no leader confirms the read before the deadline, or the replica
+    /// has stopped.
     pub async fn read<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
-        // The server answers an empty batch once its data are current.
+        // The server replies to an empty batch once its data is up to date.
         self.query(Vec::new(), query).await
     }
 
-    /// Like [`read`](Self::read), but asks the state as it is here, which may be old.
+    /// Like [`read`](Self::read), but queries the local state, which may be stale.
     ///
     /// # Errors
-    /// [`ReadError::Stopped`], or [`ReadError::NoLeader`] if the replica is busy until the deadline.
+    /// Returns [`ReadError::Stopped`] if the replica has stopped, or [`ReadError::NoLeader`] if it
+    /// is busy until the deadline.
     pub async fn read_local<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
@@ -218,7 +226,7 @@ impl<M: StateMachine> Replica<M> {
         self.query(vec![Request::Version], query).await
     }
 
-    /// Asks the state machine when the server answers `requests`.
+    /// Runs `query` on the state machine when the server replies to `requests`.
     async fn query<R: Send + 'static>(
         &self,
         requests: Vec<Request>,
@@ -228,8 +236,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(self.in_time(self.ask(requests, 0, false, move |_| query(&locked(&machine)))).await?)
     }
 
-    /// Gives the server a batch of requests. `take` gets the answer, on the replica's thread.
-    /// `None`: there is none, because the replica has stopped or found no leader.
+    /// Submits a batch of requests to the server. `take` processes the reply on the replica's
+    /// thread. The future yields `None` if the replica has stopped or found no leader.
     fn ask<T: Send + 'static>(
         &self,
         requests: Vec<Request>,
@@ -250,7 +258,7 @@ impl<M: StateMachine> Replica<M> {
         async { answer.await.ok() }
     }
 
-    /// Waits for an answer until the replica has stopped, or the deadline has passed.
+    /// Waits for `answer`, failing if the replica stops or the deadline passes first.
     async fn in_time<T>(&self, answer: impl Future<Output = Option<T>>) -> Result<T, NoAnswer> {
         let mut ended = self.ended.clone();
         tokio::select! {
@@ -261,17 +269,18 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Asks the replica to stop. It does so at once and without a handover, like in a crash: what
-    /// was acknowledged is safe, and if it led, the others elect. Everybody who waits for an answer
-    /// hears that it has stopped.
+    /// Asks the replica to stop immediately, without transferring leadership.
+    ///
+    /// As after a crash, acknowledged commands are safe, and the other replicas elect a new leader
+    /// if necessary. All pending calls fail with a `Stopped` error.
     pub fn stop(&self) {
         self.stop.cancel();
     }
 
-    /// Waits until the replica has stopped, and has released its folder, address and threads.
+    /// Waits until the replica has stopped and released its directory, address and threads.
     ///
     /// # Errors
-    /// [`Failure`], if it stopped by itself.
+    /// Returns the [`Failure`] if the replica stopped by itself.
     pub async fn stopped(&self) -> Result<(), Failure> {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -293,7 +302,7 @@ impl<M: StateMachine> std::fmt::Debug for Replica<M> {
     }
 }
 
-/// Takes back a batch of requests.
+/// Invokes a callback when a batch of requests finishes.
 struct Caller<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(Finished) + Send> Finish for Caller<F> {
@@ -305,7 +314,7 @@ impl<F: FnOnce(Finished) + Send> Finish for Caller<F> {
     }
 }
 
-/// Reads the folder, and opens the links.
+/// Creates the replica's runtime, reads its directory, and opens its links.
 fn start(config: ServerConfig, embedding: Embedding) -> Result<(Runtime, Embedded), StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(StartError::Thread)?;
@@ -314,7 +323,7 @@ fn start(config: ServerConfig, embedding: Embedding) -> Result<(Runtime, Embedde
     Ok((runtime, server))
 }
 
-/// Announces changes of the role, the term or the leader.
+/// Publishes changes of the role, term or leader until the server stops.
 async fn follow(
     mut reports: watch::Receiver<Report>,
     status: watch::Sender<Status>,
@@ -333,9 +342,10 @@ async fn follow(
     }
 }
 
-/// Connects a state machine with its server.
+/// Adapts a `StateMachine` to the server's `Program` trait.
 pub(super) struct Program<M: StateMachine> {
-    /// It is only locked on the replica's thread, so nobody waits for the lock.
+    /// The state machine. It is only locked on the replica's thread, so the lock is never
+    /// contended.
     pub(super) machine: Arc<Mutex<M>>,
     pub(super) replies: Arc<Replies<M::Reply>>,
     pub(super) snapshot_entries: u64,
@@ -346,7 +356,7 @@ impl<M: StateMachine> crate::Program for Program<M> {
         let caller = self.replies.take(&mut command);
         let reply = locked(&self.machine).apply(index, command);
         if let Some(caller) = caller {
-            // The caller may have gone just now.
+            // The caller may have stopped waiting.
             let _ = caller.send(reply);
         }
     }
@@ -364,10 +374,11 @@ impl<M: StateMachine> crate::Program for Program<M> {
     }
 }
 
-/// The callers that wait at this replica.
+/// The callers that are waiting for replies at this replica.
 ///
-/// Each command has 16 bytes before it: a random number of the replica's start, and the command's
-/// number. By them, the replica that has proposed a command recognises it.
+/// Each command is prefixed with 16 bytes: a random id chosen when the replica starts, and a
+/// sequence number. The proposing replica uses this prefix to recognize its own commands when it
+/// applies them.
 pub(super) struct Replies<R> {
     origin: u64,
     waiting: Mutex<Waiting<R>>,
@@ -378,7 +389,7 @@ struct Waiting<R> {
     callers: BTreeMap<u64, oneshot::Sender<R>>,
 }
 
-/// The reply that a caller waits for. Dropping it ends the wait.
+/// A reply that a caller is waiting for. Dropping this unregisters the caller.
 pub(super) struct PendingReply<R> {
     replies: Arc<Replies<R>>,
     number: u64,
@@ -391,7 +402,7 @@ impl<R> Replies<R> {
         Replies { origin: rand::random(), waiting: Mutex::new(waiting) }
     }
 
-    /// Numbers a command. Returns it, with the receiver of its reply.
+    /// Registers a caller. Returns `command` with its prefix, and the receiver for its reply.
     pub(super) fn expect(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
         let (caller, reply) = oneshot::channel();
         let mut waiting = locked(&self.waiting);
@@ -406,7 +417,8 @@ impl<R> Replies<R> {
         (numbered.freeze(), PendingReply { replies: Arc::clone(self), number, reply })
     }
 
-    /// Takes the number off the front of `command`. Returns the caller, if it waits here.
+    /// Strips the prefix from `command`, and returns the sender for its reply if the caller is
+    /// waiting at this replica.
     pub(super) fn take(&self, command: &mut &[u8]) -> Option<oneshot::Sender<R>> {
         let origin = command.try_get_u64_le().ok()?;
         let number = command.try_get_u64_le().ok()?;

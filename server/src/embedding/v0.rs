@@ -1,14 +1,15 @@
-//! The interface for embedding programs as it was in release b67f1a9, as a thin wrapper around
-//! today's replicas. New programs use the crate `store-embed`.
+//! The embedding API of release b67f1a9, implemented as a thin wrapper around the current replicas.
+//! New programs should use the `store-embed` crate.
 //!
-//! Today's replicas differ in these points:
+//! The behavior differs from that release as follows:
 //!
-//! - A replica without a folder gets a temporary one. Replicas of one process use UDP on loopback.
-//! - The observer may see quick changes as one. `Applied::term` is the replica's term, which may be
-//!   newer than the entry's.
+//! - A replica without a directory gets a temporary one. Replicas in the same process use UDP on
+//!   the loopback interface.
+//! - Rapid changes may reach the observer as one. `Applied::term` is the replica's term, which may
+//!   be newer than the entry's.
 //! - `propose_anywhere` fails with `NotExecuted` if there is no leader, or if the command is longer
 //!   than `store_embed::MAX_COMMAND_BYTES`.
-//! - A folder that cannot be used is a `StartError::Io`, unless another process has it.
+//! - An unusable directory is reported as `StartError::Io`, unless another process holds it.
 
 #![allow(deprecated, reason = "this module provides them")]
 
@@ -38,7 +39,7 @@ pub use raft::{Index, NodeId, Term};
 /// A command that was applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The index of its entry.
+    /// The index of the command's log entry.
     pub index: Index,
     /// The replica's term when it applied the command.
     pub term: Term,
@@ -46,20 +47,20 @@ pub struct Applied {
     pub command: Bytes,
 }
 
-/// A running replica of the state machine `M`. It stops when this is dropped.
+/// A running replica of the state machine `M`. Dropping this handle stops the replica.
 pub struct Replica<M: StateMachine> {
     replica: embedding::Replica<Watched<M>>,
     seen: Arc<Observations>,
 }
 
-/// What the replica's thread has seen.
+/// State that the replica's thread publishes to the handle.
 struct Observations {
     status: Mutex<Status>,
     applied_index: AtomicU64,
     applied: broadcast::Sender<Applied>,
 }
 
-/// A state machine that announces the commands that it applies.
+/// Wraps a state machine and broadcasts the commands that it applies.
 struct Watched<M> {
     machine: M,
     seen: Arc<Observations>,
@@ -73,7 +74,7 @@ impl<M: StateMachine> StateMachine for Watched<M> {
         self.seen.applied_index.fetch_max(index, Ordering::AcqRel);
         if self.seen.applied.receiver_count() > 0 {
             let (term, command) = (locked(&self.seen.status).term, Bytes::copy_from_slice(command));
-            // Fails if the last reader has gone just now.
+            // This only fails if the last receiver was just dropped.
             let _ = self.seen.applied.send(Applied { index, term, command });
         }
         reply
@@ -89,10 +90,11 @@ impl<M: StateMachine> StateMachine for Watched<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts the member `id` of the network.
+    /// Starts member `id` of the network.
     ///
     /// # Errors
-    /// [`StartError`]. Then nothing is running.
+    /// Returns a [`StartError`] if the replica cannot be started. Nothing is left running in that
+    /// case.
     pub fn start(id: NodeId, config: ReplicaConfig, machine: M) -> Result<Self, StartError> {
         let ReplicaConfig { network, dir, timings, snapshot_entries, applied_buffer, observer } =
             config;
@@ -144,46 +146,49 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Its id.
+    /// Returns the id of this replica.
     pub fn id(&self) -> NodeId {
         self.replica.id()
     }
 
-    /// Its role.
+    /// Returns the replica's role.
     pub fn state(&self) -> State {
         self.status().state
     }
 
-    /// The leader, if it knows one.
+    /// Returns the leader, if the replica knows of one.
     pub fn leader(&self) -> Option<NodeId> {
         self.status().leader
     }
 
-    /// Its role, its term and the leader.
+    /// Returns the replica's role, term and leader.
     pub fn status(&self) -> Status {
         self.replica.status()
     }
 
-    /// Lets the caller wait for changes of the status.
+    /// Returns a receiver that is notified when the status changes.
     pub fn changes(&self) -> watch::Receiver<Status> {
         self.replica.changes()
     }
 
-    /// The index of the last entry that was applied here.
+    /// Returns the index of the last entry that this replica has applied.
     pub fn applied_index(&self) -> Index {
         self.seen.applied_index.load(Ordering::Acquire)
     }
 
-    /// The commands that are applied here from now on. A slow reader loses the oldest, and is told
-    /// how many. A snapshot of the leader shows as a gap in the indexes.
+    /// Subscribes to the commands that this replica applies from now on. A slow receiver loses the
+    /// oldest commands, and is told how many. Installing a snapshot from the leader shows up as a
+    /// gap in the indexes.
     pub fn applied(&self) -> broadcast::Receiver<Applied> {
         self.seen.applied.subscribe()
     }
 
-    /// Has a command replicated, if this replica leads. It is never passed on to a later leader.
+    /// Proposes a command if this replica is the leader. The command is never forwarded to a later
+    /// leader.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] names the leader.
+    /// Returns [`ProposeError::NotLeader`], with the leader if known, if this replica is not the
+    /// leader.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<M::Reply, ProposeError> {
         let Status { state, leader, .. } = self.status();
         match state {
@@ -193,10 +198,10 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Has a command replicated, through any replica.
+    /// Proposes a command through any replica, which forwards it to the leader.
     ///
     /// # Errors
-    /// [`ProposeError`] says whether the command may have been executed.
+    /// The [`ProposeError`] indicates whether the command may have been executed.
     pub async fn propose_anywhere(
         &self,
         command: impl Into<Bytes>,
@@ -204,10 +209,10 @@ impl<M: StateMachine> Replica<M> {
         Ok(self.replica.propose(command).await?)
     }
 
-    /// Asks the state machine something. The answer reflects every acknowledged command.
+    /// Runs a linearizable query, whose result reflects every acknowledged command.
     ///
     /// # Errors
-    /// [`ReadError`].
+    /// Returns a [`ReadError`] if no leader confirms the read in time, or the replica has stopped.
     pub async fn read<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
@@ -215,10 +220,10 @@ impl<M: StateMachine> Replica<M> {
         self.replica.read(|watched| query(&watched.machine)).await
     }
 
-    /// Asks the state as it is here, which may be old.
+    /// Runs a query against the local state, which may be stale.
     ///
     /// # Errors
-    /// [`ReadError`].
+    /// Returns a [`ReadError`] if the replica has stopped, or is busy until the deadline.
     pub async fn read_local<R: Send + 'static>(
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
@@ -234,7 +239,7 @@ impl<M: StateMachine> Replica<M> {
     /// Waits until the replica has stopped.
     ///
     /// # Errors
-    /// [`Failure`], if it stopped by itself.
+    /// Returns the [`Failure`] if the replica stopped by itself.
     pub async fn stopped(&self) -> Result<(), Failure> {
         Ok(self.replica.stopped().await?)
     }
@@ -246,7 +251,8 @@ impl<M: StateMachine> fmt::Debug for Replica<M> {
     }
 }
 
-/// Applies the heartbeat and the end of the range, within the bounds that the server has been given.
+/// Applies the heartbeat interval and the maximum election timeout from `timings`, clamped to the
+/// bounds already set in `server`.
 fn set_timings(server: &mut ServerConfig, timings: Timings) {
     let (shortest, limit) = (server.election_timeout.0, server.election_timeout_limit);
     let longest = timings.election_timeout.1.clamp(shortest + Duration::from_millis(1), limit);
@@ -265,24 +271,26 @@ fn remove(dir: &std::path::Path) {
 pub struct ReplicaConfig {
     /// The members of the cluster.
     pub network: Network,
-    /// The replica's own folder. With `None`, it gets a temporary one, which is removed when it
-    /// stops. It has then forgotten its votes, and cannot come back under its id.
+    /// The replica's directory. With `None`, it uses a temporary directory that is removed when it
+    /// stops. The replica then has no record of its votes, and cannot be restarted under the same
+    /// id.
     pub dir: Option<PathBuf>,
     /// Heartbeats and time limits.
     pub timings: Timings,
     /// A snapshot is taken after this many entries.
     pub snapshot_entries: u64,
-    /// Most commands that wait for a slow reader of [`Replica::applied`](Replica::applied).
+    /// The maximum number of commands buffered for a slow receiver of
+    /// [`Replica::applied`](Replica::applied).
     pub applied_buffer: usize,
-    /// It is told when the role, the term or the leader changes. Quick changes may be seen as one.
+    /// A callback for changes of the role, term or leader. Rapid changes may be coalesced.
     pub observer: Option<Observer>,
 }
 
-/// It is called on the replica's thread, so it must not block.
+/// A callback for status changes. It runs on the replica's thread, so it must not block.
 pub type Observer = Arc<dyn Fn(NodeId, Status) + Send + Sync>;
 
 impl ReplicaConfig {
-    /// A replica without a folder, with the default timings.
+    /// Creates settings with no directory and the default timings.
     pub fn new(network: Network) -> Self {
         ReplicaConfig {
             network,
@@ -305,7 +313,7 @@ impl fmt::Debug for ReplicaConfig {
     }
 }
 
-/// Time limits of a replica. They should be the same on all.
+/// The timeouts of a replica, which should be the same on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timings {
     /// The interval of the leader's heartbeats.
@@ -326,25 +334,26 @@ impl Default for Timings {
     }
 }
 
-/// The members of a cluster. It has the methods of [`embedding::Network`] that cut and heal links.
+/// The members of a cluster. This dereferences to [`embedding::Network`], which provides the
+/// methods to cut and heal links.
 #[derive(Clone, Debug)]
 pub struct Network {
     links: embedding::Network,
-    /// The members that ran without a folder, and have stopped.
+    /// The members that ran without a directory and have stopped.
     forgotten: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 impl Network {
-    /// A network for replicas of one process. They use free ports of the loopback interface.
+    /// Creates a network for replicas in a single process, using free loopback ports.
     ///
     /// # Panics
-    /// When the system gives no port.
+    /// Panics if a UDP port cannot be bound.
     pub fn in_process(members: impl IntoIterator<Item = NodeId>) -> Self {
         let links = embedding::Network::in_process(members);
         Network { links: links.expect("replicas need UDP ports"), forgotten: Arc::default() }
     }
 
-    /// A network of replicas at these UDP addresses.
+    /// Creates a network of replicas at the given UDP addresses.
     pub fn udp(key: ClusterKey, members: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Self {
         Network { links: embedding::Network::udp(key, members), forgotten: Arc::default() }
     }
@@ -365,21 +374,21 @@ impl Deref for Network {
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The id is not one of the cluster's.
+    /// The id is not a member of the network.
     #[error("{}", embedding::StartError::NotAMember(*.0))]
     NotAMember(NodeId),
-    /// A replica with this id runs in this process.
+    /// A replica with this id is already running in this process.
     #[error("{}", embedding::StartError::Running(*.0))]
     Running(NodeId),
-    /// The replica ran without a folder before.
+    /// The replica previously ran without a directory, and has lost its votes.
     #[error(
         "{0} had no directory and has forgotten its votes: give replicas that restart a directory"
     )]
     Forgotten(NodeId),
-    /// The timings do not fit together.
+    /// The heartbeat interval and the election timeout are inconsistent.
     #[error("the election timeout must be a range that begins above the heartbeat")]
     Timings,
-    /// No longer returned: a replica has a runtime of its own.
+    /// No longer returned, because each replica has its own runtime.
     #[error("there is no tokio runtime")]
     NoRuntime,
     /// The replica's address cannot be used.
@@ -390,13 +399,13 @@ pub enum StartError {
         /// The system's error.
         source: io::Error,
     },
-    /// Another process has the folder.
+    /// Another process holds the directory.
     #[error(transparent)]
     Folder(#[from] FolderLockError),
-    /// The folder, or what is in it, cannot be used.
+    /// The directory or its contents cannot be used.
     #[error("cannot use {}: {source}", path.display())]
     Io {
-        /// The folder.
+        /// The replica's directory.
         path: PathBuf,
         /// The reason.
         source: io::Error,
@@ -409,7 +418,7 @@ pub enum StartError {
     Snapshot {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
     /// No longer returned: see [`StartError::Io`].
@@ -435,10 +444,10 @@ impl StartError {
     }
 }
 
-/// The reason why a command has no reply.
+/// The reason why a proposed command produced no reply.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// Not executed: this replica does not lead.
+    /// The command was not executed, because this replica is not the leader.
     #[error("not executed: {}", leader.map_or_else(
         || "no leader is known, try again in a moment".to_owned(),
         |leader| format!("this replica does not lead, ask {leader}"),
@@ -447,10 +456,10 @@ pub enum ProposeError {
         /// The leader, if the replica knows one.
         leader: Option<NodeId>,
     },
-    /// No longer returned: a command waits for room until its deadline.
+    /// No longer returned, because a command now waits for capacity until its deadline.
     #[error("not executed: too many bytes wait to be committed")]
     Busy,
-    /// Not executed: no leader took the command in time, or it is too long for a message.
+    /// The command was not executed, because no leader accepted it in time or it is too large.
     #[error("not executed: no leader took the command in time, or it is too long")]
     NotExecuted,
     /// The command may or may not be executed, now or later.
@@ -476,10 +485,10 @@ impl From<embedding::ProposeError> for ProposeError {
 /// The reason why a replica stopped by itself.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Failure {
-    /// Its disk failed.
+    /// The replica's disk failed.
     #[error("{0}")]
     Disk(String),
-    /// The state machine refused a snapshot, or the cluster refused the replica's folder.
+    /// The state machine rejected a snapshot, or the cluster rejected the replica's directory.
     #[error("{0}")]
     Restore(String),
     /// The state machine panicked.

@@ -1,4 +1,5 @@
-//! Serves a [`PendingMember`]: passes on what arrives, and carries out what follows.
+//! The event loop of a server that is not a member yet. It feeds events to a [`PendingMember`] and
+//! carries out its decisions.
 
 use std::net::SocketAddr;
 
@@ -12,7 +13,8 @@ use super::network::reply_path;
 use super::{Resources, startup};
 use crate::config::Progress;
 
-/// Serves until a load balancer names a cluster. Returns `None` if the server is asked to stop.
+/// Handles events until a load balancer assigns this server to a cluster. Returns `None` if the
+/// server is asked to stop first.
 pub(super) async fn wait_for_adoption(
     resources: &mut Resources,
 ) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
@@ -36,7 +38,7 @@ pub(super) async fn wait_for_adoption(
                 Arrival::Link { link, .. } => {
                     link.close("this server is no member of a cluster yet");
                 }
-                // The message is for the member that this server has just become.
+                // The server has just been adopted, so requeue the message for the member's loop.
                 Arrival::Replica(Input::FromLb { .. }) if adopted.is_some() => {
                     resources.inbox.push(event);
                 }
@@ -46,7 +48,7 @@ pub(super) async fn wait_for_adoption(
                 Arrival::Introduced(lb) => resources.register_with(lb),
                 Arrival::LbMoved(lb) => moved.push(lb),
                 Arrival::Replica(Input::Stop) => return Ok(None),
-                // These concern a member that has ended in this process.
+                // These events are left over from a member that previously ran in this process.
                 Arrival::Replica(_)
                 | Arrival::Frame { .. }
                 | Arrival::LinkClosed { .. }
@@ -60,7 +62,8 @@ pub(super) async fn wait_for_adoption(
         if adopted.is_some() {
             return Ok(adopted);
         }
-        // This comes last, so that no answer on a former link counts for the new ones.
+        // Register again only after handling the events, so that replies from the old links are not
+        // attributed to the new ones.
         for lb in moved {
             resources.register_again(&lb);
             pending = PendingMember::new(resources.reports.borrow().clone());

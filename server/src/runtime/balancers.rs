@@ -16,7 +16,7 @@ use super::startup::identity::fresh_report;
 use super::{Resources, network, spawn};
 use crate::config;
 
-/// The registration with one load balancer. It ends when this is dropped.
+/// The registration with one load balancer. Dropping this aborts its task.
 pub(super) struct Registration {
     id: SocketAddr,
     /// The current addresses of the load balancer.
@@ -65,11 +65,12 @@ impl Resources {
         }
     }
 
-    /// Starts all registrations of a pending member again, because a name has `moved` to another
-    /// address. Servers agree on the founder only if they all use current addresses.
+    /// Restarts all registrations of a server that is not a member yet, because the name `moved`
+    /// now resolves to another address. Servers only agree on the founding load balancer if they
+    /// all use current addresses.
     ///
-    /// As after a restart, the new founder waits until all others have answered on the new links.
-    /// So it hears of any cluster that the former founder has formed.
+    /// As after a restart, the new founder waits until all other load balancers have replied on the
+    /// new links, so it learns of any cluster that the previous founder has formed.
     pub(super) fn register_again(&mut self, moved: &Remote) {
         tracing::info!(lb = %moved, address = %moved.address(), "a load balancer has a new address");
         // Drop the introduced load balancers, which are last in the list. They will be introduced
@@ -90,7 +91,7 @@ impl Resources {
 
     fn start_registration(&mut self, remote: Remote, is_introduced: bool) {
         // A stale name may resolve to the address of another load balancer. Make the id unique, so
-        // that answers still reach the load balancer that has asked.
+        // that each reply still goes to the load balancer that asked.
         let mut id = remote.address();
         while self.to_lbs.iter().any(|known| known.id == id) {
             id = SocketAddr::from((Ipv4Addr::UNSPECIFIED, id.port().wrapping_add(1)));

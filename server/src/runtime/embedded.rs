@@ -1,4 +1,4 @@
-//! A server inside another program. It is a member of a fixed cluster, has no port for clients, and
+//! A server embedded in another program. It is a member of a fixed cluster, has no client port, and
 //! replicates the program's state machine.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -20,10 +20,10 @@ use super::startup::{self, Opened, embedded_format0};
 use super::{Addresses, Resources};
 use crate::config::ServerConfig;
 
-/// The address for clients of a server that has none.
+/// The placeholder client address of a server that has no client port.
 pub const NO_CLIENTS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// What a program gives to the server inside it.
+/// The resources that a program provides to its embedded server.
 pub struct Embedding {
     /// The key of the cluster.
     pub key: ClusterKey,
@@ -31,7 +31,8 @@ pub struct Embedding {
     pub socket: UdpSocket,
     /// The state machine.
     pub program: Box<dyn Program>,
-    /// Whether everything from this server is lost, because a test has cut the link.
+    /// Returns whether all messages from the given peer should be dropped, because a test has cut
+    /// the link.
     pub is_cut_from: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
 }
 
@@ -39,10 +40,11 @@ pub struct Embedding {
 pub struct Embedded(Member);
 
 impl Embedded {
-    /// Reads the folder and opens the links. Must be called within a tokio runtime.
+    /// Reads the server's directory and opens its links. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When the folder or the socket cannot be used, or the program refuses its state.
+    /// Fails if the directory or the socket cannot be used, or the state machine rejects the stored
+    /// state.
     pub fn start(config: ServerConfig, embedding: Embedding) -> anyhow::Result<Self> {
         let Embedding { key, socket, program, is_cut_from } = embedding;
         let addresses = Addresses { client: NO_CLIENTS, peer: socket.local_addr()? };
@@ -52,7 +54,8 @@ impl Embedded {
         let mut resources = Resources::start(config, &key, socket, addresses, Arc::new(|_| ()))?;
         let (cluster, id) =
             resources.membership()?.context("an embedded server has a fixed cluster")?;
-        // The program's state machine needs each entry after the checkpoint, and runs only later.
+        // Keep all entries after the checkpoint in memory. The program's state machine must apply
+        // each of them, but is only attached later.
         let mut disk = match startup::open(&resources, id, u64::MAX)? {
             Opened::Disk(disk) => *disk,
             Opened::Amnesia(why) => anyhow::bail!("{why}. {FIXED_WAY_ON}"),
@@ -65,21 +68,22 @@ impl Embedded {
         Ok(Embedded(member))
     }
 
-    /// Takes the requests of the program.
+    /// Returns the service to which the program submits requests.
     pub fn service(&self) -> Arc<dyn Service> {
         Arc::clone(&self.0.devices.resources.inbox) as Arc<dyn Service>
     }
 
-    /// The server's reports about itself, several times a second, and whenever its role changes.
+    /// Returns a receiver for the server's reports, which are updated several times a second and
+    /// whenever its role changes.
     pub fn reports(&self) -> watch::Receiver<Report> {
         self.0.devices.resources.reports.subscribe()
     }
 
-    /// Runs until `stop`. The server then ends at once, as in a crash, except that it closes its
-    /// links.
+    /// Runs the server until `stop` is cancelled. It then stops immediately, as in a crash, except
+    /// that it closes its links.
     pub async fn run(mut self, stop: CancellationToken) -> Ending {
         let resources = &self.0.devices.resources;
-        // The others may have other addresses than the log says.
+        // The configured addresses of the other members may differ from those in the log.
         if let Some(fixed) = &resources.config.fixed {
             let others = fixed.members.iter().filter(|member| member.id != fixed.id);
             resources.inbox.push(Input::LookedUp(others.cloned().collect()));
@@ -90,7 +94,7 @@ impl Embedded {
             () = stop.cancelled() => Ending::Stopped,
             ending = self.0.serve() => ending,
         };
-        // This waits for the disk.
+        // Dropping the member waits for pending disk I/O.
         drop(self);
         endpoint.close().await;
         ending

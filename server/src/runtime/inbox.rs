@@ -1,4 +1,4 @@
-//! One queue for everything that arrives at a server.
+//! The queue of all events that arrive at a server.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -23,13 +23,13 @@ use super::network::lone_read::LoneRead;
 /// A link to a load balancer, with its number in this process.
 pub(crate) struct LbLink {
     pub(crate) number: u64,
-    /// The newest version that the load balancer speaks.
+    /// The newest protocol version that the load balancer supports.
     pub(crate) newest: u32,
     pub(crate) link: Link,
     pub(crate) lone_read: Mutex<LoneRead>,
 }
 
-/// Who gets a backup.
+/// The recipient of a backup.
 #[derive(Clone)]
 pub(crate) enum Asker {
     /// An operator, over a link.
@@ -48,23 +48,24 @@ pub(crate) enum Arrival {
     Link { link: Link, hello: Hello },
     /// A peer's link is gone.
     LinkClosed { from: NodeId, link: u64, reason: String },
-    /// A load balancer forwards requests of its clients.
+    /// A frame of client requests forwarded by a load balancer.
     Routed { link: Arc<LbLink>, frame: Bytes },
-    /// The one in this process does so without a frame.
+    /// A batch passed directly, without encoding, by the load balancer in this process.
     Direct { link: Arc<LbLink>, number: u64, ids: WriteIds, batch: Box<Batch> },
     /// A link to a load balancer is gone.
     LbLost(u64),
-    /// There is another load balancer, at this address for servers.
+    /// An additional load balancer accepts servers at this address.
     Introduced(SocketAddr),
-    /// For a pending member: the load balancer with this name has answered at a new address.
+    /// The named load balancer has replied from a new address. Only sent before the server is a
+    /// member.
     LbMoved(Box<Remote>),
-    /// An order of the operator on this link.
+    /// An order from the operator on this link.
     Order(Link, Order),
-    /// The operator on this link asks for the server's claim.
+    /// The operator on this link requests the server's description of its cluster (its `Claim`).
     Survey(Link),
-    /// Somebody wants a backup.
+    /// A backup was requested.
     BackupAsked(Asker),
-    /// The data were confirmed as current for this backup, or cannot be.
+    /// The read barrier for a backup was reached, or failed for the given reason.
     BackupConfirmed(Asker, Result<(), String>),
 }
 
@@ -74,17 +75,18 @@ impl From<Input> for Arrival {
     }
 }
 
-/// The share of clients in a round of the server, in small requests. It follows the time that
-/// rounds take, since one request may be for a hundred bytes or for a megabyte.
+/// The budget for client work in one round of the event loop, in units of small requests. It adapts
+/// to how long rounds take, because a request may involve a hundred bytes or a megabyte.
 #[derive(Debug)]
 pub(crate) struct Share(usize);
 
 impl Share {
-    /// A longer round has taken too much. Heartbeats come several times as often as this.
+    /// The round duration above which the budget is halved. This is a fraction of the heartbeat
+    /// interval.
     const LONG: Duration = Duration::from_millis(10);
     const RANGE: RangeInclusive<usize> = 16..=1 << 14;
 
-    /// Notes how long the last round took.
+    /// Adjusts the budget according to how long the last round took.
     pub(crate) fn took(&mut self, round: Duration) {
         let share = match () {
             () if round > Self::LONG => self.0 / 2,
@@ -101,11 +103,11 @@ impl Default for Share {
     }
 }
 
-/// A queue that wakes the server. Only the first event in an empty queue does so. The server then
-/// takes all events at once, so one wake-up serves many.
+/// The event queue of a server. Only an event pushed to an empty queue wakes the server, which then
+/// takes all queued events at once.
 ///
-/// But requests of clients may wait for a later round, so heartbeats and votes never wait behind
-/// the work for thousands of greedy clients.
+/// Client requests are queued separately and may be deferred to a later round, so that heartbeats
+/// and votes never wait behind the requests of thousands of busy clients.
 #[derive(Default)]
 pub(crate) struct Inbox {
     queues: Mutex<Queues>,
@@ -115,13 +117,13 @@ pub(crate) struct Inbox {
 #[derive(Default)]
 struct Queues {
     first: Vec<Arrival>,
-    /// Requests of clients, and what must not overtake them.
+    /// Client requests, and events that must not overtake them.
     clients: VecDeque<Arrival>,
 }
 
 impl Arrival {
-    /// The approximate work for the requests of clients, in small requests. `None`: this is
-    /// something else, which goes first.
+    /// Returns the approximate cost of a client event, in units of small requests. Returns `None`
+    /// for other events, which take priority.
     fn client_work(&self) -> Option<usize> {
         match self {
             Arrival::Replica(Input::Client(batch)) => Some(batch.requests.len() + batch.bytes / 64),
@@ -157,8 +159,8 @@ impl Inbox {
         self.take_share(&Share(usize::MAX), events);
     }
 
-    /// As [`Inbox::take`], but of the clients' requests only a share. Returns whether some are left
-    /// for the next round.
+    /// Like [`Inbox::take`], but takes client requests only up to the budget `share`. Returns
+    /// whether any are left for the next round.
     pub(crate) fn take_share(&self, share: &Share, events: &mut Vec<Arrival>) -> bool {
         debug_assert!(events.is_empty());
         let mut queues = locked(&self.queues);
@@ -173,18 +175,18 @@ impl Inbox {
         !queues.clients.is_empty()
     }
 
-    /// Keeps only the events that also concern the next member in this process. The ended member's
-    /// frames and disk events are dropped.
+    /// Drops the frames and disk events of a member that has stopped, keeping only the events that
+    /// also concern the next member in this process.
     pub(crate) fn keep_for_another_member(&self) {
         let is_kept = |event: &Arrival| {
             matches!(event, Arrival::Replica(Input::FromLb { .. }) | Arrival::Introduced(_))
         };
         locked(&self.queues).first.retain(is_kept);
-        // The task that was to be woken for these events has ended, so the next one must be.
+        // The stopped member may have consumed the wake-up for these events, so wake the next one.
         self.bell.notify_one();
     }
 
-    /// Takes out the requests from load balancers.
+    /// Removes and returns the requests from load balancers.
     pub(crate) fn take_routed(&self) -> VecDeque<Arrival> {
         let is_routed =
             |it: &Arrival| matches!(it, Arrival::Routed { .. } | Arrival::Direct { .. });

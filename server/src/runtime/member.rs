@@ -1,4 +1,4 @@
-//! A member of a cluster: its replica and its devices.
+//! The event loop of a cluster member, which connects the replica to its devices.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::config::Progress;
 pub(super) struct Member {
     pub(super) replica: Replica,
     pub(super) devices: RealDevices,
-    /// The task that watches the file of users. It ends when this is dropped.
+    /// The task that watches the users file. Dropping the handle aborts it.
     _options: AbortOnDropHandle<()>,
 }
 
@@ -75,7 +75,8 @@ impl Member {
         });
         let mut devices =
             RealDevices::new(resources, cluster, NodeId(id.0), disk.log, replica.driver().saves())?;
-        // Links may open on another thread from now on, and must not carry an earlier report.
+        // Publish a report first. From now on, links may open on another thread, and must not send
+        // an outdated one.
         devices.report(replica.driver());
         devices
             .resources
@@ -90,9 +91,9 @@ impl Member {
         Ok(Member { replica, devices, _options })
     }
 
-    /// Registers with the load balancers, and serves. A server that shares its runtime with a load
-    /// balancer starts and ends on another thread, which may block on files. Only its turns run as
-    /// a task of the runtime.
+    /// Registers with the load balancers and runs the event loop. A server that shares its runtime
+    /// with a load balancer starts up and shuts down on another thread, which may block on files.
+    /// Only its event loop runs as a task on the shared runtime.
     pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, Ending)> {
         let is_shared = self.devices.resources.config.direct.is_some();
         let serving = Box::pin(async move {
@@ -127,9 +128,9 @@ impl Member {
                 }
             }
             goes_on = self.devices.resources.inbox.take_share(&share, &mut events);
-            // Read the clock only after taking the events. Otherwise, if this process paused in
-            // between, messages and reads would seem to be from before the pause, and leases rely
-            // on the opposite.
+            // Read the clock only after taking the events. Otherwise, if the process stalled in
+            // between, messages and reads that arrived during the stall would get an earlier
+            // timestamp, which would break leases.
             let now = self.devices.resources.clock.now();
             for event in events.drain(..) {
                 self.event(now, event);
@@ -159,7 +160,8 @@ impl Member {
         }
     }
 
-    /// Runs one turn. Returns how long it has waited for the disk, or why the replica has ended.
+    /// Runs one turn of the replica. Returns the time spent waiting for the disk, or the reason why
+    /// the replica has stopped.
     async fn turn(&mut self, now: Now) -> ControlFlow<Ending, Duration> {
         let Member { replica, devices, .. } = self;
         let mut on_disk = Duration::ZERO;
@@ -173,8 +175,8 @@ impl Member {
                     tokio::task::yield_now().await;
                     replica.poll_turn(devices.resources.clock.now(), devices)
                 }
-                // The clients of a load balancer on this thread must not wait for a follower's
-                // disk.
+                // Write in the background, so that the clients of a load balancer on this thread do
+                // not wait for a follower's disk.
                 Turn::Sync(persist, commit) if devices.resources.config.direct.is_some() => {
                     devices.write(persist, commit);
                     replica.handle_wrote(now, Wrote::Waits, devices);
@@ -278,8 +280,8 @@ impl Member {
         replica.handle_input(now, input, devices);
     }
 
-    /// Exchanges claims with a rival. If it runs a release without claims, the cluster ids in the
-    /// hellos decide.
+    /// Exchanges claims with a server of a rival cluster. If that server runs a release without
+    /// claims, the cluster ids in the greetings decide which cluster yields.
     fn meet_rival(
         &mut self,
         now: Now,
@@ -296,8 +298,8 @@ impl Member {
         }
     }
 
-    /// Shuts the member down: tells the rival to which it gives way, if any, and writes a last
-    /// checkpoint.
+    /// Shuts the member down. If it is yielding to a rival cluster, this notifies the rival. It
+    /// then writes a final checkpoint.
     pub(super) async fn end(mut self, ending: Ending) -> anyhow::Result<()> {
         let is_stopped = matches!(ending, Ending::Stopped);
         let survivor = if let Ending::Superseded { at, .. } = ending { at } else { None };
@@ -311,11 +313,11 @@ impl Member {
         ended
     }
 
-    /// Continues under `id`, with which the cluster has admitted this data directory again. The
-    /// server keeps all its data, and the leader sends what it lacks.
+    /// Prepares to rejoin under `id`, with which the cluster has readmitted this data directory.
+    /// The server keeps all its data, and the leader sends what is missing.
     ///
     /// # Errors
-    /// When the data directory cannot be written.
+    /// Fails if the data directory cannot be written.
     pub(super) fn rejoin(mut self, id: ServerId) -> anyhow::Result<Resources> {
         let driver = self.replica.driver();
         let (cluster, before) = (driver.process().cluster, ServerId(driver.node().id().0));
@@ -362,7 +364,7 @@ impl Member {
     }
 }
 
-/// Tells the replica this server's options whenever its file of users changes. Never returns.
+/// Sends this server's options to the replica whenever the users file changes. Never returns.
 pub(super) async fn follow_options(
     access: Arc<Access>,
     (cluster, options): (ClusterId, Options),

@@ -26,11 +26,11 @@ use crate::config::ServerConfig;
 
 const ID: ServerId = ServerId(1);
 
-/// Runs a server that begins with `state`, until it is asked to stop. The paths of `config` are not
-/// used.
+/// Runs a memory-only server with the initial `state` until it is asked to stop. The paths in
+/// `config` are ignored.
 ///
 /// # Errors
-/// The sockets, or the files of users and certificates, cannot be used.
+/// Fails if the sockets, the users file or the certificates cannot be used.
 pub fn run_in_memory(
     config: ServerConfig,
     sockets: Sockets,
@@ -60,8 +60,8 @@ pub fn run_in_memory(
     })
 }
 
-/// Builds the Raft node and the keystore of the new cluster. As after a restore, revisions begin
-/// beyond those of earlier starts, which clients may still have.
+/// Builds the Raft node and the keystore of the new cluster. As after a restore, revisions start
+/// above those of earlier runs, which clients may still hold.
 fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
     let ReplayedState { mut keystore, meta } = state;
     startup::limit(&mut keystore, &resources.config);

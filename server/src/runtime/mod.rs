@@ -1,25 +1,25 @@
-//! Runs a [`Replica`](replica::control::Replica) on real sockets, timers, threads and files. It makes
-//! no decisions.
+//! Runs a [`Replica`](replica::control::Replica) on real sockets, timers, threads and files. All
+//! decisions are left to the replica.
 //!
-//! | room | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`startup`] | reads the folder, and repairs it |
-//! | [`adoption`] | the main loop until a cluster adopts the server |
+//! | [`startup`] | reads and repairs the server's directory |
+//! | [`adoption`] | the event loop until a cluster adopts the server |
 //! | [`balancers`] | the registrations with load balancers |
-//! | [`member`] | the main loop of a member |
-//! | [`memory_only`] | the start of a server without files |
-//! | [`devices`] | what the replica writes and sends with |
+//! | [`member`] | the event loop of a member |
+//! | [`memory_only`] | the startup of a server without files |
+//! | [`devices`] | the replica's storage and network interfaces |
 //! | [`network`] | links to peers, load balancers and operators |
 //!
-//! | thread | carries |
+//! | Thread | Work |
 //! | --- | --- |
 //! | main | a current-thread runtime: client connections, the QUIC endpoint, the replica |
-//! | log-file | writes of the log (see [`devices::log_writer`]) |
-//! | checkpoint, now and then | writes of a checkpoint (see [`devices::checkpoint_writer`]) |
-//! | others, now and then | other long work on files |
+//! | log-file | log writes (see [`devices::log_writer`]) |
+//! | checkpoint (on demand) | checkpoint writes (see [`devices::checkpoint_writer`]) |
+//! | others (on demand) | other slow file operations |
 //!
-//! The main loop waits until something arrives in its [`inbox`]. It passes everything that has
-//! arrived to the replica, and lets it take a turn.
+//! The event loop waits for events in its [`inbox`], passes all of them to the replica, and then
+//! lets the replica produce its output. One such pass is called a *turn*.
 
 mod adoption;
 mod balancers;
@@ -75,9 +75,9 @@ struct Resources {
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
     counters: Arc<Counters>,
-    /// The rules of its port for clients.
+    /// The access rules of the client port.
     access: Arc<Access>,
-    /// The scheduled backups that are in force.
+    /// The backup schedule currently in effect.
     backups: Option<BackupPlan>,
     reports: tokio::sync::watch::Sender<Report>,
     to_lbs: Vec<balancers::Registration>,
@@ -87,26 +87,27 @@ struct Resources {
     clock: Clock,
     started_ms: u64,
     close_port: CancellationToken,
-    /// The task of the port for clients.
+    /// The task that serves the client port.
     port: Option<AbortOnDropHandle<()>>,
-    /// These tasks end when this is dropped.
+    /// Background tasks, which are aborted on drop.
     tasks: Vec<AbortOnDropHandle<()>>,
     /// Serves metrics until this is dropped.
     _http: Option<HttpPort>,
 }
 
-/// Runs a server until it is asked to stop or cannot go on.
+/// Runs a server until it is asked to stop or cannot continue.
 ///
 /// # Errors
-/// When the folder, the key or the sockets cannot be used, when a load
-/// balancer refuses the server, or when the disk fails.
+/// Fails if the directory, the key or the sockets cannot be used, a load balancer refuses the
+/// server, or the disk fails.
 pub fn run(
     config: ServerConfig,
     sockets: Sockets,
     progress: ProgressFn,
     shutdown: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
-    // Boxed, it is compiled with this crate, which is optimised more than its caller.
+    // Box the future, so that it is compiled in this crate, which is optimized more than its
+    // caller.
     Box::pin(serve(config, sockets, progress, shutdown))
 }
 
@@ -125,14 +126,14 @@ async fn serve(
     resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox), direct.clone())));
     let ended = take_part(resources).await;
     if let Some(direct) = direct {
-        // The runtime goes on, so links would outlive a start that has failed.
+        // The shared runtime keeps running, so the links would otherwise outlive a failed start.
         direct.set_server(None);
         endpoint.close().await;
     }
     ended
 }
 
-/// Joins a cluster, and serves in it under one id after the other.
+/// Joins a cluster and serves in it, rejoining under a new id whenever the server is readmitted.
 async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
     loop {
         let (cluster, id, disk) = loop {
@@ -161,7 +162,7 @@ async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
     }
 }
 
-/// Where a server is reached.
+/// The addresses at which a server is reachable.
 #[derive(Clone, Copy)]
 struct Addresses {
     client: SocketAddr,
@@ -169,7 +170,7 @@ struct Addresses {
 }
 
 impl Resources {
-    /// Opens the folder, and `socket` for other servers and load balancers.
+    /// Opens the server's directory, and starts accepting links from other nodes on `socket`.
     fn start(
         config: ServerConfig,
         key: &ClusterKey,
@@ -249,7 +250,7 @@ impl Resources {
         let node = || Node::new(NodeKind::Server, service.clone(), Arc::clone(&counters));
         let open = || node().open_to(self.config.http.clone(), None);
         let http = http.map(|socket| HttpPort::start(socket, open()));
-        // A process with two nodes reports for itself.
+        // A process that also runs a load balancer reports its own startup.
         let reporting = self.config.direct.is_none().then(|| web::report_start(node()));
         self._http = http.transpose().context("cannot serve HTTP")?;
         usage::watch(if has_files { files_of(&self.config) } else { Vec::new() }, &counters);
@@ -264,7 +265,8 @@ impl Resources {
         Ok(())
     }
 
-    /// Continues as a new server, because the folder's contents cannot be relied on.
+    /// Quarantines the directory's contents, which cannot be trusted, and continues as a new
+    /// server.
     fn forget_itself(&mut self, why: &str) -> anyhow::Result<()> {
         quarantine_folder(&self.config, &self.progress, why)?;
         self.folder.forget();
@@ -275,7 +277,8 @@ impl Resources {
         Ok(())
     }
 
-    /// The cluster and id that the folder or a fixed configuration names.
+    /// Returns the cluster and id recorded in the directory or given by a fixed configuration. With
+    /// a fixed configuration, this also initializes a new directory.
     fn membership(&mut self) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
         let on_disk = member_of(&self.folder);
         let Some(fixed) = self.config.fixed.clone() else { return Ok(on_disk) };
@@ -298,7 +301,7 @@ impl Resources {
         self.clock.uptime().as_secs()
     }
 
-    /// Says goodbye to the load balancers and closes the sockets.
+    /// Notifies the load balancers of the shutdown and closes the sockets.
     async fn end(mut self) -> anyhow::Result<()> {
         self.close_port.cancel();
         for registration in &self.to_lbs {
@@ -308,7 +311,8 @@ impl Resources {
         self.tasks.clear();
         self.to_lbs.clear();
         self.endpoint.close().await;
-        // Its last act is to save the acks that it could not send. It bounds its own waits.
+        // Wait for the client port, which finishes by saving the acks that it could not send. It
+        // enforces its own timeouts.
         while self.port.as_ref().is_some_and(|port| !port.is_finished()) {
             self.refuse_routed().await;
         }
@@ -320,7 +324,7 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
     AbortOnDropHandle::new(tokio::spawn(task))
 }
 
-/// The folder, and the files outside of it.
+/// Returns the server's directory, and any of its files that are located elsewhere.
 fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
     let others = [&config.log_file, &config.keystore_file].into_iter();
     let outside = others.filter(|path| !path.starts_with(&config.dir)).cloned();
@@ -330,7 +334,8 @@ fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
 async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
     while let Some((link, hello)) = endpoint.accept().await {
         match hello.from {
-            // It checks the address of a fresh server.
+            // A load balancer only dials a server to verify the address of one that is not a member
+            // yet.
             Party::LoadBalancer { .. } => {
                 tokio::spawn(close_after_hello(
                     link,
@@ -342,8 +347,8 @@ async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
     }
 }
 
-/// For a caller that only needs this server's hello, and closes the link once it has read that. A close
-/// from this side would discard a hello that is still under way.
+/// Waits for a peer that only needs this server's greeting to close the link, and closes it after a
+/// timeout. Closing immediately would discard a greeting that is still in flight.
 async fn close_after_hello(link: Link, why: &'static str) {
     let _ = tokio::time::timeout(PROBE_TIMEOUT, link.closed()).await;
     link.close(why);
@@ -351,24 +356,25 @@ async fn close_after_hello(link: Link, why: &'static str) {
 
 async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>, direct: Option<Arc<Direct>>) {
     shutdown.cancelled().await;
-    // From now on, the router keeps all batches, and can send them elsewhere.
+    // Disconnect the in-process load balancer first, so that its router keeps new batches and can
+    // send them elsewhere.
     direct.inspect(|it| it.set_server(None));
     inbox.push(Input::Stop);
 }
 
-/// An operator has removed this server from its cluster: [`run`](crate::run) ends with this.
-/// Starting the server again brings it back, so that must only happen on request.
+/// The error with which [`run`](crate::run) exits when an operator has removed this server from its
+/// cluster. Restarting the server makes it rejoin, so it must not be restarted automatically.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Removed(String);
 
-/// Whether a node should start again after `error`, because its cause may pass with time.
+/// Returns whether a node should be restarted after `error`, because the cause may be transient.
 ///
-/// | cause | starts again |
+/// | Cause | Restart |
 /// | --- | --- |
 /// | [`NeedsRestart`] | yes |
-/// | an error of the operating system that may pass | yes |
-/// | one that only a person can fix | if the node `has_served`; else the person is still there |
+/// | a transient OS error | yes |
+/// | an OS error that needs an operator | if `has_served`; otherwise, the operator is still present |
 /// | anything else | no |
 pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
     error.chain().any(|cause| match cause.downcast_ref::<io::Error>() {
@@ -378,15 +384,15 @@ pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
 }
 
 impl Resources {
-    /// Notes and reports that an operator has removed this incarnation, while this process still
-    /// holds the folder.
+    /// Records and reports that an operator has removed this incarnation. Must be called while this
+    /// process still holds the directory.
     fn removed(&mut self, why: String) -> Removed {
         self.folder.confirm_last();
         (self.progress)(Progress::Removed);
         Removed(why)
     }
 
-    /// Turns a member's ending into the result of [`run`](crate::run).
+    /// Converts the reason why a member stopped into the result of [`run`](crate::run).
     fn told(&mut self, ending: Ending) -> anyhow::Result<()> {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),

@@ -1,9 +1,9 @@
-//! Backups: for operators, who ask for them over links of their own, and for the repository of
-//! scheduled backups, when the leader says so.
+//! Writes backups, either for an operator who requests one over a dedicated link, or to the
+//! repository of scheduled backups when the leader asks.
 //!
-//! A backup is linearizable: it contains everything that was acknowledged before the request. To
-//! ensure that, the request becomes a barrier in the driver, and the keystore is frozen when the
-//! barrier is reached.
+//! A backup is linearizable: it contains every write that was acknowledged before the request. To
+//! ensure this, the request is submitted to the driver as a read barrier, and the keystore is
+//! frozen when the barrier is reached.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,8 @@ use crate::config::BackupPlan;
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 use crate::runtime::{Resources, unix_ms};
 
-/// The scheduled backups of a server in a cluster with these settings. One without files writes none.
+/// Returns this server's backup schedule under the cluster's `settings`. A memory-only server has
+/// none.
 pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<BackupPlan> {
     let config = resources.folder.is_on_disk().then_some(&resources.config)?;
     let own = config.backups.as_ref();
@@ -53,11 +54,12 @@ pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<
     })
 }
 
-/// Looks for the newest scheduled backup of `cluster`. [`Input::BackedUp`] follows. Returns what the
-/// server knows until then.
+/// Starts a background search for the newest scheduled backup of `cluster`, whose result arrives as
+/// [`Input::BackedUp`]. Returns the state to report until then.
 ///
-/// A server that `is_new` claims to know none. If all are new, the backups with their id are those of
-/// a fixed cluster that was wiped, and a backup must mark the new generation before its log grows.
+/// If `is_new` is set, the search reports no backup. When all servers are new, any backups with
+/// their cluster id belong to a fixed cluster that was wiped, and a new backup must mark the new
+/// generation before its log is stored.
 pub(crate) fn look(
     plan: &BackupPlan,
     cluster: ClusterId,
@@ -76,8 +78,8 @@ pub(crate) fn look(
     Backups { is_busy: true, log_ms, ..Backups::every(plan.every.as_secs()) }
 }
 
-/// Asks for a scheduled backup, if its place can be reached. Otherwise the keystore would be frozen,
-/// and all of it written, each few seconds in vain.
+/// Requests a scheduled backup, after checking that the repository is reachable. Without the check,
+/// the whole keystore would be frozen and written every few seconds for nothing.
 pub(crate) fn begin(resources: &Resources) {
     let Some(plan) = resources.backups.clone() else { return };
     let inbox = Arc::clone(&resources.inbox);
@@ -89,14 +91,14 @@ pub(crate) fn begin(resources: &Resources) {
     });
 }
 
-/// Logs why there is no backup, and returns that as text.
+/// Logs a backup failure and returns its message.
 fn noted(error: &anyhow::Error) -> String {
     let why = format!("{error:#}");
     tracing::warn!(why, "a scheduled backup has failed");
     why
 }
 
-/// The barrier for a backup.
+/// Notifies the server when the read barrier for a backup has been reached.
 struct Confirmation {
     asker: Asker,
     inbox: Arc<Inbox>,
@@ -112,7 +114,7 @@ impl Finish for Confirmation {
     }
 }
 
-/// The input that makes the driver reach a barrier for a backup.
+/// Builds the empty batch that acts as the read barrier for a backup.
 pub(crate) fn barrier(resources: &Resources, asker: Asker) -> Input {
     let origin = Arc::new(Confirmation { asker, inbox: Arc::clone(&resources.inbox) });
     Input::Client(Batch::new(Vec::new(), BytesMut::new(), 0, origin))
@@ -127,12 +129,14 @@ pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
     }
 }
 
-/// Whether a barrier was reached in the middle of an entry, so that a backup needs another one.
+/// Returns whether the barrier was reached while an entry was partly applied, in which case the
+/// backup needs another barrier.
 pub(crate) fn is_too_early(driver: &Driver) -> bool {
     !driver.local.awaits_state && driver.keystore().is_half_applied()
 }
 
-/// Freezes the keystore at a barrier, and writes it on another thread.
+/// Freezes the keystore and writes the backup on another thread. Called once the barrier has been
+/// reached.
 pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     if driver.local.awaits_state {
         return refuse(resources, &asker, "it is taking over a snapshot");
@@ -151,7 +155,7 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     };
     match asker {
         Asker::Operator(asked) => {
-            // That may take a look at all items.
+            // Settling may scan all items, so keep it off the event loop.
             let settled = tokio::task::spawn_blocking(|| frozen.settled());
             tokio::spawn(async move {
                 let Ok(frozen) = settled.await else { return };
@@ -179,16 +183,17 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     }
 }
 
-// Continues the log beside the scheduled backups: when the leader says so, and at a stop.
+// Log shipping: copies the log to the backup repository when the leader asks, and at shutdown.
 
-/// A server that stops gives up on a place that takes no excerpt for this long.
+/// How long a stopping server waits for the repository to accept a piece of the log before giving
+/// up.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct LogShipper {
     cluster: ClusterId,
     log: LogReader,
-    /// Held while a thread ships. All uploads to a bucket go through the same local file.
+    /// Held while a thread ships the log, because all uploads to a bucket use the same local file.
     busy: Arc<Mutex<()>>,
 }
 
@@ -197,7 +202,7 @@ impl LogShipper {
         LogShipper { cluster, log, busy: Arc::default() }
     }
 
-    /// Adds the entries up to `commit`. [`Input::Shipped`] follows.
+    /// Ships the entries up to `commit` in the background, and then sends [`Input::Shipped`].
     pub(super) fn ship(&self, resources: &Resources, shipped: Option<Index>, commit: Index) {
         let Some(plan) = resources.backups.clone() else { return };
         let LogShipper { cluster, log, busy } = self.clone();
@@ -218,8 +223,8 @@ impl LogShipper {
         });
     }
 
-    /// Adds all that a stopped replica knows to be committed, and waits for that. Every server does,
-    /// because none knows whether a leader will follow.
+    /// Ships all entries that a stopped replica knows to be committed, and blocks until that is
+    /// done. Every server does this, because none can know whether there will be another leader.
     pub(crate) fn ship_rest(&self, resources: &Resources, driver: &Driver) {
         let Some(plan) = resources.backups.clone().filter(|plan| plan.keep_log) else { return };
         let LogShipper { cluster, log, busy } = self.clone();
@@ -231,7 +236,7 @@ impl LogShipper {
             let progress = || drop(tell.send(Ok(())));
             let shipped = Repository::open(&plan.to)
                 .and_then(|repository| repository.ship_rest(&dir, cluster, &log, end, progress));
-            // The server may have given up.
+            // The stopping server may have given up waiting.
             let _ = tell.send(shipped);
         });
         let why = loop {

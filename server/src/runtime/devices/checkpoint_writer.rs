@@ -1,9 +1,9 @@
-//! A thread that writes a checkpoint beside the loop.
+//! Writes checkpoints on a background thread.
 //!
-//! It ends before the server gives up its folder. Otherwise, it might finish while the next process
-//! writes a checkpoint in the same folder. Both write to `keystore-file.tmp`, so the name
-//! `keystore-file` would go to the newer one before that is complete. The same holds for a server
-//! that rejoins, and continues in this process.
+//! The thread must exit before the server releases its directory. Otherwise, it could finish while
+//! the next process is writing a checkpoint in the same directory. Both use `keystore-file.tmp`, so
+//! the old thread would rename the new, incomplete file to `keystore-file`. The same applies to a
+//! server that rejoins its cluster within the same process.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,17 +24,18 @@ use super::disk_gauge::DiskGauge;
 use super::dump_file::DumpFile;
 use crate::runtime::inbox::Inbox;
 
-/// Writes one checkpoint at a time. Dropping it ends an unfinished one, which the next start does
-/// not need: it replays the log instead.
+/// Writes one checkpoint at a time. Dropping this aborts an unfinished checkpoint, which is safe
+/// because the next start replays the log instead.
 pub(crate) struct CheckpointWriter {
-    /// The keystore-file.
+    /// The path of the checkpoint file.
     path: PathBuf,
     inbox: Arc<Inbox>,
     counters: Arc<Counters>,
     stops: Arc<AtomicBool>,
-    /// The current checkpoint goes at full speed.
+    /// Set to lift the rate limit of the current checkpoint.
     hurries: Arc<AtomicBool>,
-    /// The next checkpoint waits for the room of the one that the current thread frees.
+    /// Set when the next checkpoint has started, and so needs the space of the old file that the
+    /// current thread is slowly freeing.
     has_successor: Arc<AtomicBool>,
     gauge: Arc<DiskGauge>,
     thread: Option<JoinHandle<()>>,
@@ -57,14 +58,15 @@ impl CheckpointWriter {
         }
     }
 
-    /// The same writer on a measured disk, for a server that may run in Redis's place.
+    /// Attaches a disk gauge and, for a server that has replaced a Redis, its dump file.
     pub(crate) fn with_disk(mut self, gauge: Arc<DiskGauge>, dump: Option<Arc<DumpFile>>) -> Self {
         self.gauge = gauge;
         self.dump = dump;
         self
     }
 
-    /// Writes `dump` as Redis's snapshot, and then a checkpoint; [`Input::Checkpointed`] follows.
+    /// Starts a thread that writes `dump` as a Redis RDB file, if given, and then a checkpoint. The
+    /// result arrives as [`Input::Checkpointed`].
     pub(crate) fn write(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
         let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
         let (counters, stops) = (Arc::clone(&self.counters), Arc::clone(&self.stops));
@@ -87,20 +89,23 @@ impl CheckpointWriter {
                 () if hurries.load(Ordering::Relaxed) => Ok(()),
                 () => at_rate(progress),
             };
-            // While it is open, the old checkpoint keeps its room.
+            // Keep the old checkpoint open, so that its space can be freed gradually after it is
+            // replaced.
             let (began, old) = (Instant::now(), File::open_rw(&path));
             counters.set_checkpointing(true);
             let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
             counters.set_checkpointing(false);
             let result = result.map(|written| {
-                // The checkpoint itself has the members, too, and its log can go.
+                // This is not fatal: the checkpoint also contains the members, so the log can still
+                // be compacted.
                 if let Err(error) = keystore_file::write_members(&path, &meta.membership) {
                     tracing::warn!(%error, "the members could not be recorded");
                 }
                 counters.checkpointed(written.bytes, began.elapsed());
                 meta.index
             });
-            // After a failure, the old one may have lost its name only until the next power cut.
+            // Do not free the old checkpoint after a failure. Its replacement may not be durable,
+            // so the old file could reappear after a power failure.
             let old = old.ok().filter(|_| result.is_ok());
             inbox.push(Input::Checkpointed(result));
             let has_no_time =
@@ -115,7 +120,7 @@ impl CheckpointWriter {
         }
     }
 
-    /// From now on, the current checkpoint does not keep to a pace.
+    /// Lifts the rate limit for the rest of the current checkpoint.
     pub(crate) fn hurry(&self) {
         self.hurries.store(true, Ordering::Relaxed);
     }
@@ -125,7 +130,7 @@ impl Drop for CheckpointWriter {
     fn drop(&mut self) {
         self.stops.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // After a panic there, the old checkpoint is still in place.
+            // Ignore a panic in the thread, since the old checkpoint is still in place.
             let _ = thread.join();
         }
         if let Some(dump) = &self.dump {
@@ -145,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    /// Describes a state without any entry.
+    /// Returns the metadata of a state with no entries.
     fn empty() -> SnapshotMeta {
         let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
         SnapshotMeta { index: 0, term: 0, membership }

@@ -1,5 +1,5 @@
-//! The server's clock. It also runs while the machine is suspended, because a leader's lease must
-//! not outlast that (`raft/src/reads.rs`).
+//! The server's monotonic clock. It keeps running while the machine is suspended, because a
+//! leader's lease must not be extended by a suspension (see `raft/src/reads.rs`).
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::runtime::unix_ms;
 
-/// Counts from the start of the process.
+/// Measures the time since the process started.
 pub(crate) struct Clock {
     started: Duration,
 }
@@ -28,13 +28,14 @@ impl Clock {
         Now { mono_us: self.uptime().as_micros() as Time, wall_ms: unix_ms() }
     }
 
-    /// The moment for a timer that is due at `at`. A timer stands still with the machine.
+    /// Converts `at` to a tokio `Instant` for a timer. Unlike this clock, timers stop while the
+    /// machine is suspended.
     pub(crate) fn moment(&self, at: Time) -> Instant {
         Instant::now() + Duration::from_micros(at).saturating_sub(self.uptime())
     }
 }
 
-/// Linux always has this clock.
+/// Reads `CLOCK_BOOTTIME`, which is always available on Linux.
 fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
 }

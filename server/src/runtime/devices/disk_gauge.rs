@@ -16,7 +16,7 @@ use storage::files;
 use super::{reserve, snapshot_files};
 use crate::config::ServerConfig;
 
-/// The time between two measurements: usually, and on a disk with little free space.
+/// The interval between measurements. `SHORT_INTERVAL` applies when the disk has little free space.
 const INTERVAL: Duration = Duration::from_secs(5);
 const SHORT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,7 +31,7 @@ pub(crate) struct DiskGauge {
 }
 
 impl DiskGauge {
-    /// Measures now, and then regularly until the gauge is dropped.
+    /// Takes a first measurement, and starts a thread that repeats it until the gauge is dropped.
     pub(super) fn start(config: &ServerConfig) -> Arc<Self> {
         let gauge = Arc::new(DiskGauge {
             log_file: config.log_file.clone(),
@@ -53,7 +53,7 @@ impl DiskGauge {
         gauge
     }
 
-    /// The last measurement. `None`: the file system reports no size.
+    /// Returns the last measurement, or `None` if the file system reports no size.
     pub(super) fn last(&self) -> Option<DiskSpace> {
         *locked(&self.last)
     }
@@ -74,8 +74,8 @@ impl DiskGauge {
             files::bytes_of_files_in(&self.log_file)
                 + paths.iter().map(|path| disk_bytes(path)).sum::<u64>()
         };
-        // Size the files before and after: a log segment that is created or deleted meanwhile must
-        // count as free or as used.
+        // Measure the files both before and after the free space, so that a log segment that is
+        // created or deleted in between counts as either free or used.
         let own_before = own_bytes();
         let free_bytes = free_bytes(folder)?.min(free_bytes(&self.log_file)?);
         Some(DiskSpace {

@@ -1,5 +1,8 @@
-//! The `dump.rdb` of a server that has replaced a Redis. The leader writes it for `SAVE`, `BGSAVE`
-//! and save points, just before a checkpoint.
+//! Maintains the `dump.rdb` of a server that has replaced a Redis. The leader writes it for `SAVE`,
+//! `BGSAVE` and save points, just before a checkpoint.
+//!
+//! This module also maintains the *guard*, a placeholder for the AOF that keeps a Redis with
+//! `appendonly` from starting with stale or missing data.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +26,7 @@ pub(crate) struct DumpFile {
     /// The last save. Its lock is also held while Redis's files are inspected or changed.
     last: Mutex<LastSave>,
     cluster: ClusterId,
-    /// Set when the server ends.
+    /// Set when the server shuts down.
     is_closed: AtomicBool,
 }
 
@@ -38,12 +41,12 @@ struct LastSave {
     is_written: bool,
     /// Whether `LASTSAVE` has skipped the last written file, because another save was waiting.
     is_unannounced: bool,
-    /// Whether there was no snapshot at startup, so that a Redis would begin empty.
+    /// Whether there was no RDB file at startup, in which case a Redis would start empty.
     is_missing: bool,
 }
 
 impl DumpFile {
-    /// Starts looking after Redis's files. `None` unless the store in this data directory has
+    /// Starts maintaining Redis's files. Returns `None` unless the store in this data directory has
     /// replaced a Redis.
     pub(crate) fn open(
         data_dir: &Path,
@@ -83,14 +86,14 @@ impl DumpFile {
         Ok(Some(this))
     }
 
-    /// Whether the checkpoint that begins now was requested, so that `INFO` shows it as a rewrite of
-    /// the AOF.
+    /// Returns whether the checkpoint that is starting was requested by a client, in which case
+    /// `INFO` shows it as an AOF rewrite.
     pub(super) fn is_rewrite_pending(&self) -> bool {
         self.saves.is_pending()
     }
 
-    /// Puts the guard in the place of the AOF, if it is missing. After `CONFIG SET appendonly yes`,
-    /// the guard must be there before `INFO` shows the end of the rewrite.
+    /// Installs the AOF guard if it is missing. After `CONFIG SET appendonly yes`, the guard must
+    /// exist before `INFO` reports the end of the rewrite.
     pub(super) fn renew_guard(&self) {
         let _last = locked(&self.last);
         if let Err(error) = self.ledger().and_then(|mut ledger| self.keep_guard(&mut ledger)) {
@@ -124,8 +127,9 @@ impl DumpFile {
         } else {
             last.writes = dump.writes;
             last.is_written = true;
-            // A client that sent `BGSAVE` meanwhile may take a new `LASTSAVE` as the end of its own
-            // save. Never skip two saves in a row, or constant saves would stop the time.
+            // A client that sent `BGSAVE` during this save could mistake a new `LASTSAVE` for the
+            // end of its own save. Never skip two updates in a row, or continuous saves would keep
+            // `LASTSAVE` from advancing.
             last.is_unannounced = self.saves.has_queued_save() && !last.is_unannounced;
             if !last.is_unannounced {
                 self.status(|it| it.saved_at_s = last.tried_at_s);
@@ -178,8 +182,8 @@ impl DumpFile {
         self.keep_guard(&mut ledger)
     }
 
-    /// Keeps the guard in the place of the AOF. An AOF that somebody puts there while the store
-    /// runs is left for the next start.
+    /// Keeps the AOF guard in place. An AOF that someone puts there while the store is running is
+    /// left for the next start.
     fn keep_guard(&self, ledger: &mut Ledger) -> anyhow::Result<()> {
         match !ledger.layout.appendonly || ledger.layout.aof().is_none_or(|it| ledger.knows(&it)) {
             true => guard(ledger, self.cluster, self.status(|it| it.appendonly)),
@@ -198,8 +202,8 @@ impl DumpFile {
     }
 }
 
-/// Keeps a Redis with `appendonly` from starting without the data. `by_client`: the value of
-/// `appendonly` that a client has set, if any.
+/// Installs the guard that keeps a Redis with `appendonly` from starting without the data.
+/// `by_client` is the value of `appendonly` that a client has set, if any.
 fn guard(ledger: &mut Ledger, cluster: ClusterId, by_client: Option<bool>) -> anyhow::Result<()> {
     let has_aof = ledger.layout.appendonly || by_client == Some(true);
     match has_aof && (ledger.is_single || ledger.layout.aof().is_some()) {
@@ -208,7 +212,8 @@ fn guard(ledger: &mut Ledger, cluster: ClusterId, by_client: Option<bool>) -> an
     }
 }
 
-/// Checks Redis's files and the save points each second, on its own thread, until the server ends.
+/// Checks Redis's files and the save points once a second, until the server shuts down. Runs on its
+/// own thread.
 fn watch(file: &Weak<DumpFile>) {
     let mut has_failed = false;
     while let Some(result) = file.upgrade().map(|file| file.look()) {

@@ -1,14 +1,16 @@
-//! Rare work on files, which the loop starts and later asks about, without waiting for the disk.
+//! Runs infrequent file operations in the background, so that the event loop can poll for the
+//! result instead of waiting for the disk.
 
 use std::thread::{Builder, JoinHandle};
 
-/// At most one thread. Dropping this waits for it, so it ends before the server gives up its folder.
+/// Runs at most one job at a time. Dropping this joins the job's thread, so that it finishes before
+/// the server releases its directory.
 #[derive(Default)]
 pub(super) struct FileJob<T>(Option<JoinHandle<T>>);
 
 impl<T: Send + 'static> FileJob<T> {
-    /// Starts `work`, unless earlier work has not been [polled](FileJob::poll) to its end, or the system
-    /// has no thread. Returns whether it has started.
+    /// Starts `work` and returns `true`, unless the result of the previous job has not been
+    /// [polled](FileJob::poll) yet or a thread cannot be spawned.
     pub(super) fn start(&mut self, work: impl FnOnce() -> T + Send + 'static) -> bool {
         if self.0.is_some() {
             return false;
@@ -17,7 +19,7 @@ impl<T: Send + 'static> FileJob<T> {
         self.0.is_some()
     }
 
-    /// The result, once the work has ended.
+    /// Returns the result if the job has finished.
     pub(super) fn poll(&mut self) -> Option<T> {
         self.0.take_if(|thread| thread.is_finished())?.join().ok()
     }

@@ -1,8 +1,8 @@
-//! Writes the log-file, either on the driver's thread or on a thread beside it. The
+//! Writes the log, either on the driver's thread or on a background thread. The
 //! [replica](replica::control) decides which.
 //!
-//! If the disk has no room for a batch or for the next segment, the thread tries until there is
-//! room. The driver meanwhile continues with everything that needs no disk.
+//! If the disk has no space for a batch or for the next segment, the background thread retries
+//! until it does. Meanwhile, the driver continues with all work that does not need the disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, mpsc};
@@ -28,7 +28,7 @@ enum Work {
     Compact(Index),
     /// See [`LogFile::limit_segments`].
     LimitSegments(usize),
-    /// Replace the keystore-file by a snapshot that has arrived, and start the log anew after it.
+    /// Replace the checkpoint with a received snapshot, and reset the log to start after it.
     Place { side: PathBuf, path: PathBuf, meta: SnapshotMeta },
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct LogWriter {
     log: Arc<Mutex<LogFile>>,
     work: mpsc::Sender<Work>,
     thread: Option<std::thread::JoinHandle<()>>,
-    /// How far the log was committed when that was last to be noted.
+    /// The commit index most recently passed to `note_commit`.
     commit: Index,
 }
 
@@ -66,28 +66,28 @@ impl LogWriter {
 
     /// Passes the batch to the thread; [`Input::Synced`] reports when it is durable.
     pub(crate) fn write_in_thread(&mut self, persist: Persist<Payload>, commit: Index) {
-        // The thread only ends after the sender does.
+        // This cannot fail unless the thread has already exited with an error.
         let _ = self.work.send(Work::Write(persist, commit));
     }
 
-    /// Replaces the keystore-file at `path` by the snapshot at `side`, which is whole and durable;
-    /// [`Input::Placed`] reports when that is done.
+    /// Asks the thread to replace the checkpoint at `path` with the complete, durable snapshot at
+    /// `side`. [`Input::Placed`] reports completion.
     pub(crate) fn place(&mut self, side: PathBuf, path: PathBuf, meta: SnapshotMeta) {
         let _ = self.work.send(Work::Place { side, path, meta });
     }
 
-    /// Lets the thread remove the log before `first`.
+    /// Asks the thread to remove the log before `first`.
     pub(crate) fn compact(&self, first: Index) {
         let _ = self.work.send(Work::Compact(first));
     }
 
-    /// Lets the thread change the size of segments.
+    /// Asks the thread to change the segment size.
     pub(crate) fn limit_segments(&self, bytes: usize) {
         let _ = self.work.send(Work::LimitSegments(bytes));
     }
 
-    /// Lets the thread note in the log how far it is committed, for the commands that print it. The
-    /// mark is not synced, because it is only a hint.
+    /// Asks the thread to record the commit index in the log, for the commands that print the log.
+    /// The record is only a hint, so it is not synced.
     pub(crate) fn note_commit(&mut self, commit: Index) {
         self.commit = commit;
         let _ = self.work.send(Work::NoteCommit(commit));
@@ -114,7 +114,8 @@ fn write(log: &Mutex<LogFile>, persist: &Persist<Payload>, commit: Index) -> Res
     log.sync()
 }
 
-/// Writes a batch on the thread, and syncs it or has it synced.
+/// Writes a batch on the log thread. The batch is then synced directly or, on a slow disk, handed
+/// to `syncers`.
 fn write_beside(
     log: &Mutex<LogFile>,
     (persist, commit): (&Persist<Payload>, Index),
@@ -150,7 +151,8 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
                 if unnoted.is_some() { Ok(()) } else { noted }
             }
             Work::Write(persist, commit) => until_there_is_room(log, queue, inbox, || {
-                // The report of an earlier batch would end the trouble of this one.
+                // Wait for earlier syncs before reporting a failure. Otherwise, their success would
+                // clear the problem reported for this batch.
                 write_beside(log, (&persist, commit), &mut syncers, inbox)
                     .inspect_err(|_| syncers.wait())
             }),
@@ -171,7 +173,8 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
     }
 }
 
-/// Waits for work. An `unnoted` commit index has found no room, and is retried in idle moments.
+/// Waits for the next task. `unnoted` is a commit index that could not be recorded for lack of
+/// space, which is retried when the queue is idle.
 fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Work> {
     let Some(commit) = unnoted else { return queue.recv().ok() };
     match queue.recv_timeout(RETRY_LOG_AFTER) {
@@ -180,9 +183,9 @@ fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Wor
     }
 }
 
-/// Repeats `attempt` until the disk has room for it, or nobody waits for the result any more.
-/// Meanwhile the queue can only hold orders to remove old segments. They are carried out in
-/// between, because they may make the room.
+/// Repeats `attempt` until the disk has space for it, or the `LogWriter` is dropped. Requests to
+/// compact the log or to change the segment size are carried out between attempts, because they may
+/// free the space.
 fn until_there_is_room(
     log: &Mutex<LogFile>,
     queue: &mpsc::Receiver<Work>,
@@ -192,8 +195,8 @@ fn until_there_is_room(
     let mut is_first = true;
     loop {
         match attempt() {
-            // The error may be older than the room that there is now: a segment is made long before it
-            // is needed.
+            // Retry once immediately. Segments are allocated well before they are needed, so the
+            // error may predate space that has since been freed.
             Err(LogError::NoRoom { .. }) if is_first => is_first = false,
             Err(error @ LogError::NoRoom { .. }) => {
                 match queue.try_recv() {
@@ -211,8 +214,8 @@ fn until_there_is_room(
     }
 }
 
-/// Removes the log before `first`. If there is no room to note that, the segments stay until the
-/// next time.
+/// Removes the log before `first`. If there is no space to record this, the segments are kept until
+/// the next compaction.
 fn compact(log: &Mutex<LogFile>, first: Index) -> Result<(), LogError> {
     let mut log = locked(log);
     match log.compact(first) {
@@ -232,8 +235,8 @@ fn limit_segments(log: &Mutex<LogFile>, bytes: usize) -> Result<(), LogError> {
     }
 }
 
-/// Notes the members beside the keystore-file. If there is no room for that, the snapshot itself
-/// still has them.
+/// Records the members next to the checkpoint. A failure is only logged, because the snapshot
+/// itself also contains them.
 fn note_members(path: &Path, meta: &SnapshotMeta) {
     if let Err(error) = storage::keystore_file::write_members(path, &meta.membership) {
         tracing::warn!(%error, "the members could not be recorded");
@@ -245,8 +248,8 @@ fn place(side: &Path, path: &Path) -> Result<(), LogError> {
     files::rename(side, path).map_err(|source| LogError::of_call(what, path, source))
 }
 
-/// Starts the log anew after a snapshot. If the process crashes before this, the log does not
-/// connect to the checkpoint. The next start recognises that and starts the log anew.
+/// Resets the log after a snapshot. If the process crashes before this, the log does not connect to
+/// the checkpoint, which the next start detects and repairs.
 fn restart(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
     let mut log = locked(log);
     log.reset(end)?;
@@ -280,7 +283,7 @@ mod tests {
         log.lock().unwrap().settle();
         let faults = Faults::watch(dir.path());
         faults.quota(Some(faults.used()));
-        // The segment that is ready is used up, and no other can be made. The mark about old segments
+        // Fill the preallocated segment while no new one can be created. The compaction record
         // still fits where not even the smallest batch does.
         let fill = |from: Index, bytes| {
             (from..).find(|&index| write(&log, &batch(index, bytes), index).is_err()).unwrap()
@@ -293,7 +296,7 @@ mod tests {
             scope.spawn(move || run(log, &queue, inbox));
             let waits = next(inbox);
             orders.send(Work::Compact(full)).unwrap();
-            // It waits again until the room is there.
+            // The thread keeps reporting the full disk until space has been freed.
             let mut later = std::iter::repeat_with(|| next(inbox)).take(50);
             let then = later.find(|input| !matches!(input, Input::NotLogged { .. }));
             drop(orders);
@@ -318,7 +321,7 @@ mod tests {
             let inbox = Arc::<Inbox>::default();
             let mut syncers = Syncers::new(Arc::clone(&log), Arc::clone(&inbox));
             for index in 2..32 {
-                // Later syncs often end sooner.
+                // Vary the delay, so that later syncs often finish before earlier ones.
                 faults.slow_sync(Duration::from_millis(index * 7 % 10));
                 let Persist { entries, mark, .. } = batch(index, 10);
                 let Ok(sync) = locked(&log).append_overlapping(None, &entries, 0) else { break };
@@ -338,7 +341,7 @@ mod tests {
         }
     }
 
-    /// What the thread says next.
+    /// Waits for the next input from the log thread.
     fn next(inbox: &Inbox) -> Input {
         let (began, mut heard) = (Instant::now(), Vec::new());
         while heard.is_empty() && began.elapsed() < Duration::from_secs(60) {

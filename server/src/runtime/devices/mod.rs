@@ -1,4 +1,5 @@
-//! The product's implementation of [`Devices`](replica::control::Devices): real links, files and threads.
+//! The production implementation of [`Devices`](replica::control::Devices), using real links, files
+//! and threads.
 
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
@@ -54,19 +55,21 @@ pub(super) struct RealDevices {
     pub(super) transport: Transport,
     pub(super) lbs: LbLinks,
     watch: LeaderWatch,
-    /// `None`: the server runs in memory only. It has no peers then, and so no snapshots.
+    /// `None` for a memory-only server, which has no peers and therefore no snapshots.
     files: Option<Files>,
-    /// The last field, so that nothing writes to the folder any more when its lock is released.
+    /// This must be the last field, so that all writers have stopped before the directory lock is
+    /// released.
     pub(super) resources: Resources,
 }
 
-/// The devices that use the server's folder.
+/// The devices that use the server's directory.
 struct Files {
     log: LogWriter,
     reader: LogReader,
     reserve: reserve::Reserve,
     gauge: Arc<DiskGauge>,
-    /// Writes the note that the next start must fetch all data. Returns whether that has worked.
+    /// Writes the marker file that makes the next start fetch all data, and returns whether it
+    /// succeeded.
     refetch: FileJob<bool>,
     has_tried_refetch: bool,
     shipper: LogShipper,
@@ -128,7 +131,7 @@ impl RealDevices {
         })
     }
 
-    /// Closes the log-file, and ends an unfinished checkpoint.
+    /// Closes the log and aborts any unfinished checkpoint.
     pub(super) fn close(self) -> Resources {
         self.resources
     }
@@ -153,7 +156,7 @@ impl RealDevices {
     }
 }
 
-/// The members that the core supplies with entries, including those that were removed only now.
+/// Returns the peers to which the Raft core is replicating, including recently removed members.
 fn supplied(driver: &Driver) -> Vec<NodeId> {
     driver.node().status().peers.iter().map(|peer| peer.id).collect()
 }
@@ -254,7 +257,7 @@ impl ClientPort for RealDevices {
 
 impl Monitor for RealDevices {
     fn processor(&self) -> ProcessorUse {
-        // The loop never leaves its thread. Linux always has this clock.
+        // The event loop always runs on this thread, and this clock is always available on Linux.
         let ran = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
         let (runs, queued) = usage::waits_for_processor();
         let [ran, queued] = [ran.unwrap_or_default(), queued].map(|time| time.as_micros() as Time);
@@ -270,7 +273,8 @@ impl LogStore for RealDevices {
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
         match &mut self.files {
             Some(files) => files.log.write_in_thread(persist, commit),
-            // The next turn follows at once, without a thread or a system call in between.
+            // Without a disk, report the batch as synced. The next turn then follows immediately,
+            // with no thread switch or system call.
             None => self
                 .resources
                 .inbox
@@ -378,7 +382,8 @@ impl SnapshotStore for RealDevices {
 }
 
 impl Threads for RealDevices {
-    /// The runtime's own threads would keep the process from ending while a script runs.
+    /// Runs `task` on a dedicated thread. One of the runtime's blocking threads would keep the
+    /// process from exiting while a script runs.
     fn run(&mut self, task: Task) {
         let inbox = Arc::clone(&self.resources.inbox);
         let failed = task.not_run();

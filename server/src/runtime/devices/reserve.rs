@@ -1,5 +1,6 @@
-//! The file `reserve` keeps some room on a disk that has little left. When the log finds none, the file is
-//! emptied, and that room is only for deletes. So a store that has filled its disk can free itself.
+//! The `reserve` file sets aside space on a disk that is nearly full. When the log runs out of
+//! space, the file is truncated, and the freed space is only used for deletes. This lets a store
+//! recover from a full disk.
 
 use std::path::{Path, PathBuf};
 
@@ -20,14 +21,14 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// The reserve in a server's folder.
+    /// Opens the reserve in the server directory `dir`.
     pub(super) fn of(dir: &Path) -> Self {
         let length = length_of(&dir.join(FILE_NAME));
         Reserve { dir: dir.to_owned(), length, job: FileJob::default() }
     }
 
-    /// Spends it if it `is_needed`, and fills it if there is room. Returns whether it is spent. What fails is
-    /// tried again by a later call.
+    /// Releases the reserve if it `is_needed`, and otherwise refills it if there is space. Returns
+    /// whether the reserve is currently released. A failed operation is retried by a later call.
     pub(super) fn tend(&mut self, is_needed: bool) -> bool {
         self.length = self.job.poll().unwrap_or(self.length);
         let is_filled = self.length.is_some_and(|length| length > 0);
@@ -42,7 +43,8 @@ impl Reserve {
                 }
                 length_of(&path)
             });
-            // Other writes must be refused before the log gets the room.
+            // Report the reserve as used right away, so that other writes are refused before the
+            // log gets the space.
             if has_started && is_needed {
                 self.length = Some(0);
             }
@@ -55,7 +57,7 @@ fn length_of(path: &Path) -> Option<u64> {
     File::open_rw(path).and_then(|file| file.len()).ok()
 }
 
-/// Random bytes also take room on a disk that compresses.
+/// Fills the reserve with random bytes, which take up space even on a compressing file system.
 fn fill(path: &Path) {
     let mut bytes = vec![0_u8; RESERVE_BYTES as usize];
     rand::fill(&mut bytes[..]);

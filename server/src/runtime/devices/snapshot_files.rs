@@ -1,16 +1,16 @@
-//! The files of snapshots that travel to peers or to this server.
+//! File I/O for sending and receiving snapshots.
 //!
-//! Nothing here blocks the driver's thread. Threads of the runtime read chunks, and one more thread
-//! writes those that arrive.
+//! Nothing here blocks the driver's thread. The runtime's blocking threads read outgoing chunks,
+//! and a dedicated thread writes incoming ones.
 //!
-//! - **To a peer.** The file of a snapshot stays open while it is sent, so that a newer checkpoint
-//!   can take its name.
-//! - **To this server.** An arriving snapshot is written beside the keystore-file. It is only used
-//!   after it was read back and found whole. Then it is read once more, into the memory that the old
-//!   state has left. The part that has arrived survives a restart.
+//! - **Sending.** The snapshot file is kept open during the transfer, so that a newer checkpoint
+//!   can replace it in the meantime.
+//! - **Receiving.** An incoming snapshot is written next to the checkpoint, and is only used after
+//!   it has been read back and verified. It is then read a second time, into the memory freed by
+//!   dropping the old state. A partly received snapshot survives a restart.
 //!
-//! The writing thread ends before the server gives up its folder. Otherwise it might write there beside
-//! the next server, which may run in this process, too.
+//! The writer thread must exit before the server releases its directory. Otherwise, it could write
+//! there concurrently with the next server, which may run in the same process.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -31,13 +31,14 @@ use tokio::runtime::Handle;
 use crate::config::Arriving;
 use crate::runtime::inbox::Inbox;
 
-/// The interval for syncing an arriving snapshot, so that there is no long sync at its end.
+/// The number of bytes after which an incoming snapshot is synced, to avoid one long sync at the
+/// end.
 const SYNC_EVERY_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The pause before a transfer starts anew after the disk was full.
+/// The delay before a transfer restarts after a write has failed, such as on a full disk.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// While a whole snapshot waits for room, its thread looks this often whether the server ends.
+/// How often the writer thread checks for shutdown while it waits for the old state to be freed.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A checkpoint that is being sent.
@@ -48,20 +49,21 @@ struct Outgoing {
     size: u64,
 }
 
-/// Work on the file of an arriving snapshot.
+/// A task for the thread that writes incoming snapshots.
 enum Work {
     Write(Chunk),
     Remove,
 }
 
 pub(crate) struct SnapshotFiles {
-    /// The keystore-file.
+    /// The path of the checkpoint file.
     path: PathBuf,
     inbox: Arc<Inbox>,
-    /// The open snapshot of each peer. It is missing while a thread reads from it.
+    /// The open snapshot for each peer. An entry is taken out of the map while a thread reads from
+    /// it.
     outgoing: Arc<Mutex<BTreeMap<NodeId, Outgoing>>>,
     writer: Option<Writer>,
-    /// The writer is to end.
+    /// Tells the writer thread to exit.
     stops: Arc<AtomicBool>,
     arrival: Arc<Arrival>,
 }
@@ -77,7 +79,7 @@ impl Drop for SnapshotFiles {
         self.stops.store(true, Ordering::Relaxed);
         if let Some(Writer { queue, thread }) = self.writer.take() {
             drop(queue);
-            // After a panic there, the next server checks what has arrived.
+            // Ignore a panic in the thread, since the next server verifies the partial file.
             let _ = thread.join();
         }
     }
@@ -97,7 +99,7 @@ impl Arrival {
     }
 }
 
-/// The path of a snapshot until it is whole.
+/// Returns the path at which an incoming snapshot is stored until it is complete.
 pub(crate) fn side_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".incoming");
@@ -110,14 +112,14 @@ impl SnapshotFiles {
         SnapshotFiles { path, inbox, outgoing, writer, stops, arrival }
     }
 
-    /// The progress of the arriving snapshot. `None`: there is none.
+    /// Returns the progress of the incoming snapshot, if there is one.
     pub(crate) fn arriving(&self) -> Option<Arriving> {
         let bytes = self.arrival.bytes.load(Ordering::Relaxed);
         let permille = self.arrival.permille.load(Ordering::Relaxed);
         (bytes > 0).then_some(Arriving { bytes, permille })
     }
 
-    /// Reads a chunk for `peer`; [`Input::ChunkRead`] follows.
+    /// Reads a chunk for `peer` in the background, and then sends [`Input::ChunkRead`].
     pub(crate) fn read(&self, peer: NodeId, index: Index, offset: u64) {
         let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
         let outgoing = Arc::clone(&self.outgoing);
@@ -144,14 +146,14 @@ impl SnapshotFiles {
         }
     }
 
-    /// Removes an abandoned snapshot. It only takes room, so if this fails, the next attempt is
-    /// soon enough.
+    /// Removes an abandoned snapshot. The file only wastes space, so a failure is left for the next
+    /// attempt.
     pub(crate) fn remove_leftover(&mut self) {
         let _ = self.send(Work::Remove);
     }
 
-    /// Writes a chunk that has arrived; [`Input::ChunkWritten`] follows, or [`Input::Arrived`]
-    /// after the last one.
+    /// Writes a received chunk in the background, and then sends [`Input::ChunkWritten`], or
+    /// [`Input::Arrived`] after the last chunk.
     pub(crate) fn write(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
         let index = meta.index;
         if let Err(error) = self.send(Work::Write(Chunk { meta, offset, data, done })) {
@@ -194,15 +196,15 @@ fn read_chunk(
     let open = match open {
         Some(open) => open,
         None => {
-            // The whole checkpoint is verified before any part of it is sent, so that no damaged
-            // one becomes a snapshot.
+            // Verify the whole checkpoint before sending any of it, so that a damaged file is never
+            // sent as a snapshot.
             let mut file = File::open(path).map_err(failed)?;
             let size = file.len().map_err(failed)?;
             let meta = keystore_file::verify(path, &mut file, size)?;
             Outgoing { file: Arc::new(file), meta, size }
         }
     };
-    // If this is another snapshot than requested, it is sent from its beginning.
+    // If this is not the requested snapshot, send it from the beginning.
     let offset = if open.meta.index == index { offset } else { 0 };
     let end = open.size.min(offset.saturating_add(CHUNK_BYTES)).max(offset);
     let mut data = Vec::new();
@@ -216,15 +218,15 @@ fn read_chunk(
     Ok((open, Chunk { meta, offset, data, done }))
 }
 
-/// The file of an arriving snapshot.
+/// The state of the thread that writes an incoming snapshot to its temporary file.
 struct Side {
     path: PathBuf,
     open: Option<Incoming>,
     stops: Arc<AtomicBool>,
     arrival: Arc<Arrival>,
-    /// The error of the last snapshot, if it was given up and none has arrived since.
+    /// The error for which the last snapshot was abandoned, until one is received successfully.
     given_up: Option<String>,
-    /// That of the server's loop.
+    /// The runtime of the server's event loop.
     runtime: Option<Handle>,
 }
 
@@ -236,7 +238,7 @@ struct Incoming {
     growth: Growth,
 }
 
-/// A file that can be read until the server ends.
+/// A file whose reads fail once the server is shutting down.
 struct Reading<'a> {
     file: File,
     stops: &'a AtomicBool,
@@ -278,7 +280,7 @@ impl Side {
                     let arrived = Arrived { meta, next_offset, keystore };
                     inbox.push(Input::Arrived(Box::new(arrived)));
                 }
-                // What has arrived stays for the next start.
+                // Keep the received data for the next start.
                 Err(_) if self.stops.load(Ordering::Relaxed) => return,
                 Err(error) => {
                     let next_offset = self.give_up(index, &error, Duration::ZERO);
@@ -313,7 +315,7 @@ impl Side {
         Ok(open.length)
     }
 
-    /// Continues the same snapshot after a restart, with the part that had arrived.
+    /// Reopens the partial file after a restart, if it belongs to the same snapshot.
     fn resume(&self, meta: &SnapshotMeta) -> io::Result<Option<Incoming>> {
         let Some((found, length)) = keystore_file::verified_prefix(&self.path) else {
             return Ok(None);
@@ -328,8 +330,8 @@ impl Side {
         Ok(Some(Incoming { meta, file, length, synced: 0, growth }))
     }
 
-    /// Checks the whole snapshot, makes it durable, and reads it once the old state is freed. It has
-    /// not replaced any file yet.
+    /// Verifies the complete snapshot, syncs it, and loads it once the old state has been freed.
+    /// This does not replace the checkpoint yet.
     fn load(&mut self, meta: &SnapshotMeta, inbox: &Inbox) -> Result<Keystore, String> {
         let Some(open) = self.open.take() else { return Err("nothing has arrived".to_owned()) };
         self.arrival.note(0, 0);
@@ -350,8 +352,9 @@ impl Side {
         read.map(|(keystore, _)| keystore).map_err(|error| error.to_string())
     }
 
-    /// Frees the items of a state on the loop's thread, a group at a time. The allocator gives a page to
-    /// other threads only once the thread that has filled it finds it empty.
+    /// Frees the items of the old state on the event loop's thread, one group at a time. The
+    /// allocator only makes a page available to other threads once the thread that filled it finds
+    /// it empty.
     fn free(&self, old: Keystore) {
         let Some(runtime) = self.runtime.as_ref().filter(|_| !old.is_half_applied()) else {
             return;
@@ -369,7 +372,7 @@ impl Side {
         self.wait_for(&freed);
     }
 
-    /// `None` if the sender is gone, or the server ends.
+    /// Waits for a value. Returns `None` if the sender is dropped or the server shuts down.
     fn wait_for<T>(&self, answer: &mpsc::Receiver<T>) -> Option<T> {
         loop {
             match answer.recv_timeout(LOOK_EVERY) {
@@ -390,7 +393,7 @@ impl Side {
         }
         self.open = None;
         self.arrival.note(0, 0);
-        // Make room again if the snapshot has filled the disk.
+        // Free the space, in case the snapshot filled the disk.
         let _ = files::remove_file(&self.path);
         std::thread::sleep(pause);
         0
@@ -405,7 +408,7 @@ mod tests {
     use crate::runtime::inbox::{Arrival, Share};
     use state::keystore::KeystoreLimits;
 
-    /// The next event for the server.
+    /// Waits for the next input to the server.
     fn next(inbox: &Inbox) -> Input {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(inbox.wait());
@@ -417,7 +420,7 @@ mod tests {
         }
     }
 
-    /// Writes a checkpoint to `path`, and returns it.
+    /// Writes a checkpoint to `path`, and returns its metadata and bytes.
     fn snapshot(path: &Path) -> (SnapshotMeta, Vec<u8>) {
         let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
         let meta = SnapshotMeta { index: 7, term: 1, membership };
@@ -440,7 +443,7 @@ mod tests {
         let Input::Arrived(arrived) = next(&inbox) else { panic!("it is read") };
         assert_eq!((arrived.meta, arrived.keystore.applied()), (meta.clone(), 7));
 
-        // A damaged one costs the server nothing.
+        // A damaged snapshot is rejected before the server releases its state.
         let mut damaged = data;
         let middle = damaged.len() / 2;
         damaged[middle] ^= 1;

@@ -1,7 +1,8 @@
-//! Threads for the overlapping syncs of a slow disk.
+//! Threads that overlap the log syncs on a slow disk.
 //!
-//! **Invariant.** Batches of log writes are reported in their order, and none after one whose sync
-//! has failed. For that, each thread waits with its report until the previous batch is reported.
+//! **Invariant.** Batches are reported as durable in order, and never after a batch whose sync
+//! failed. To ensure this, each thread waits until the previous batch has been reported before it
+//! reports its own.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,13 +18,13 @@ use storage::log_file::{LogFile, PendingSync};
 
 use crate::runtime::inbox::Inbox;
 
-/// The most syncs at a time.
+/// The maximum number of concurrent syncs.
 const THREADS: usize = 8;
-/// Syncs overlap if even the fastest take this long. On a faster disk, smaller batches would only
-/// cost CPU time.
+/// Syncs are overlapped if even the fastest recent sync took this long. On a faster disk, the
+/// smaller batches would only cost CPU time.
 const SLOW: Duration = Duration::from_micros(800);
-/// The least and the most time between the starts of two syncs. Disks in clouds often allow no more
-/// than 3,000 operations a second.
+/// The minimum and maximum time between the starts of two syncs. Cloud disks often allow no more
+/// than 3,000 operations per second.
 const SPACING: (Duration, Duration) = (Duration::from_micros(350), Duration::from_millis(5));
 
 struct Order {
@@ -35,7 +36,7 @@ struct Order {
     _next: Sender<()>,
 }
 
-/// What the threads share.
+/// The state shared by the sync threads.
 struct Shared {
     log: Arc<Mutex<LogFile>>,
     inbox: Arc<Inbox>,
@@ -77,7 +78,8 @@ impl Syncers {
         Syncers { shared, threads: Vec::new(), begun: 0, newest: mpsc::channel().1 }
     }
 
-    /// The time from the start of one sync to that of the next. `None`: they should not overlap.
+    /// Returns the time to leave between the starts of two syncs, or `None` if syncs should not
+    /// overlap.
     pub(super) fn spacing(&self) -> Option<Duration> {
         let fastest = Duration::from_micros(self.shared.fastest_us.load(Relaxed));
         (fastest >= SLOW).then(|| (fastest / THREADS as u32).clamp(SPACING.0, SPACING.1))

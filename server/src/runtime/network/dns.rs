@@ -1,8 +1,8 @@
-//! Looks up names whose addresses may change.
+//! Resolves host names whose addresses may change, such as that of a restarted container.
 //!
-//! A server looks its load balancers up for each new link. They tell it where the other servers are.
-//! In a fixed cluster there are none, so each server looks the others up now and then. A container,
-//! for example, may have another address after each start.
+//! A server resolves the names of its load balancers for each new link, and learns the other
+//! servers' addresses from them. A fixed cluster has no load balancers, so each server periodically
+//! resolves the other servers' names itself.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use tokio::sync::oneshot;
 use crate::config::FixedCluster;
 use crate::runtime::inbox::Inbox;
 
-/// The least time between two lookups of a name.
+/// The minimum time between two lookups of a name.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// The longest wait for a lookup. A later result is kept for the next call.
+/// The maximum time to wait for a lookup. A result that arrives later is kept for the next call.
 const WAIT: Duration = Duration::from_millis(100);
 
 /// The interval of the lookups in a fixed cluster.
@@ -33,14 +33,15 @@ fn look_up(remote: &Remote) -> oneshot::Receiver<Vec<SocketAddr>> {
         return found;
     }
     let remote = remote.clone();
-    // The runtime would wait for a thread of its own at the end, however long the system looks.
+    // Use a dedicated thread. The runtime would wait for its own blocking threads at shutdown,
+    // however long the lookup takes.
     let thread = std::thread::Builder::new().name("names".to_owned());
     let _ = thread.spawn(move || sender.send(remote.addresses()));
     found
 }
 
-/// The repeated lookups of one name. They take five seconds each while a name server is down, so the
-/// caller goes on with the addresses that it has.
+/// Repeated background lookups of one name. Each takes five seconds while a name server is down, so
+/// the caller continues with the addresses that it already has.
 #[derive(Default)]
 pub(crate) struct Lookups {
     pending: Option<oneshot::Receiver<Vec<SocketAddr>>>,
@@ -48,7 +49,8 @@ pub(crate) struct Lookups {
 }
 
 impl Lookups {
-    /// The addresses of `remote`, if a lookup has ended since the last call.
+    /// Returns the addresses of `remote` if a lookup has finished since the last call, and starts a
+    /// new lookup when one is due.
     pub(crate) async fn poll(&mut self, remote: &Remote) -> Option<Vec<SocketAddr>> {
         if self.pending.is_none() && self.started.is_none_or(|at| at.elapsed() > LOOK_UP_EVERY) {
             self.started = Some(Instant::now());
@@ -60,7 +62,8 @@ impl Lookups {
     }
 }
 
-/// Tells the replica again and again where the other members of its fixed cluster are.
+/// Periodically resolves the other members of a fixed cluster, and sends their addresses to the
+/// replica.
 pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
     let FixedCluster { id: own, members, named, .. } = cluster;
     let others = named.into_iter().filter(|named| named.id != own);

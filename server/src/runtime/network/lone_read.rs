@@ -1,14 +1,15 @@
-//! Reads that a load balancer sends as datagrams, because it has nothing else under way.
+//! Deduplicates *lone reads*, which a load balancer sends as datagrams when it has nothing else in
+//! flight.
 //!
-//! A short reply returns in the same way. Either may be lost, so the load balancer repeats the read
-//! once by a lane. The read is still executed only once:
+//! A short reply is also sent as a datagram. Either datagram may be lost, so the load balancer
+//! retransmits the read once on a reliable lane. The read is still executed only once:
 //!
-//! | the repetition finds that the read | so |
+//! | State of the read when the retransmission arrives | Action |
 //! | --- | --- |
-//! | has not arrived | it is executed, and answered by a lane |
-//! | is being executed | it will be answered by a lane |
-//! | was answered by a datagram | that frame is sent again by a lane |
-//! | was answered by a lane | nothing is done |
+//! | not received | execute it, and reply on a lane |
+//! | being executed | reply on a lane when it finishes |
+//! | answered by datagram | resend that reply on a lane |
+//! | answered on a lane | nothing |
 
 use bytes::Bytes;
 
@@ -16,9 +17,9 @@ use bytes::Bytes;
 #[derive(Default)]
 pub(crate) struct LoneRead {
     number: u64,
-    /// Whether the load balancer will still repeat it if the reply is lost.
+    /// Whether the load balancer will still retransmit the read if the reply is lost.
     may_lose_reply: bool,
-    /// The frame with its reply, if that may have been lost.
+    /// The reply frame, if it was sent as a datagram and so may have been lost.
     reply: Option<Bytes>,
 }
 
@@ -31,7 +32,7 @@ pub(crate) enum Treatment {
 }
 
 impl LoneRead {
-    /// Takes the read `number`, or its repetition. These may arrive in any order.
+    /// Handles read `number` or its retransmission, which may arrive in either order.
     pub(crate) fn arrives(&mut self, number: u64, is_repetition: bool) -> Treatment {
         if number > self.number {
             *self = LoneRead { number, may_lose_reply: !is_repetition, reply: None };
@@ -44,12 +45,12 @@ impl LoneRead {
         self.reply.take().map_or(Treatment::Ignore, Treatment::Answer)
     }
 
-    /// Whether the reply to batch `number` may go as a datagram.
+    /// Returns whether the reply to batch `number` may be sent as a datagram.
     pub(crate) fn may_lose(&self, number: u64) -> bool {
         self.may_lose_reply && self.number == number
     }
 
-    /// Keeps the frame that has left as a datagram.
+    /// Stores a reply that was sent as a datagram, so that it can be resent.
     pub(crate) fn keep(&mut self, reply: Bytes) {
         self.reply = Some(reply);
     }

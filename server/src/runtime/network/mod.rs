@@ -1,4 +1,4 @@
-//! The real links: to peers, load balancers and operators.
+//! The server's links to peers, load balancers and operators.
 
 pub(super) mod dns;
 pub(super) mod lone_read;

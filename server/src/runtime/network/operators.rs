@@ -1,5 +1,6 @@
-//! Links of operators to this server. They ask for a backup, or give orders where the cluster has no
-//! load balancer. Nodes use such links to have each other write their hosts' files.
+//! Handles links from operators, who request backups, or send orders in a cluster without load
+//! balancers. Nodes also use these links to ask each other to update their hosts' configuration
+//! files.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use transport::{Endpoint, Lane, Link};
 
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 
-/// Waits for the requests of the operator `who` on this link.
+/// Starts handling the requests of the operator `who` on `link`.
 pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Access>) {
     let access = Arc::clone(access);
     let backups = Arc::clone(inbox);
@@ -40,7 +41,7 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Ac
     });
 }
 
-/// Tells an operator the outcome of its order.
+/// Sends the outcome of an order to the operator.
 pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
     let json = ToServer::Operated(outcome).to_json().into_bytes();
     if let Err(error) = link.send(Lane::Control, &json) {
@@ -48,7 +49,7 @@ pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
     }
 }
 
-/// The members in this server's reports, with the endpoint that has its key.
+/// Implements `Servers` using the members in this server's reports and its endpoint's cluster key.
 pub(crate) struct Members(pub(crate) watch::Receiver<Report>, pub(crate) Endpoint);
 
 impl Servers for Members {

@@ -1,9 +1,9 @@
-//! Registers this server with its load balancers, and sends them reports.
+//! Registers this server with its load balancers and sends them reports.
 //!
-//! There is one task for each load balancer. It dials, reports at once, and then after each change
-//! and each [`REPORT_INTERVAL`]. If the link is lost, it dials again. A load balancer that was
-//! given by name may have another address by then, so the name is looked up again. The load
-//! balancer's messages go to the server's inbox. An unreachable load balancer holds nothing up.
+//! Each load balancer has its own task, so an unreachable one delays nothing else. The task
+//! connects, sends a report immediately, and sends another after each change and at least every
+//! [`REPORT_INTERVAL`]. If the link is lost, it reconnects, resolving the load balancer's name
+//! again in case the address has changed. Messages from the load balancer go to the server's inbox.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,28 +32,30 @@ use super::lone_read::Treatment;
 use crate::config::{Progress, ProgressFn};
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
 
-/// Pause after a link was lost or an attempt failed.
+/// The delay before reconnecting after a lost link or a failed attempt.
 const REDIAL_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pause if the node that answers is no load balancer, or refuses this server. A load balancer that
-/// starts at that address must still hear from the members within its first second.
+/// The delay before reconnecting if the node is not a load balancer, or refuses this server. It is
+/// short enough that a load balancer starting at that address hears from the members within its
+/// first second.
 const REFUSED_PAUSE: Duration = Duration::from_millis(400);
 
-/// Pause if a load balancer turns out to be known by another address, too.
+/// The delay before reconnecting to a load balancer that is already connected under another
+/// address.
 const KNOWN_PAUSE: Duration = Duration::from_secs(5);
 
-/// If a name has several addresses, each is dialled this long after the one before. Otherwise a
-/// load balancer with two of them would get two links.
+/// The delay between dialing successive addresses of one name. Without it, a load balancer with two
+/// addresses would get two links.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The command that starts this server is told when a load balancer has not answered for this long.
-/// That is a little less than the five seconds after which `addsrv` gives up.
+/// How long a load balancer may be unreachable before this is reported to the command that started
+/// the server. This is slightly less than the five seconds after which `addsrv` gives up.
 const TELL_AFTER: Duration = Duration::from_millis(4000);
 
-/// How late the replica's regular report may be before the last report is sent again.
+/// How late the replica's periodic report may be before the previous report is resent.
 const LATE: Duration = Duration::from_millis(10);
 
-/// The number of links to load balancers so far. It gives each link its number.
+/// The counter from which links to load balancers get their numbers.
 static LINKS: AtomicU64 = AtomicU64::new(0);
 
 struct LbReceiver {
@@ -90,8 +92,8 @@ impl LbReceiver {
         self.inbox.push(Arrival::Routed { link: Arc::clone(&self.link), frame });
     }
 
-    /// Takes a load balancer's question about its mandate, or a lone read. A lone read is executed
-    /// only once, even if it arrives again.
+    /// Handles a load balancer's mandate question or lone read. A lone read is executed only once,
+    /// even if it is retransmitted.
     fn route_once(&self, frame: Bytes, is_repetition: bool) {
         let Some(number) = number_of_requests(&frame) else { return self.route(frame) };
         let treatment = locked(&self.link.lone_read).arrives(number, is_repetition);
@@ -146,21 +148,22 @@ pub(crate) struct Lb {
     /// If this load balancer was introduced by another: the current addresses of the load balancers
     /// in the server's own list. Otherwise empty.
     pub(crate) listed: Vec<watch::Receiver<Vec<SocketAddr>>>,
-    /// Only one load balancer in a server's list may found a cluster: [`crate::config::founder`].
+    /// Whether this is the one load balancer in the server's list that may found a cluster. See
+    /// [`crate::config::founder`].
     pub(crate) may_found: bool,
     /// The file with this server's cluster key, which the load balancer must have as well.
     pub(crate) key_file: PathBuf,
     /// The load balancers that this server has links to.
     pub(crate) linked: Linked,
-    /// Whether the server lists further load balancers.
+    /// Whether the server's list contains other load balancers.
     pub(crate) has_others: bool,
     /// Set if this process has a load balancer, which may be this one.
     pub(crate) direct: Option<Arc<Direct>>,
 }
 
-/// The load balancer processes that this server has a link to. The list detects duplicates: a load
-/// balancer that is known by name may also be introduced by its address, and two links to it would
-/// replace each other for ever.
+/// The load balancer processes to which this server has a link, used to detect duplicates. A load
+/// balancer that is listed by name may also be introduced by its address, and two links to it would
+/// keep replacing each other.
 #[derive(Clone, Default)]
 pub(crate) struct Linked(Arc<Mutex<Vec<LinkedLb>>>);
 
@@ -229,8 +232,7 @@ pub(crate) async fn keep_registered(
         let to_dial = addresses.borrow().clone();
         let mut pause = REDIAL_PAUSE;
         match dial(&endpoint, &to_dial, answered.elapsed()).await {
-            // A load balancer that does not know standbys would have this server admitted as a
-            // voter.
+            // A load balancer that predates standbys would have this server admitted as a voter.
             Ok((_, link, hello))
                 if reports.borrow().info.standby && hello.versions.newest < STANDBYS =>
             {
@@ -248,9 +250,9 @@ pub(crate) async fn keep_registered(
                 remote.note(at);
                 inbox.push(Arrival::LbMoved(Box::new(remote.clone())));
             }
-            // The load balancer already has a link. A registration by address gives way to that
-            // link. One by name replaces it after a while, as the other name may be the stale one,
-            // and is looked up only for a new link.
+            // This load balancer already has a link. A registration by address yields to that link.
+            // A registration by name replaces it after a while, because the other name may be stale
+            // and is only resolved again for a new link.
             Ok((_, link, Hello { from: Party::LoadBalancer { process, .. }, .. }))
                 if linked.has(process)
                     && (remote.host().is_empty()
@@ -289,7 +291,7 @@ pub(crate) async fn keep_registered(
                 report_while_open(&link, may_found, &linked, &mut reports, &mut messages).await;
                 link.close("this server cannot report");
                 linked.remove_closed();
-                // A link that has replaced this one has set its own receiver.
+                // Do not clear the receiver if a newer link to the same process has set its own.
                 direct.filter(|_| !linked.has(process)).inspect(|it| it.set_server(None));
                 answered = Instant::now();
             }
@@ -320,7 +322,7 @@ fn knows_no_cluster(report: &Report) -> bool {
     report.member.is_none() && report.heard_of.is_none()
 }
 
-/// Dials all addresses until one answers, and returns that address with its link.
+/// Dials all `addresses` with staggered starts, and returns the first that connects, with its link.
 async fn dial(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
@@ -347,8 +349,8 @@ async fn dial(
     Err(errors)
 }
 
-/// The reason why a load balancer that answers will never accept this server. `None`: it is worth
-/// trying again.
+/// Returns an explanation if `error` means that the load balancer will never accept this server, or
+/// `None` if a retry may succeed.
 fn refusal(error: &ConnectError, key_file: &Path) -> Option<String> {
     match error {
         ConnectError::DifferentKey { addr, fingerprint } => Some(format!(

@@ -1,4 +1,4 @@
-//! The way back for replies to forwarded batches, and refusals by a server that ends.
+//! Sends replies to forwarded batches, and rejects batches while a server shuts down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::runtime::inbox::{Arrival, LbLink};
 pub(crate) struct ForwardOrigin {
     pub(crate) link: Link,
     pub(crate) number: u64,
-    /// Set if the batch is a lone read of this load balancer.
+    /// Set if the batch is a lone read (a single read sent as a datagram) from this load balancer.
     pub(crate) lone_of: Option<Arc<LbLink>>,
     pub(crate) counters: Arc<Counters>,
-    /// When the batch has arrived.
+    /// The time at which the batch arrived.
     pub(crate) arrived: Instant,
 }
 
@@ -52,11 +52,11 @@ impl Finish for ForwardOrigin {
     }
 }
 
-/// The pause before a refusal is tried again on a link without room.
+/// The delay before retrying a rejection on a link whose send queue is full.
 const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
-/// Sends the replies to a forwarder's batch `number`. Large ones have their own lane. Otherwise, a
-/// client that asks for a counter would wait for all the megabytes that others have asked for.
+/// Sends the replies to a forwarder's batch `number`. Large replies use a separate lane, so that a
+/// small reply does not wait behind megabytes that other clients requested.
 fn answer(link: &Link, number: u64, answered: BatchAnswer) {
     let (lane, sent) = if answered.replies.len() <= SMALL_BYTES {
         let encode = |out: &mut BytesMut| answered.encode(number, out);
@@ -80,14 +80,14 @@ fn answer_lone(lb: &LbLink, number: u64, answered: BatchAnswer) {
     }
     let mut frame = BytesMut::with_capacity(bytes);
     answered.encode(number, &mut frame);
-    // A failure is like a loss: the load balancer repeats the read.
+    // A failure is handled like a lost datagram: the load balancer retransmits the read.
     let _ = lb.link.send_unreliably(Lane::Urgent, |out| out.extend_from_slice(&frame));
     read.keep(frame.freeze());
 }
 
-/// Handles an answer that was not sent. If the link is lost, the forwarder notices that. If the lane
-/// only has no room, the forwarder gets a refusal as soon as there is some, and asks again. A write
-/// that was executed still takes effect once.
+/// Handles a reply that could not be sent. If the link is lost, the forwarder notices by itself. If
+/// the lane is merely full, this sends a rejection as soon as there is space, and the forwarder
+/// resends the batch. A write that was already executed still takes effect only once.
 fn refuse_later(link: &Link, lane: Lane, number: u64, why: Rejection, error: SendError) {
     tracing::debug!(remote = %link.remote(), %error, "an answer to a forwarder was lost");
     if error == SendError::Full {
@@ -106,7 +106,7 @@ fn refuse_later(link: &Link, lane: Lane, number: u64, why: Rejection, error: Sen
 pub(crate) struct LbLinks(BTreeMap<u64, Arc<LbLink>>);
 
 impl LbLinks {
-    /// Notes the link of a request.
+    /// Remembers the link on which a request arrived.
     pub(crate) fn note(&mut self, lb: Arc<LbLink>) {
         self.0.entry(lb.number).or_insert(lb);
     }
@@ -115,7 +115,8 @@ impl LbLinks {
         self.0.get(&number).map(|lb| &lb.link)
     }
 
-    /// The sender of a batch, if that is a lone read whose reply may go as a datagram.
+    /// Returns the sender of batch `id`, if the batch is a lone read whose reply may be sent as a
+    /// datagram.
     pub(crate) fn lone_of(&self, id: ForwardId) -> Option<Arc<LbLink>> {
         let Forwarder::LoadBalancer(link) = id.from else { return None };
         self.0.get(&link).filter(|lb| locked(&lb.lone_read).may_lose(id.number)).cloned()
@@ -126,10 +127,10 @@ impl LbLinks {
     }
 }
 
-/// The time that load balancers may need to learn of another leader, or of a goodbye.
+/// The time allowed for load balancers to learn of a new leader, or of this server's shutdown.
 const NEWS: Duration = Duration::from_millis(25);
 
-/// Tells a load balancer that its batch was not executed, if `event` is one.
+/// If `event` is a batch from a load balancer, replies that it was not executed.
 pub(crate) fn refuse(event: &Arrival) {
     let (link, refusal) = match event {
         Arrival::Routed { link, frame } => (&link.link, pending_member::refusal(frame)),
@@ -144,8 +145,8 @@ pub(crate) fn refuse(event: &Arrival) {
 }
 
 impl Resources {
-    /// Refuses batches from load balancers until they know that this server ends. A batch without
-    /// an answer would have an unknown outcome.
+    /// Rejects batches from load balancers until they have had time to learn of this server's
+    /// shutdown. A batch that got no reply would have an unknown outcome.
     pub(crate) async fn refuse_routed(&self) {
         let until = tokio::time::Instant::now() + NEWS;
         let mut events = Vec::new();
@@ -158,8 +159,8 @@ impl Resources {
         }
     }
 
-    /// Refuses the batches that load balancers have sent so far, because this server starts anew.
-    /// That may take long, and the links stay open meanwhile.
+    /// Rejects the queued batches from load balancers before the server rejoins under a new id.
+    /// Rejoining may take a long time, during which the links stay open.
     pub(crate) fn refuse_routed_so_far(&self) {
         self.inbox.take_routed().iter().for_each(refuse);
     }
@@ -195,7 +196,7 @@ mod tests {
         fn closed(&self, _: String) {}
     }
 
-    /// A server's link to a forwarder that reads nothing until it is started.
+    /// Creates a link from a server to a forwarder that reads nothing until it is started.
     async fn link() -> (Link, Link, [Endpoint; 2]) {
         let (server, forwarder) = (endpoint("server"), endpoint("forwarder"));
         let address = forwarder.local_addr().unwrap();
@@ -203,7 +204,7 @@ mod tests {
         (dialled.unwrap().0, accepted.unwrap().0, [server, forwarder])
     }
 
-    /// The first `count` answers that the forwarder gets.
+    /// Starts the forwarder, and returns the first `count` replies that it receives.
     async fn answers(link: &Link, count: usize) -> Vec<(u64, ForwardReply)> {
         let (sender, mut frames) = mpsc::unbounded_channel();
         link.start(Arc::new(Forwarder(sender)));
@@ -228,7 +229,7 @@ mod tests {
         test_clock::start();
         for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
             let (to, from, _endpoints) = link().await;
-            // Not even a refusal finds room.
+            // Fill the lane, so that not even a rejection fits.
             for bytes in [1 << 20, 1 << 10, 1] {
                 while to.send(lane, &vec![0; bytes]).is_ok() {}
             }
@@ -247,7 +248,8 @@ mod tests {
         }
         answer(&to, 50, replies(&small));
         let answers = answers(&from, 51).await;
-        // It may have to wait for what the lane has under way, but not for the queue.
+        // The small reply may wait for data already in flight, but not for the queued large
+        // replies.
         let place = answers.iter().position(|(number, _)| *number == 50).unwrap();
         assert!(place <= 4, "{place} large answers came first");
         assert_eq!(answers[place].1, ForwardReply::Done(small.into()));

@@ -17,7 +17,7 @@ use transport::{Endpoint, Lane, Link, Receive};
 
 use crate::runtime::inbox::{Arrival, Inbox};
 
-/// A link stays open for this long, because a close would discard a claim that is under way.
+/// How long a link is kept open, because closing it would discard a claim that is still in flight.
 const OPEN_FOR: Duration = Duration::from_secs(1);
 
 struct ClaimReceiver {
@@ -37,13 +37,13 @@ impl Receive for ClaimReceiver {
     fn closed(&self, _reason: String) {}
 }
 
-/// The cluster of the server that has sent `hello`, if it is a rival of `own`.
+/// Returns the cluster of the server that sent `hello`, if it is a rival of `own`.
 pub(crate) fn rival_in(hello: &Hello, own: ClusterId) -> Option<ClusterId> {
     let Party::Member { cluster, .. } = hello.from else { return None };
     cluster.is_rival_of(own).then_some(cluster)
 }
 
-/// Dials `address` once, and passes the link on if a rival of `own` answers.
+/// Dials `address` once, and hands the link to the server if the peer belongs to a rival of `own`.
 pub(crate) async fn seek(
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
@@ -65,7 +65,7 @@ pub(crate) async fn exchange(link: Link, own: Claim, inbox: Arc<Inbox>) {
     link.close("this server belongs to a rival cluster");
 }
 
-/// Tells the surviving rival at `address` what this server had when it gave way.
+/// Sends this server's final claim to the surviving rival at `address`, after yielding to it.
 pub(crate) async fn concede(endpoint: &Endpoint, address: SocketAddr, own: Claim) {
     match endpoint.connect_with_timeout(address, PROBE_TIMEOUT).await {
         Ok((link, _)) => {

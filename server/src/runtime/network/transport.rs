@@ -1,11 +1,12 @@
-//! Links to the other servers.
+//! Manages the links to the other servers.
 //!
-//! Each pair of servers shares one link, so that acknowledgements travel with the data of the other
-//! direction. [`replica::control::network`] decides which of the two dials. It dials until there is a link.
+//! Each pair of servers shares one link, so that acknowledgements can piggyback on data in the
+//! other direction. [`replica::control::network`] decides which of the two dials, and that server
+//! keeps dialing until there is a link.
 //!
-//! A new link replaces an older one to the same peer, since a peer only dials when it has lost its
-//! link. If both servers dial at once, each may keep the link that the other one closes. Then the
-//! server with the smaller id dials again at once, and the other one waits.
+//! A new link replaces an older one to the same peer, because a peer only dials after losing its
+//! link. If both servers dial at once, each may keep the link that the other closes. The server
+//! with the smaller id then redials immediately, while the other waits.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,18 +27,18 @@ use transport::{Endpoint, Lane, Link, Receive};
 
 use crate::runtime::inbox::{Arrival, Inbox};
 
-/// Pause after a link was lost.
+/// The delay before redialing after a link was lost.
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 
-/// The longest pause after something other than the peer was found at its address.
+/// The maximum delay before redialing an address at which a different node was found.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// A snapshot chunk is sent again if it left this long ago, over a link that works, and has no
-/// answer.
+/// How long after its transmission on a working link an unacknowledged snapshot chunk may be
+/// resent.
 const REPEAT_CHUNK_AFTER: Duration = Duration::from_secs(2);
 
-/// The number of links so far in this process. It gives each link its number, so that late frames
-/// of a closed link do not count for a new one, even if this server has another id by then.
+/// The counter from which links get their numbers. It is process-wide, so that late frames from a
+/// closed link are never attributed to a new link, even after this server has changed its id.
 static LINKS: AtomicU64 = AtomicU64::new(1);
 
 /// The identity of this server, for checks of incoming links.
@@ -53,14 +54,15 @@ pub(crate) struct Transport {
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
     gate: Gate,
-    /// The addresses of the members in force, including this server.
+    /// The addresses of the current members, including this server.
     addresses: BTreeMap<NodeId, SocketAddr>,
-    /// The members' addresses as told by a load balancer, which knows better while there is no
-    /// leader. A link counts for the server that answers there, whichever this server was looking
-    /// for.
+    /// The members' addresses according to a load balancer, which may be more recent while there is
+    /// no leader. A link is attributed to whichever server answers, regardless of which one was
+    /// dialed.
     whereabouts: BTreeMap<NodeId, SocketAddr>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Whether frames from a peer are lost. Only programs that embed a server cut links, in tests.
+    /// Returns whether to drop the frames from a peer. Only the tests of programs that embed a
+    /// server cut links.
     is_cut_from: Option<CutFrom>,
 }
 
@@ -68,8 +70,8 @@ type CutFrom = Box<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 #[derive(Default)]
 struct Peer {
-    /// Whether the membership has listed the peer. It may have dialled before this server heard of
-    /// it.
+    /// Whether the peer has appeared in the membership. A peer may connect before this server has
+    /// learned of it.
     is_known: bool,
     link: Option<(u64, Link)>,
     /// The task that dials the peer, and the address that it dials.
@@ -82,9 +84,10 @@ struct Peer {
 struct SentChunk {
     /// The link, the snapshot's index and the chunk's offset.
     what: (u64, Index, u64),
-    /// The chunk leaves before the link has sent this many bytes in total.
+    /// The value of the link's sent-bytes counter below which the chunk cannot have been fully
+    /// sent.
     leaves_at: u64,
-    /// The last time at which the chunk had not left yet.
+    /// The last time at which the chunk was known to be not yet fully sent.
     waits_since: Instant,
 }
 
@@ -116,7 +119,7 @@ impl Transport {
         Transport { me, endpoint, inbox, gate, addresses, whereabouts, peers, is_cut_from }
     }
 
-    /// Loses all frames from the peers for which `is_cut_from` returns true.
+    /// Drops all frames from the peers for which `is_cut_from` returns `true`.
     pub(crate) fn cut_by(&mut self, is_cut_from: CutFrom) {
         self.is_cut_from = Some(is_cut_from);
     }
@@ -128,20 +131,21 @@ impl Transport {
         }
     }
 
-    /// Takes the incarnations in the committed membership. Call it before [`Self::set_members`].
+    /// Records the incarnations in the committed membership. Call this before
+    /// [`Self::set_members`].
     pub(crate) fn set_noted(&mut self, committed: &[MemberRecord]) {
         self.gate.set_noted(committed);
     }
 
-    /// Takes the members to keep links with.
+    /// Updates the set of members with which to keep links.
     ///
-    /// - It dials members, where that is this server's part.
-    /// - It closes links to removed members, but not while the core still supplies them, so that
-    ///   they learn of their removal.
-    /// - It closes links to members whose folders are now known to be copies or older states, and
-    ///   returns these members.
+    /// - Dials the members that this server is responsible for dialing.
+    /// - Closes the links to removed members, except those in `supplied`, to which the Raft core is
+    ///   still replicating so that they learn of their removal.
+    /// - Closes the links to members whose directories are now known to be copies or rolled back,
+    ///   and returns those members.
     ///
-    /// Ids from `next_id` on are not used yet.
+    /// Ids from `next_id` on have not been assigned yet.
     pub(crate) fn set_members(
         &mut self,
         members: &[MemberRecord],
@@ -152,7 +156,7 @@ impl Transport {
         let addresses =
             members.iter().map(|member| (NodeId(member.id.0), member.info.peer)).collect();
         if self.addresses != addresses {
-            // The addresses from load balancers are older than this entry of the log.
+            // Discard the addresses from load balancers, which predate this membership entry.
             self.whereabouts.clear();
             self.addresses = addresses;
         }
@@ -171,12 +175,12 @@ impl Transport {
         turned_away
     }
 
-    /// The incarnation that a peer claims.
+    /// Returns the incarnation that `peer` claims.
     pub(crate) fn incarnation_of(&self, peer: NodeId) -> Option<Incarnation> {
         self.gate.incarnation_of(peer)
     }
 
-    /// Closes links to removed members that the core no longer supplies.
+    /// Closes the links to removed members, except those in `supplied`.
     pub(crate) fn let_go(&mut self, supplied: &[NodeId]) {
         let addresses = &self.addresses;
         self.peers.retain(|id, peer| {
@@ -188,14 +192,14 @@ impl Transport {
         });
     }
 
-    /// Whether there is still a link to a removed member.
+    /// Returns whether a removed member is still tracked as a peer.
     pub(crate) fn keeps_removed(&self) -> bool {
         let removed =
             |(id, peer): (&NodeId, &Peer)| peer.is_known && !self.addresses.contains_key(id);
         self.peers.iter().any(removed)
     }
 
-    /// Takes the members' addresses from a load balancer, and dials them there.
+    /// Records the members' addresses as reported by a load balancer, and dials the members there.
     pub(crate) fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
         let members = members.iter().map(|(id, at)| (NodeId(id.0), *at));
         self.whereabouts = members.filter(|(id, _)| self.addresses.contains_key(id)).collect();
@@ -209,8 +213,8 @@ impl Transport {
         }
     }
 
-    /// Dials `peer` until there is a link, if that is this server's part. The first attempt comes
-    /// after `pause` at the earliest.
+    /// Starts or stops the task that dials peer `id`. The peer is dialed if there is no link and
+    /// this server is responsible for dialing it. The first attempt is delayed by at least `pause`.
     fn update_dialler(&mut self, id: NodeId, pause: Duration) {
         let mut addresses = self.addresses.clone();
         addresses.extend(&self.whereabouts);
@@ -259,21 +263,22 @@ impl Transport {
         Some((from, old.is_some()))
     }
 
-    /// The address of the last process with the caller's id, if it still has a link and is not at
-    /// the other end of `link`: two processes never share an address. A link ends with its process,
-    /// or after a second of silence.
+    /// Returns the address of an existing open link with the caller's id, if it differs from the
+    /// remote address of `link`. That indicates a second process, since two processes never share
+    /// an address. A link closes when its process exits, or after a second of silence.
     fn lives_at(&self, caller: &Party, link: &Link) -> Option<String> {
         let Party::Member { id, .. } = caller else { return None };
         let (_, last) = self.link(NodeId(id.0))?;
         (!last.is_closed() && last.remote() != link.remote()).then(|| last.remote().to_string())
     }
 
-    /// Whether the peer has closed this link because this server must not take part.
+    /// Returns whether the peer closed this link because it permanently rejects this server.
     pub(crate) fn is_turned_away(&self, from: NodeId, link: u64) -> bool {
         self.link(from).is_some_and(|(number, known)| *number == link && known.is_turned_away())
     }
 
-    /// Forgets a lost link. Returns false if a newer one has replaced it.
+    /// Removes a lost link and starts redialing. Returns `false` if a newer link had already
+    /// replaced it.
     pub(crate) fn lost(&mut self, from: NodeId, link: u64) -> bool {
         match self.peers.get_mut(&from) {
             Some(peer) if peer.link.as_ref().is_some_and(|(number, _)| *number == link) => {
@@ -295,7 +300,8 @@ impl Transport {
         link.is_some()
     }
 
-    /// Whether this is still the link to the peer, so that its frames count.
+    /// Returns whether `link` is the current link to the peer, so that its frames should be
+    /// processed.
     pub(crate) fn is_current(&self, from: NodeId, link: u64) -> bool {
         let is_cut = self.is_cut_from.as_ref().is_some_and(|is_cut_from| is_cut_from(from));
         !is_cut && self.link(from).is_some_and(|(number, _)| *number == link)
@@ -305,12 +311,12 @@ impl Transport {
         self.peers.get(&to)?.link.as_ref()
     }
 
-    /// The link to `peer`.
+    /// Returns the link to `peer`, if there is one.
     pub(crate) fn link_to(&self, peer: NodeId) -> Option<&Link> {
         self.link(peer).map(|(_, link)| link)
     }
 
-    /// Sends a Raft message. If it cannot leave now, it is dropped, because Raft repeats it.
+    /// Sends a Raft message. If it cannot be sent now, it is dropped, and Raft retransmits it.
     pub(crate) fn send(&mut self, envelope: &Envelope<Payload>) {
         if self.is_under_way(envelope) {
             return;
@@ -334,9 +340,9 @@ impl Transport {
         }
     }
 
-    /// Whether this chunk of a snapshot is already on its way. The core repeats a chunk much sooner
-    /// than a large one may take. But a link loses nothing, it is only slow, and each repetition
-    /// would delay the rest.
+    /// Returns whether `envelope` is a snapshot chunk that is already in flight. The Raft core
+    /// retries a chunk much sooner than a large chunk may take to arrive. Links are reliable, so
+    /// each duplicate would only delay the transfer.
     fn is_under_way(&mut self, envelope: &Envelope<Payload>) -> bool {
         let Message::SnapshotChunk { meta, offset, data, .. } = &envelope.message else {
             return false;
@@ -368,7 +374,7 @@ fn turn_away(link: &Link, why: &TurnedAway) {
     }
 }
 
-/// Dials until there is a link to `peer`. The link ends this task.
+/// Dials `peer` repeatedly. The task is aborted once a link to the peer has been accepted.
 async fn dial(
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
@@ -381,8 +387,8 @@ async fn dial(
     let began = Instant::now();
     loop {
         match endpoint.reconnect(address, began.elapsed()).await {
-            // This may be another member than expected, of which this server has not heard yet.
-            // Then it may be the only one that can tell this server about the newer members.
+            // Accept any member, not just the expected one. A member that this server does not know
+            // yet may be the only one that can tell it about the newer membership.
             Ok((link, hello)) if matches!(hello.from, Party::Member { .. }) => {
                 inbox.push(Arrival::Link { link: link.clone(), hello });
                 link.closed().await;
@@ -419,7 +425,7 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(7);
 
-    /// Between two looks at what has arrived.
+    /// The interval at which the tests poll for events.
     const OFTEN: Duration = Duration::from_millis(5);
 
     fn party(id: u64, peer: SocketAddr) -> Hello {
@@ -454,7 +460,8 @@ mod tests {
         MemberRecord { id: ServerId(id), voter: true, info }
     }
 
-    /// Links that came up, until `count` have reached the other end.
+    /// Accepts `count` links at `peer`, and returns the greetings of the links that reached
+    /// `inbox`.
     async fn links(peer: &Endpoint, inbox: &Inbox, count: usize) -> Vec<Hello> {
         let mut accepted = Vec::new();
         let mut inputs = Vec::new();
@@ -478,8 +485,8 @@ mod tests {
         Transport::new(me, endpoint(id), Arc::clone(inbox))
     }
 
-    /// A server that lost its disk comes back at its address as another member,
-    /// while the old one still is a member, too.
+    /// A server that lost its disk returns at the same address under a new id, while its old id is
+    /// still in the membership.
     #[tokio::test]
     async fn a_peer_that_became_another_member_keeps_its_link() {
         test_clock::start();
@@ -492,8 +499,8 @@ mod tests {
         assert!(transport.peers[&NodeId(2)].dialler.is_none(), "its link would replace that one");
     }
 
-    /// The membership here is older than the change, and the new member, which has
-    /// the higher id, waits to be dialled.
+    /// This server's membership predates the change, and the new member has the higher id, so it
+    /// waits to be dialed.
     #[tokio::test]
     async fn a_member_that_is_not_known_yet_is_taken_for_what_it_says() {
         test_clock::start();
@@ -505,8 +512,8 @@ mod tests {
         assert_eq!(links(&peer, &inbox, 1).await, [party(4, address)]);
     }
 
-    /// The other one was away when this server came, so it does not dial it, though
-    /// its id is smaller.
+    /// The peer was down when this server joined, so it does not dial this server even though it
+    /// has the smaller id.
     #[tokio::test]
     async fn a_member_that_does_not_know_this_one_is_dialled_by_it() {
         test_clock::start();
@@ -546,7 +553,7 @@ mod tests {
         assert!(is_dialled(&transport));
     }
 
-    /// Both dial at the same time, and each keeps what the other lets go of.
+    /// Both servers dial at the same time, and each keeps the link that the other closes.
     #[tokio::test]
     async fn two_that_dial_at_once_end_with_one_link() {
         test_clock::start();
@@ -583,7 +590,7 @@ mod tests {
         }
     }
 
-    /// Takes what has arrived; whether a frame over the current link is among it.
+    /// Processes the queued events, and returns whether they included a frame on the current link.
     fn take(transport: &mut Transport, inbox: &Inbox) -> bool {
         let mut inputs = Vec::new();
         inbox.take(&mut inputs);
@@ -603,8 +610,7 @@ mod tests {
         heard
     }
 
-    /// The leader still supplies a removed member for a moment, so that the member learns of its
-    /// removal.
+    /// The leader briefly keeps replicating to a removed member, so that it learns of its removal.
     #[tokio::test]
     async fn who_is_removed_keeps_its_link_while_it_is_supplied() {
         test_clock::start();
@@ -654,7 +660,7 @@ mod tests {
         assert_eq!(transport.accept(&link, &hello, None), Some((NodeId(2), false)));
         assert_eq!(transport.incarnation_of(NodeId(2)), Some(incarnation(5, 1)));
 
-        // The new membership says that another copy has run, but this may still be undone.
+        // The new membership records another copy's incarnation, but is not committed yet.
         let another = noted(Some(incarnation(5, 2)));
         assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
         let why = dialled.closed().await;
@@ -669,14 +675,14 @@ mod tests {
         let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
         assert!(transport.accept(&link, &hello, None).is_some());
 
-        // Once it is committed it is for good.
+        // Once that membership is committed, the rejection is permanent.
         transport.set_noted(&another);
         assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
         let why = dialled.closed().await;
         assert!(dialled.is_turned_away() && why.contains("a copy of the directory"), "{why}");
         assert!(!link.is_turned_away(), "this end is not meant");
 
-        // Nor is it taken again.
+        // A new link from the copy is rejected too.
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
         let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
         assert_eq!(transport.accept(&link, &hello, None), None);
@@ -684,7 +690,7 @@ mod tests {
         assert!(dialled.is_turned_away());
     }
 
-    /// A start of server 2: its count and its nonce.
+    /// Builds the greeting of server 2 for the incarnation with this count and nonce.
     fn start_of_two(peer: SocketAddr, count: u64, nonce: u64) -> Hello {
         let mut hello = party(2, peer);
         if let Party::Member { incarnations, .. } = &mut hello.from {
@@ -694,8 +700,8 @@ mod tests {
         hello
     }
 
-    /// Dials `transport` from `peer`, which says `hello`: its end of the link, and whether
-    /// it is taken.
+    /// Dials `transport` from `peer` with the greeting `hello`. Returns the peer's end of the link,
+    /// and whether `transport` accepted it.
     async fn is_taken(transport: &mut Transport, peer: &Endpoint, hello: Hello) -> (Link, bool) {
         peer.set_hello(hello);
         let here = transport.endpoint.local_addr().unwrap();
@@ -724,7 +730,7 @@ mod tests {
         assert!(!link.is_turned_away() && why.contains("alive at"), "{why}");
         assert_eq!(transport.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
 
-        // A server at the same address replaces the old one, even before the end of that one is
+        // A process at the same address replaces the old one, even before the old one's exit is
         // noticed.
         let (second, taken) = is_taken(&mut transport, &peer, start_of_two(there, 6, 1)).await;
         assert!(taken);
@@ -740,8 +746,8 @@ mod tests {
         Envelope { from: NodeId(4), to: NodeId(1), term: 1, message }
     }
 
-    /// Carries packets from `sender` to `receiver` over `path`, on the runtime's clock. The way back is
-    /// clear. Returns the address at which each reaches the other.
+    /// Relays packets from `sender` to `receiver` over the simulated `path`, using the runtime's
+    /// clock. The return path has no delay. Returns the address at which each reaches the other.
     async fn relay(sender: SocketAddr, receiver: SocketAddr, path: Path) -> SocketAddr {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
@@ -773,11 +779,11 @@ mod tests {
         address
     }
 
-    /// The core repeats it as long as there is no answer.
+    /// The Raft core keeps retrying a chunk until it is acknowledged.
     #[tokio::test]
     async fn a_chunk_that_takes_long_is_sent_once() {
         test_clock::start();
-        // 2 MiB take 4 s, twice as long as after which a chunk is sent again.
+        // Sending 2 MiB takes 4 s, which is twice `REPEAT_CHUNK_AFTER`.
         let link = Bottleneck { bits_per_second: 4_200_000, queue_bytes: 60_000 };
         let path = Path { bottleneck: Some(link), ..Path::CLEAR };
         let (peer, inbox) = (endpoint(1), Arc::new(Inbox::default()));
@@ -800,7 +806,7 @@ mod tests {
                 inputs.drain(..).filter(|input| matches!(input, Arrival::Frame { .. })).count();
         }
         assert!(began.elapsed() > REPEAT_CHUNK_AFTER);
-        // The next message shows what was sent in between.
+        // Send the next chunk as a marker. Any duplicates would arrive before it.
         transport.send(&chunk(bytes as u64, 1));
         let mut last = usize::MAX;
         while last > bytes {

@@ -1,9 +1,9 @@
-//! The TCP connection by which a follower notices the end of its leader's process. [`Watch`] decides
-//! what its end means.
+//! The idle TCP connection through which a follower detects that its leader's process has exited.
+//! [`Watch`] decides how to interpret a closed connection.
 //!
-//! For the leader, this is one more idle client connection. If it takes no more of them, it keeps
-//! this one, as the follower answers that it is [`WATCHING`]. If clients have to log in, the leader
-//! closes the connection every ten seconds, and the follower dials again.
+//! To the leader, this is an ordinary idle client connection. A leader at its connection limit
+//! still keeps it, because the follower identifies itself with [`WATCHING`]. If clients must log
+//! in, the leader closes the connection every ten seconds, and the follower reconnects.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -19,14 +19,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::runtime::inbox::Inbox;
 
-/// A member's watch on its leader. There is none while it leads, or has no leader.
+/// Watches the current leader's process. Inactive while this member is the leader or has no leader.
 #[derive(Default)]
 pub(crate) struct LeaderWatch {
     task: Option<(Leader, AbortOnDropHandle<()>)>,
 }
 
 impl LeaderWatch {
-    /// Watches this leader from now on, and no other.
+    /// Switches to watching `leader`, or stops watching if it is `None`.
     pub(crate) fn follow(&mut self, leader: Option<Leader>, inbox: &Arc<Inbox>) {
         if self.task.as_ref().map(|(watched, _)| *watched) == leader {
             return;
@@ -42,8 +42,8 @@ impl LeaderWatch {
     }
 }
 
-/// Returns when a connection to `address` was lost and the next one was refused. Otherwise it never
-/// returns.
+/// Returns only when an established connection to `address` is lost and the next attempt is
+/// refused.
 async fn until_refused<F: Future>(address: SocketAddr, sleep: impl Fn(Duration) -> F) {
     let mut watch = Watch::default();
     while let Some(pause) = watch.after(dial(address).await) {
@@ -53,7 +53,7 @@ async fn until_refused<F: Future>(address: SocketAddr, sleep: impl Fn(Duration) 
     }
 }
 
-/// Dials, and waits for the end of the connection.
+/// Connects to `address`, and waits for the connection to close.
 async fn dial(address: SocketAddr) -> Dialled {
     let Ok(connected) = timeout(DIAL_WITHIN, TcpStream::connect(address)).await else {
         return Dialled::Failed;
@@ -73,12 +73,13 @@ async fn dial(address: SocketAddr) -> Dialled {
     }
 }
 
-/// Waits for the end of a connection.
+/// Waits for the connection to close, and identifies itself if the leader is at its connection
+/// limit.
 async fn until_closed(mut connection: TcpStream) {
     let mut said = [0; 256];
     while let Ok(1..) = connection.read(&mut said).await {
         if said.starts_with(OVER_LIMIT.as_bytes()) {
-            // It is short, and the first that this side says.
+            // The message is short and the first one sent, so it fits into the socket buffer.
             let _ = connection.try_write(WATCHING);
             said = [0; 256];
         }
@@ -97,13 +98,14 @@ mod tests {
 
     use super::*;
 
-    /// As long as a test waits for what must come.
+    /// The timeout for events that must happen.
     const LONG: Duration = Duration::from_secs(20);
 
-    /// Long enough for a wrong conclusion to show: loopback takes microseconds.
+    /// Long enough for a false detection to show up, since loopback takes microseconds.
     const A_WHILE: Duration = Duration::from_millis(100);
 
-    /// Each listener has its own loopback address, so no other takes its port once it is closed.
+    /// Binds a listener to its own loopback address, so that no other test can reuse its port after
+    /// it is closed.
     async fn listen() -> (TcpListener, SocketAddr) {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let ip =
@@ -132,7 +134,7 @@ mod tests {
         let watching = tokio::spawn(until_refused(address, sleep));
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
         drop(connection);
-        // It dials again, and goes on watching over the new connection.
+        // The watcher reconnects and continues on the new connection.
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
         tokio::time::sleep(A_WHILE).await;
         assert!(!watching.is_finished());

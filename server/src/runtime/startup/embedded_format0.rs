@@ -1,18 +1,19 @@
-//! Converts the folder of a replica that a program had embedded in the release with
-//! [format 0](storage::format0).
+//! Converts the directory of an embedded replica that was written in [format 0](storage::format0).
 //!
-//! Such a folder has no identity. Its log has the program's commands without a stamp, and the file
-//! `snapshot` has the program's state:
+//! Such a directory has no identity file. Its log holds the program's commands without a stamp, and
+//! the file `snapshot` holds the program's state:
 //!
 //! ```text
 //! snapshot  "STORESNA" version:u32 (1) CRC32C of the rest:u32
 //!           index:u64 term:u64 length:u64 membership state
 //! ```
 //!
-//! 1. The log is renamed to `log-file.format-0`.
-//! 2. A new log and a checkpoint are written. After a crash, they are written again.
-//! 3. The identity is written. From then on, the new files count.
-//! 4. The originals are removed.
+//! The conversion has four steps:
+//!
+//! 1. Rename the log to `log-file.format-0`.
+//! 2. Write a new log and a checkpoint. After a crash, this step is repeated.
+//! 3. Write the identity, which commits the conversion.
+//! 4. Remove the original files.
 
 use std::io;
 use std::path::Path;
@@ -33,13 +34,14 @@ use storage::{files, keystore_file};
 
 use crate::config::{FixedCluster, ServerConfig};
 
-/// Entries per write of the new log.
+/// The number of entries per write to the new log.
 const BATCH: usize = 64;
 
-/// Converts the folder if it is of that release. The members are those of `cluster`.
+/// Converts the directory if it is in format 0, taking the members from `cluster`.
 ///
 /// # Errors
-/// When its files are damaged or of other members, or the disk fails. The originals are then kept.
+/// Fails if the files are damaged or belong to a cluster with other members, or if the disk fails.
+/// The original files are then kept.
 pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::Result<()> {
     let (dir, log) = (&config.dir, &config.log_file);
     let (old_log, snapshot) = (beside(log, ".format-0"), dir.join("snapshot"));
@@ -67,7 +69,7 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
     Ok(files::sync_dir(dir)?)
 }
 
-/// The state in the file `path`, or that before the first entry if there is no such file.
+/// Reads the snapshot at `path`, or returns the empty state if the file does not exist.
 fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<ReplayedState> {
     let mut state = ReplayedState::empty();
     let members = cluster.members.iter().map(|it| (NodeId(it.id.0), info_bytes(&it.info)));
@@ -106,7 +108,7 @@ fn decode_snapshot(mut bytes: Bytes) -> Option<(Position, Membership, Bytes)> {
     (bytes.len() as u64 == length).then_some((Position { index, term }, membership, bytes))
 }
 
-/// The old log, with the entries that continue `state`.
+/// Reads the old log, keeping only the entries that continue from `state`.
 fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payload>> {
     let (index, term) = (state.meta.index, state.meta.term);
     let mut found = log_file::read_unconverted(path, index)?;
@@ -115,7 +117,7 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
     for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
         has_same_members(path, membership, state)?;
     }
-    // A snapshot from the leader replaces a log that does not lead to it.
+    // Discard a log that does not lead up to the snapshot, which then came from the leader.
     found.stretches.retain(|log| index == 0 || log.term_at(index) == Some(term));
     Ok(found)
 }
@@ -151,11 +153,13 @@ fn write(
     })?)
 }
 
-/// The entry in today's form. The program gets the value of each storage command. This one finds
-/// no item to replace, so the keystore is the same wherever the replica's snapshot was taken.
+/// Converts an entry to the current format. The program receives the value of each storage command.
+/// This uses a `replace` of a missing key, which has no effect, so the keystore is the same
+/// regardless of where each replica took its snapshot.
 fn stamped(entry: &Entry<Payload>) -> Entry<Payload> {
     let Body::Command(Payload(value)) = &entry.body else {
-        // Its memberships have no addresses. The members were fixed, and the checkpoint has them.
+        // Old membership entries have no addresses. They can be dropped, because the members were
+        // fixed and are recorded in the checkpoint.
         return Entry { body: Body::Noop, ..*entry };
     };
     let (verb, key, value) = (StoreVerb::Replace, &b"format-0"[..], &value[..]);

@@ -1,4 +1,5 @@
-//! The identity of a server's folder at a start, and what the server tells others of it.
+//! Establishes a server's identity at startup, and builds the greetings and reports that present it
+//! to other nodes.
 
 use std::net::SocketAddr;
 
@@ -13,8 +14,8 @@ use storage::{log_file, superseded};
 use super::quarantine;
 use crate::config::{self, Progress, ProgressFn, ServerConfig};
 
-/// Opens the folder. If its identity is damaged or outdated, the data are set aside, and the server
-/// starts as a new one.
+/// Opens the server's directory. If its identity is damaged or outdated, the data is quarantined
+/// and the server starts as a new one.
 pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
     superseded::check(&config.dir)?;
     let why = match Folder::open(&config.dir) {
@@ -31,7 +32,7 @@ pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyho
     Ok(Folder::open(&config.dir)?)
 }
 
-/// Sets the folder's data aside, and reports that.
+/// Moves the directory's data into quarantine, and reports this.
 pub(crate) fn quarantine_folder(
     config: &ServerConfig,
     progress: &ProgressFn,
@@ -48,8 +49,8 @@ pub(crate) fn quarantine_folder(
     Ok(())
 }
 
-/// Records the start of an incarnation, with its name and addresses. The folder id stays the same,
-/// and so does the cluster, if there is one.
+/// Records the start of an incarnation, with the server's current name and addresses. The directory
+/// id and the cluster, if any, are preserved.
 pub(crate) fn identify(
     folder: &mut Folder,
     config: &ServerConfig,
@@ -65,8 +66,8 @@ pub(crate) fn identify(
             let log = log_file::high_water(&config.log_file)?.max(log);
             Identity { folder, cluster, server, incarnations, log, ..new }
         }
-        // All servers of a fixed cluster derive each other's folder ids from the configuration, so
-        // this one must use the same.
+        // The servers of a fixed cluster derive each other's directory ids from the configuration,
+        // so this server must use the derived id.
         None => match &config.fixed {
             Some(fixed) => Identity { folder: fixed.own_folder().unwrap_or(new.folder), ..new },
             None => new,
@@ -76,7 +77,7 @@ pub(crate) fn identify(
     let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
     let (name, own) = (config.name.clone(), identity.folder);
     if let Err(error) = folder.save(identity) {
-        // With a full disk, the server still serves reads.
+        // Tolerate a full disk, so that the server can still serve reads.
         let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {
             return Err(error.into());
         };
@@ -86,24 +87,25 @@ pub(crate) fn identify(
     Ok(MemberInfo { folder: own, name, peer, client, incarnation, standby: config.standby })
 }
 
-/// The cluster that a folder belongs to, and the server's id in it.
+/// Returns the cluster that a directory belongs to, and the server's id in it.
 pub(crate) fn member_of(folder: &Folder) -> Option<(ClusterId, ServerId)> {
     let identity = folder.identity()?;
     identity.cluster.zip(identity.server)
 }
 
-/// The incarnations of a folder, oldest first.
+/// Returns the incarnations of a directory, oldest first.
 pub(crate) fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
     folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
 }
 
-/// The hello of a server that is in no cluster. A member has none until it has read its disk.
+/// Builds the greeting of a server that is not in a cluster. Returns `None` for a member, which has
+/// no greeting until it has read its disk.
 pub(crate) fn fresh_hello(folder: &Folder, info: &MemberInfo) -> Option<Hello> {
     member_of(folder).is_none().then(|| Hello::new(Party::Fresh { folder: info.folder }))
 }
 
-/// The hello of a member. Peers recognize an old folder by the log position in it, so it can only be
-/// made from a driver, which exists once the disk was read.
+/// Builds the greeting of a member. Peers detect a rolled-back directory from the log position in
+/// the greeting, so this needs the driver, which exists only after the disk has been read.
 pub(crate) fn member_hello(folder: &Folder, driver: &Driver) -> Hello {
     let ProcessInfo { info, cluster, .. } = driver.process();
     Hello::new(Party::Member {

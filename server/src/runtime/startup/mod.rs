@@ -1,4 +1,4 @@
-//! Creates a server's state from its folder, when a cluster adopts it and at each start.
+//! Initializes a server's directory when a cluster adopts it, and loads its state at each start.
 
 pub(super) mod embedded_format0;
 pub(super) mod identity;
@@ -30,23 +30,24 @@ use storage::replay::{self, ReplayedState, Replaying};
 use super::Resources;
 use crate::config::{Progress, ServerConfig};
 
-/// The length of a lease of any leader (`raft::Config::lease_us`). After a failover, writes wait for
-/// its end. No option changes it, because all servers must have the same value.
+/// The lease duration of every leader (`raft::Config::lease_us`). After a failover, writes wait for
+/// the old lease to expire. This is not configurable, because all servers must use the same value.
 const LEASE: Duration = Duration::from_millis(200);
 
-/// Records that this folder belongs to `cluster` as server `id`.
+/// Records that this directory belongs to `cluster` as server `id`.
 ///
-/// The first membership becomes a checkpoint at index 0. That checkpoint and an empty log are
-/// durable before the identity names the cluster. So a crash in between leaves a fresh server,
-/// which a cluster adopts again.
+/// The initial membership is written as a checkpoint at index 0. That checkpoint and an empty log
+/// are made durable before the identity names the cluster, so a crash in between leaves a server
+/// that is not a member and can be adopted again.
 pub(super) fn adopt(
     resources: &mut Resources,
     cluster: ClusterId,
     id: ServerId,
     voters: &[MemberRecord],
 ) -> anyhow::Result<()> {
-    // The log-file exists from now on. If it is missing later, it is known to be lost, and a server
-    // without its log must not vote. This comes first, so that a log-file in use is left alone.
+    // Create the log now, so that a missing log later is known to have been lost. A server that
+    // lost its log must not vote. Do this first, so that nothing is changed if the log is already
+    // in use.
     LogFile::open(&resources.config.log_file, resources.config.log_options(), 0)?;
     let membership = Membership::of_voters(
         voters.iter().map(|voter| (NodeId(voter.id.0), info_bytes(&voter.info))),
@@ -60,8 +61,8 @@ pub(super) fn adopt(
     Ok(())
 }
 
-/// Whether the identity is older than the log: it names no cluster, but the log was written in one.
-/// Then both copies of the identity are outdated. Returns a description of that.
+/// Returns an explanation if the identity is older than the log: it names no cluster, although the
+/// log was written in one. Both copies of the identity are then outdated.
 pub(crate) fn older_than_its_log(
     folder: &Folder,
     log_file: &Path,
@@ -79,21 +80,22 @@ pub(crate) fn older_than_its_log(
 pub(super) struct Disk {
     pub(super) node: raft::Node<Payload>,
     pub(super) keystore: Keystore,
-    /// `None`: the server has no files.
+    /// `None` for a memory-only server.
     pub(super) log: Option<LogFile>,
     /// The number of replayed entries.
     pub(super) replayed: u64,
     pub(super) found: control::Found,
 }
 
-/// The result of opening the folder.
+/// The result of opening the server's directory.
 pub(super) enum Opened {
     Disk(Box<Disk>),
-    /// The server must not return under its id, for this reason.
+    /// The server has lost its votes or acknowledgements for this reason, and must not rejoin under
+    /// its id.
     Amnesia(String),
 }
 
-/// The state that was read from a folder.
+/// The state that was read from a server's directory.
 #[derive(Debug)]
 pub(crate) struct Start {
     pub(crate) restored: Restored<Payload>,
@@ -104,16 +106,18 @@ pub(crate) struct Start {
     pub(crate) found: control::Found,
 }
 
-/// The result of reading a folder.
+/// The result of reading a server's directory.
 #[derive(Debug)]
 pub(crate) enum Read {
     Start(Box<Start>),
-    /// The server must not return under its id, for this reason.
+    /// The server has lost its votes or acknowledgements for this reason, and must not rejoin under
+    /// its id.
     Amnesia(String),
 }
 
-/// Reads the disk and creates a node from it. Of the committed entries after the checkpoint, the
-/// node gets the newest ones, of `newest_bytes`. The keystore contains the others.
+/// Reads the disk and creates a Raft node from it. Of the committed entries after the checkpoint,
+/// the newest `newest_bytes` are passed to the node, and older ones are applied to the keystore
+/// while reading.
 pub(super) fn open(
     resources: &Resources,
     id: ServerId,
@@ -147,9 +151,9 @@ pub(super) fn open(
     Ok(Opened::Disk(Box::new(disk)))
 }
 
-/// Reads the checkpoint and the log after it, and repairs damage as far as that is safe (see
-/// [`recovery`]). `told` is the end that the log had reached at least. `newest_bytes` is as in
-/// [`open`].
+/// Reads the checkpoint and the log after it, and repairs any damage that can be repaired safely
+/// (see [`recovery`]). `told` is a position that the log is known to have reached. `newest_bytes`
+/// is as in [`open`].
 pub(crate) fn read(
     config: &ServerConfig,
     id: ServerId,
@@ -221,7 +225,7 @@ pub(crate) fn read(
     Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
 }
 
-/// Sets the limits that count while the cluster has none.
+/// Applies this server's own limits, which are used while the cluster has none.
 pub(super) fn limit(keystore: &mut Keystore, config: &ServerConfig) {
     keystore
         .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
@@ -235,15 +239,15 @@ fn limit_history(keystore: &mut Keystore, config: &ServerConfig) {
     keystore.limit_history(config.history_bytes);
 }
 
-/// Reads the checkpoint. Without a state in the result, it is lost. A damaged checkpoint is
-/// moved out of the way.
+/// Reads the checkpoint. The returned state is `None` if the checkpoint is missing or damaged. A
+/// damaged file is renamed with the suffix `.damaged`.
 fn read_checkpoint(
     config: &ServerConfig,
 ) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
     let path = &config.keystore_file;
     let damage = match keystore_file::read(path) {
         Ok(Some((mut keystore, meta))) => {
-            // The limit holds while the log is replayed, too.
+            // Apply the history limit now, so that it also holds during log replay.
             limit_history(&mut keystore, config);
             let found = FoundCheckpoint::Whole(meta.clone());
             return Ok((Some(ReplayedState { keystore, meta }), found));
@@ -264,10 +268,11 @@ fn read_checkpoint(
             FoundCheckpoint::Damaged(Damage { file, offset, bytes: 0, what })
         }
     };
-    // No entry contains the first membership, so it comes from the list of members.
+    // The checkpoint is lost, so read the initial membership from the separate members file.
     match keystore_file::load(&beside(path, keystore_file::MEMBERS)) {
         Ok(Some((_, meta))) => found = FoundCheckpoint::Whole(meta),
-        // The list may be intact, though it cannot be read now.
+        // The error is transient, so the members file may be intact and must not be treated as
+        // lost.
         Err(KeystoreFileError::Io { file, source }) if judge(&source).meaning == Meaning::Wait => {
             return Err(source).with_context(|| format!("cannot read {}", file.display()));
         }

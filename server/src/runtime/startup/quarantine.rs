@@ -1,5 +1,5 @@
-//! Amnesia: the folder no longer says what the server has voted and acknowledged. So the server
-//! must not return under its old id.
+//! Sets aside the data of a server that no longer knows what it has voted for and acknowledged
+//! (*amnesia*). Such a server must not rejoin under its old id.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use storage::files::{self, Disk};
 
 use crate::config::ServerConfig;
 
-/// Moves all files of the server into the folder `damaged-1` inside its own, and returns that
-/// folder. A person can look at them there. The files of an earlier time are removed, so that
-/// damage does not fill the disk.
+/// Moves all of the server's files into the subdirectory `damaged-1` for inspection, and returns
+/// its path. Files from an earlier quarantine are replaced, so that repeated damage does not fill
+/// the disk.
 ///
 /// # Errors
-/// In a cluster without load balancers, because no one could admit the server as a new one; and
-/// those of the file system.
+/// Fails if the cluster has no load balancer that could admit the server as a new one, if no other
+/// server has the data, or if a file operation fails.
 pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
     anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
     anyhow::ensure!(!config.is_alone, "{why}, and there is no other server that has its data");
@@ -28,7 +28,7 @@ pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<Pat
     paths.extend(
         [".members", ".usages", ".incoming", ".damaged", ".tmp"].map(|part| beside(keystore, part)),
     );
-    // The identity goes last: after that, the old server no longer exists.
+    // Move the identity last, because the old server ceases to exist at that point.
     paths.extend(["identity", "identity.copy"].map(|name| config.dir.join(name)));
     for path in &paths {
         move_into(&aside, path).with_context(|| {
@@ -51,19 +51,19 @@ fn move_into(aside: &Path, path: &Path) -> io::Result<()> {
     files::rename(path, &to)
 }
 
-// A note in the folder that its data must not be used, because they differ from those of the other
-// servers. The next start fetches all data from them.
+// The `refetch` marker file records that the directory's data must not be used, because it differs
+// from that of the other servers. The next start fetches all data from them.
 
 fn note(dir: &Path) -> PathBuf {
     dir.join("refetch")
 }
 
-/// Durably notes that the next start must fetch all data, and why.
+/// Durably records that the next start must fetch all data, and why.
 pub(crate) fn want_refetch(dir: &Path, why: &str) -> io::Result<()> {
     Disk::replace(&note(dir), why.as_bytes())
 }
 
-/// The reason for fetching all data, if there is such a note.
+/// Returns the recorded reason for fetching all data, if the marker exists.
 pub(crate) fn wanted_refetch(dir: &Path) -> anyhow::Result<Option<String>> {
     match files::read(&note(dir)) {
         Ok(why) => Ok(Some(String::from_utf8_lossy(&why).into_owned())),
@@ -72,7 +72,7 @@ pub(crate) fn wanted_refetch(dir: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Removes the note. From now on, the log itself says what is missing.
+/// Removes the marker. From then on, the log itself records what is missing.
 pub(crate) fn refetched(dir: &Path) -> anyhow::Result<()> {
     let removed = files::remove_file(&note(dir)).and_then(|()| files::sync_dir(dir));
     match removed {

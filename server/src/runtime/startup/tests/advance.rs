@@ -1,5 +1,6 @@
-//! Starts that apply committed entries while they read the log, beside starts that keep them all in
-//! memory. Both must come to the same state, whatever is damaged, and so must the next start.
+//! Compares starts that apply committed entries while reading the log with starts that keep all
+//! entries in memory. Whatever is damaged, both must reach the same state, and so must the
+//! following start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,13 +19,14 @@ use super::lost::{active, losses};
 use super::start::{Outcome, Started, replay, same, start, start_with};
 use super::workload::{self, OPTIONS};
 
-/// One of so many bits is flipped. It is no divisor of 8, so that all bits of a byte take part.
+/// The distance between flipped bits. It is coprime to 8, so every bit position in a byte is
+/// covered.
 const BITS: usize = 23;
 
-/// What a server knows after a start and once it has applied all committed entries.
+/// A server's state after it has started and applied all committed entries.
 #[derive(Debug)]
 struct Known {
-    /// The last entry in the keystore after the start.
+    /// The last entry that the start itself applied to the keystore.
     begun: Index,
     hard_state: HardState,
     last: Position,
@@ -33,7 +35,8 @@ struct Known {
 }
 
 impl Known {
-    /// Ends the server as if its process had been killed. The error says why it has not started.
+    /// Extracts the state and drops the server as if its process had been killed. Returns an error
+    /// that describes the outcome if the server did not start.
     fn of(outcome: Outcome) -> Result<Self, String> {
         let started = match outcome {
             Outcome::Member(started) => *started,
@@ -59,8 +62,8 @@ impl Known {
     }
 }
 
-/// Starts on these files in both ways. Returns the number of entries that the first start did not
-/// keep in memory.
+/// Starts a server on `files` in both ways and compares the results. Returns the number of entries
+/// that were applied while reading the log.
 fn compare(files: &Files, options: LogOptions, dir: &Path) -> Result<Index, String> {
     let begin = || {
         let _ = fs::remove_dir_all(dir);
@@ -127,8 +130,8 @@ fn the_state_is_the_same_whichever_file_is_lost() {
     }
 }
 
-/// Writes the folder of a server with several segments and an empty checkpoint. Returns the number
-/// of entries, and the segment in use.
+/// Writes a directory with several segments and an empty checkpoint. Returns the number of entries
+/// and the path of the active segment.
 fn write_long_log(dir: &Path) -> (Index, PathBuf) {
     let moments = moments();
     let moment = moments.iter().find(|moment| moment.name == "other segments have followed");
@@ -138,7 +141,8 @@ fn write_long_log(dir: &Path) -> (Index, PathBuf) {
     (entries.len() as Index, dir.join(active(files)))
 }
 
-/// Otherwise everything after the checkpoint would have to fit into one segment.
+/// The repair must start after the committed entries. Otherwise, everything after the checkpoint
+/// would have to fit into one segment.
 #[test]
 fn a_damaged_log_is_repaired_after_what_is_committed() {
     let scratch = scratch();
@@ -156,8 +160,8 @@ fn a_damaged_log_is_repaired_after_what_is_committed() {
     assert!(meta.index == begun && same(&keystore, &started.keystore));
 }
 
-/// The damage is long enough to hide an entry, but the next one shows that it has not. Until then,
-/// the entries before it are not known to be committed.
+/// The damaged range is long enough to hide an entry, and only the following entry shows that it
+/// does not. Until that entry is read, the preceding entries are not known to be committed.
 #[test]
 fn what_turns_out_to_be_committed_becomes_a_checkpoint_too() {
     let scratch = scratch();
@@ -187,8 +191,8 @@ fn what_turns_out_to_be_committed_becomes_a_checkpoint_too() {
     assert_eq!(ahead, Ok(last + 2));
 }
 
-/// The checkpoint is an older copy, and the log begins after it. But its old segments are not
-/// removed yet, so nothing is missing. It must not be missing at the next start, either.
+/// The checkpoint is an old copy, and the log starts after it. The compacted segments still exist,
+/// so nothing is missing, and nothing may be missing at the next start either.
 #[test]
 fn a_log_that_begins_after_the_checkpoint_gets_a_new_one() {
     let scratch = scratch();
@@ -204,7 +208,7 @@ fn a_log_that_begins_after_the_checkpoint_gets_a_new_one() {
     assert!(second.is(&first), "{second:?} instead of {first:?}");
 }
 
-/// Somebody has put the keystore-file of another server there, or an old copy.
+/// The checkpoint was replaced with that of another server, or with an old copy.
 #[test]
 fn nothing_is_applied_to_a_state_of_another_history() {
     let (scratch, moments) = (scratch(), moments());
@@ -220,7 +224,7 @@ fn nothing_is_applied_to_a_state_of_another_history() {
     assert_eq!(ahead, Ok(0));
 }
 
-/// `store recover` reads the same files, and is needed most when nobody has another copy.
+/// `store recover` reads the same files, and matters most when no other copy exists.
 #[test]
 fn the_last_server_of_a_cluster_keeps_its_whole_log() {
     for damaged in [false, true] {
@@ -239,7 +243,7 @@ fn the_last_server_of_a_cluster_keeps_its_whole_log() {
         assert!(known == last || damaged && known + 3 > last, "{known} of {last}");
         survivor.recover(cluster::ids::ClusterId(1), cluster::ids::ClusterId(2)).unwrap();
         let recovered = Known::of(start(dir, OPTIONS)).unwrap();
-        // The last entries have the new revisions, and the membership with this server alone.
+        // The two extra entries hold the new revisions and the single-server membership.
         assert_eq!((recovered.last.index, recovered.floor), (known + 2, None));
         assert!(damaged || same(&recovered.keystore, &usual.keystore));
     }

@@ -1,9 +1,10 @@
-//! Flips the bits of a small folder, one at a time: one or two of each byte, and all of them with
-//! `STORE_EVERY_BIT=1`. The table counts all.
+//! Flips single bits in a small server directory: one or two per byte by default, or all of them
+//! with `STORE_EVERY_BIT=1`. The table shows the results for all bits.
 //!
-//! Allowed results are: no change, if the bit does not matter; a repair, with a floor if entries
-//! were lost; amnesia, if the vote is uncertain; or an error that names the file. The result must
-//! never be another value, an older term or vote, or a log that ends earlier without a floor.
+//! A start may find no change, if the bit does not matter. It may repair the damage, setting a
+//! floor if entries were lost. It may report amnesia, if the vote is uncertain, or fail with an
+//! error that names the file. It must never produce a different value, an older term or vote, or a
+//! shorter log without a floor.
 //!
 //! | file | bits | no change | repaired, nothing lost | below a floor | refused |
 //! | --- | ---: | ---: | ---: | ---: | ---: |
@@ -13,7 +14,7 @@
 //! | checkpoint and members, log's beginning gone | 4,328 | 1,528 | 0 | 2,736 | 64 |
 //! | identity, either copy | 6,016 | 6,016 | 0 | 0 | 0 |
 //!
-//! A file that no longer begins like a keystore-file is refused, as it may be something else.
+//! A checkpoint with an unrecognized header is refused, because it may be an unrelated file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,8 +45,8 @@ const LAST: Index = 7;
 /// Number of bits to flip in the unused part of a segment.
 const PADDING: usize = 100;
 
-/// One of this many folders is started on twice. It is no divisor of 8, so that all bits of a byte
-/// take part.
+/// The server is started a second time for one in this many bits. The value is coprime to 8, so
+/// every bit position in a byte is covered.
 const TWICE: usize = 5;
 
 /// The distance between two bits that are flipped.
@@ -57,7 +58,7 @@ fn bits_of(bytes: usize) -> impl Iterator<Item = usize> {
     (0..bytes * 8).step_by(stride())
 }
 
-/// A folder and its true content.
+/// The files of an undamaged directory, and the state that they represent.
 pub(super) struct Truth {
     pub(super) files: Files,
     identity: Identity,
@@ -93,9 +94,9 @@ fn entry(index: Index) -> Entry<Payload> {
     Entry { index, term, body: Body::Command(Payload(Bytes::from(bytes))) }
 }
 
-/// Writes a folder with a log of several segments, a checkpoint in the middle of the log, and two
-/// copies of the identity. With `stopped`, the log does not begin at entry 1, and ends as after a
-/// graceful stop.
+/// Writes a directory with a log of several segments, a checkpoint in the middle of the log, and
+/// two copies of the identity. With `stopped`, the log is compacted and ends as after a graceful
+/// shutdown.
 pub(super) fn write(stopped: bool) -> Truth {
     let scratch = scratch();
     let dir = scratch.path();
@@ -149,7 +150,7 @@ impl Truth {
         all.filter(|name| which(&name.to_string_lossy())).collect()
     }
 
-    /// Writes the folder with one flipped bit, and starts on it.
+    /// Writes the directory with one bit flipped, and starts a server on it.
     fn flip(&self, dir: &Path, name: &Path, bit: usize) -> Outcome {
         let _ = fs::remove_dir_all(dir);
         fs::create_dir_all(dir.join("log-file")).unwrap();
@@ -165,7 +166,7 @@ impl Truth {
         start(dir, OPTIONS)
     }
 
-    /// Flips these bits of a file.
+    /// Flips each of `bits` in the file `name` in turn, and checks the outcome.
     fn check(&self, name: &Path, bits: impl Iterator<Item = usize>, tally: &mut Tally) {
         let scratch = scratch();
         let dir = scratch.path().join("srv-1");
@@ -268,7 +269,8 @@ impl Truth {
         for index in from..=to {
             match reader.read(index, index, 1) {
                 Ok(read) if read == self.entries[index as usize - 1..index as usize] => {}
-                // The entries in the checkpoint are not read before they are needed.
+                // Entries covered by the checkpoint are only read on demand, so their damage shows
+                // up here.
                 Err(error @ LogError::Damaged { .. }) if index <= CHECKPOINT => names_it(&error)?,
                 other => return Err(format!("entry {index} is read as {other:?}")),
             }
@@ -277,7 +279,7 @@ impl Truth {
     }
 }
 
-/// The end of the used part; after it there are only zeros.
+/// Returns the length of `bytes` without its trailing zeros.
 pub(super) fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
@@ -325,8 +327,8 @@ fn no_bit_of_the_log_of_a_stopped_server_turns_into_another_value() {
 
 #[test]
 fn no_bit_of_the_checkpoint_turns_into_another_value() {
-    // With the whole log, all entries are applied again. Without its beginning, a leader must send
-    // the data.
+    // With the complete log, all entries are replayed. With a compacted log, a leader must send the
+    // data.
     for stopped in [false, true] {
         let truth = write(stopped);
         let mut tally = Tally::default();

@@ -1,16 +1,19 @@
-//! Crashes at every point of a workload, with every state that the disk may then have.
+//! Simulates a crash at every point of a workload, with every disk state that the crash could
+//! leave.
 //!
-//! A seeded workload runs on a watched folder: appends, truncations, votes, checkpoints, installed
-//! snapshots, compactions with recycled segments, restarts. For each operation in its journal, the
-//! test builds the states that a crash there may leave, and opens each of them as a server does:
+//! A seeded workload runs on a directory whose file operations are journaled. It performs appends,
+//! truncations, votes, checkpoints, snapshot installs, compactions with recycled segments, and
+//! restarts. For each journaled operation, the test builds the possible states after a crash, opens
+//! each as a server would, and checks that:
 //!
-//! - The log has everything that was reported as synced, and ends with a complete record.
+//! - The log contains everything that was reported as synced, and ends with a complete record.
 //! - The checkpoint is the last synced one, or the one that was being written.
-//! - The identity and the items are right, and nothing counts as damaged, not even for `store verify`.
-//! - The folder takes another entry, and can be opened once more.
+//! - The identity and the items are correct, and nothing is reported as damaged, even by `store
+//!   verify`.
+//! - Another entry can be appended, and the directory can be opened again.
 //!
-//! Three workloads have about 13,000 outcomes. Of a workload with more than 6,000, a sample is
-//! tested, with all outcomes that lost nothing or everything.
+//! The three workloads have about 13,000 outcomes. If a workload has more than 6,000, a sample is
+//! tested, which includes all outcomes that lose either none or all of the unsynced changes.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -25,11 +28,11 @@ use tools::inspect::verify::{self, Health};
 use super::start::{Outcome, Started, same, start};
 use super::workload::{self, History, LogState, OPTIONS, Promise};
 
-/// Most states to test for each workload. If there are more, a sample is tested, with all plain
-/// ones.
+/// The approximate number of states to test per workload. Larger sets are sampled, but states for
+/// which `Choice::is_plain` holds are always tested.
 const BOUND: usize = 6000;
 
-/// The numbers of a run over all states.
+/// Statistics of a run over all crash states.
 #[derive(Debug, Default)]
 struct Tally {
     /// Operations in the journal.
@@ -38,16 +41,16 @@ struct Tally {
     outcomes: usize,
     /// Number of different states.
     visited: usize,
-    /// States that got a floor without need; see [`FLOOR`].
+    /// The number of states that were needlessly given a floor. See [`FLOOR`].
     taken_for_damage: usize,
 }
 
-/// A torn record looks like one with a flipped bit if its checksum is wrong in the same way. The
-/// chance is about one in a million for each. The server is then only careful for a while, so one
-/// such state is allowed.
+/// The error for a state that was needlessly given a floor. With a chance of about one in a
+/// million, a torn record's checksum makes it look like a record with a flipped bit. The server is
+/// then merely overcautious for a while, so one such state is tolerated.
 const FLOOR: &str = "nothing was lost, but there is a floor";
 
-/// A folder in memory, if the system supports that.
+/// Creates a temporary directory, in memory if the system supports it.
 pub(super) fn scratch() -> TempDir {
     match Path::new("/dev/shm").is_dir() {
         true => tempfile::tempdir_in("/dev/shm").unwrap(),
@@ -55,7 +58,7 @@ pub(super) fn scratch() -> TempDir {
     }
 }
 
-/// Opens every state that a crash may leave. The first invalid one is the error.
+/// Opens every state that a crash may leave, and fails on the first invalid one.
 fn check_all(history: &History, journal: &[Op], seed: u64) -> Result<Tally, String> {
     let outcomes = count(journal);
     let mut tally = Tally { points: journal.len(), outcomes, ..Tally::default() };
@@ -193,7 +196,7 @@ fn check_started<'a>(
     })
 }
 
-/// Whether a start with the log `state` must have the result `started`.
+/// Returns whether `started` is the expected result of starting with the log `state`.
 fn is(state: &LogState, started: &Started) -> bool {
     let (after, term) = started.checkpoint;
     if state.hard_state != started.hard_state {
@@ -229,7 +232,7 @@ fn whatever_a_crash_leaves_is_opened_and_nothing_promised_is_missing() {
     }
 }
 
-/// A bug of a server: syncs that are missing in its journal.
+/// A simulated server bug, modeled by removing certain syncs from the journal.
 struct Mistake {
     what: &'static str,
     lacks: fn(&Names, &Op) -> bool,
@@ -292,8 +295,9 @@ fn a_sync_that_is_left_out_is_noticed() {
 fn a_promise_before_the_sync_is_noticed() {
     let dir = scratch();
     let history = workload::run(dir.path(), 0, TURNS);
-    // Two syncs are not necessary for any promise: the last one of an install, because a start can
-    // begin a new log after the checkpoint, and that of the second copy of the identity.
+    // Two syncs are not tested, because no guarantee depends on them: the last sync of an install,
+    // since a start can reset the log after the checkpoint, and the sync of the identity's second
+    // copy.
     for early in ["synced", "checkpoint written"] {
         let mut journal = history.journal.clone();
         for at in 1..journal.len() {

@@ -1,4 +1,4 @@
-//! A folder that the release with format 0 has written, under crashes, errors and damage.
+//! Tests the conversion of a format 0 directory under crashes, I/O errors and damage.
 
 use std::collections::HashSet;
 use std::fs;
@@ -26,7 +26,7 @@ use crate::runtime::startup::embedded_format0;
 
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, keep: true };
 
-/// What the folder has: a checkpoint, committed entries, and one more.
+/// The fixture contains a checkpoint, committed entries after it, and one uncommitted entry.
 const CHECKPOINT: Index = 81;
 const COMMIT: Index = 163;
 const LAST: Index = 164;
@@ -83,8 +83,8 @@ fn next_entry() -> Entry<Payload> {
     Entry { index: LAST + 1, term: VOTE.term, body: Body::Command(Payload(bytes.into())) }
 }
 
-/// All steps of the conversion, as a server takes them. It ends at the first error. `written` is
-/// called once the new entry is durable.
+/// Performs all steps of the conversion as a server would, stopping at the first error. `written`
+/// is called once the new entry is durable.
 fn convert(dir: &Path, written: impl FnOnce()) -> Option<()> {
     let mut folder = Folder::open(dir).ok()?;
     folder.save(folder.identity()?.clone()).ok()?;
@@ -102,7 +102,7 @@ fn convert(dir: &Path, written: impl FnOnce()) -> Option<()> {
     Some(())
 }
 
-/// What every state between the two formats must give.
+/// The data that every intermediate state of the conversion must yield.
 struct Whole {
     digest: u64,
     history: Vec<Entry<Payload>>,
@@ -186,7 +186,7 @@ fn reading_changes_nothing_and_a_start_keeps_the_originals() {
     assert_eq!(before.keys().filter(differs).collect::<Vec<_>>(), [Path::new(LAST_SEGMENT)]);
 }
 
-/// One server finds a write in its checkpoint, another one in its log.
+/// One server may find a write in its checkpoint while another replays it from its log.
 #[test]
 fn the_log_gives_the_same_state_as_a_checkpoint_or_a_backup() {
     let dir = folder_with(&original());
@@ -198,7 +198,7 @@ fn the_log_gives_the_same_state_as_a_checkpoint_or_a_backup() {
     assert_eq!(storage::backup_file::read(&backup).unwrap().keystore.digest(), digest);
 }
 
-/// The end of the last record in a segment.
+/// Returns the end offset of the last record in a segment.
 fn end_of(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
@@ -207,7 +207,7 @@ fn end_of(bytes: &[u8]) -> usize {
 fn a_changed_bit_is_damage_and_never_gives_other_data() {
     let (whole, files) = (Whole::new(), original());
     for name in ["keystore-file", "log-file/0000000004.segment", LAST_SEGMENT] {
-        // The beginning tells the format. Of the rest, a sample.
+        // Cover the header, which identifies the format, and a sample of the rest.
         let places = (0..end_of(&files[Path::new(name)])).filter(|at| at % 97 == 0 || *at < 180);
         for at in places.step_by(3) {
             let dir = changed(name, |bytes| bytes[at] ^= 1 << (at % 8));
@@ -225,7 +225,7 @@ fn a_changed_bit_is_damage_and_never_gives_other_data() {
 #[test]
 fn a_segment_without_its_start_is_recognised_by_its_commands() {
     let whole = Whole::new();
-    // The checkpoint ends in this one, after the damage.
+    // The checkpoint's last entry is in this segment, after the damaged range.
     let dir = changed("log-file/0000000003.segment", |bytes| bytes[64..300].fill(7));
     let started = member(dir.path());
     assert_eq!((started.last().index, started.floor), (LAST, None));
@@ -236,7 +236,7 @@ fn a_segment_without_its_start_is_recognised_by_its_commands() {
 #[test]
 fn a_torn_tail_is_cut_and_is_no_damage() {
     let dir = changed(LAST_SEGMENT, |bytes| {
-        // The stop record, and the end of the last entry.
+        // Zero the stop record and the end of the last entry.
         let end = end_of(bytes);
         bytes[end - 21 - 10..].fill(0);
     });
@@ -254,7 +254,7 @@ fn a_log_that_lost_its_last_segment_does_not_vote_again() {
     assert!(matches!(start(dir.path(), OPTIONS), Outcome::Amnesia(_)));
 }
 
-/// A server that was adopted, and stopped before its first vote.
+/// The server was adopted, and stopped before its first vote.
 #[test]
 fn a_member_with_an_empty_log_keeps_its_id() {
     let mut files = original();

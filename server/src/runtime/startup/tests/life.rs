@@ -1,4 +1,5 @@
-//! The life of a folder, from its first vote on, with its true content at several moments.
+//! Plays through the life of a server directory, and captures its files and expected state at
+//! several moments.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +19,10 @@ use super::crash::scratch;
 use super::start::{Outcome, replay, start};
 use super::workload::{OPTIONS, key, membership};
 
-/// Files by their names in the folder.
+/// File contents, keyed by their path relative to the server's directory.
 pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// A moment at which the process is killed.
+/// The files and the expected state if the process is killed at one particular moment.
 #[derive(Debug)]
 pub(super) struct Moment {
     pub(super) name: &'static str,
@@ -30,12 +31,12 @@ pub(super) struct Moment {
     pub(super) hard_state: HardState,
     /// All entries, from index 1 on.
     pub(super) entries: Vec<Entry<Payload>>,
-    /// The length of the log that was last recorded in a second place.
+    /// The end of the log as last recorded in a second location.
     pub(super) noted: Position,
 }
 
 impl Moment {
-    /// The end of the log.
+    /// Returns the end of the log.
     pub(super) fn last(&self) -> Position {
         position(&self.entries)
     }
@@ -57,7 +58,7 @@ struct Life {
     moments: Vec<Moment>,
 }
 
-/// Plays the whole life.
+/// Runs the whole scenario and returns the captured moments.
 pub(super) fn moments() -> Vec<Moment> {
     let mut life = Life::begin();
     life.note("it was taken into a cluster");
@@ -95,7 +96,7 @@ pub(super) fn moments() -> Vec<Moment> {
 }
 
 impl Life {
-    /// A server that joins a cluster.
+    /// Creates a server that has just joined a cluster.
     fn begin() -> Self {
         let home = scratch();
         let dir = home.path();
@@ -132,7 +133,7 @@ impl Life {
         &mut self.running.as_mut().unwrap().1
     }
 
-    /// Records all files.
+    /// Captures the current files and state as a moment called `name`.
     fn note(&mut self, name: &'static str) {
         self.log().settle();
         let moment = Moment {
@@ -211,7 +212,7 @@ fn write_checkpoint(dir: &Path, entries: &[Entry<Payload>]) {
         .unwrap();
 }
 
-/// All files in a folder except the lock.
+/// Reads all files under `dir` except the lock.
 pub(super) fn files_in(dir: &Path) -> Files {
     let mut files = BTreeMap::new();
     let mut folders = vec![dir.to_owned()];

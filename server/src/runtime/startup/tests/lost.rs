@@ -1,8 +1,9 @@
-//! Loses each file of a folder, and each pair of files, in several ways and at several moments.
+//! Destroys each file of a server directory, and each pair of files, in several ways and at several
+//! moments.
 //!
-//! Allowed results are: no change; a repair, with a floor if entries were lost; a server that joins
-//! as a new one; or an error that names the file. The result must never have an outdated term or
-//! vote, or a log that ends before its recorded length without a floor. Entries that were
+//! A start may find no change, or repair the loss, setting a floor if entries were lost. The server
+//! may also join as a new one, or fail with an error that names the file. It must never have an
+//! outdated term or vote, or a log that ends before its recorded length without a floor. Entries
 //! acknowledged after that record are known to the leader.
 //!
 //! | lost | ways | the same, or made anew | below a floor | joins anew | refused | only a leader knows what is missing |
@@ -10,7 +11,7 @@
 //! | one file | 759 | 530 | 109 | 66 | 53 | 1 |
 //! | two files | 27,003 | 12,316 | 6,297 | 4,725 | 3,588 | 77 |
 //!
-//! Of the pairs, a sample is tested, or all of them with `STORE_LOST_FILES=all`.
+//! By default, a sample of the pairs is tested. Set `STORE_LOST_FILES=all` to test all of them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -71,7 +72,8 @@ impl Loss {
     }
 }
 
-/// Each file with each way to lose it. Earlier states are only used if they differ.
+/// Returns every combination of a file and a way to lose it. Earlier versions of a file are only
+/// included if their contents differ.
 pub(super) fn losses(moments: &[Moment], at: usize) -> Vec<(&Path, Loss)> {
     let mut all = Vec::new();
     for (name, bytes) in &moments[at].files {
@@ -90,7 +92,7 @@ pub(super) fn losses(moments: &[Moment], at: usize) -> Vec<(&Path, Loss)> {
     all
 }
 
-/// The segment in use: the last one that has a record, or else the first.
+/// Returns the active segment: the last one that has a record, or else the first.
 pub(super) fn active(files: &Files) -> &Path {
     const KIND_OF_FIRST_RECORD: usize = 64 + 18;
     let segments =
@@ -110,9 +112,8 @@ impl Trial<'_> {
         self.lost.iter().any(|(lost, _)| *lost == Path::new(name))
     }
 
-    /// Whether the remaining files do not show for certain who the server is, or what it has
-    /// promised.
-    /// has promised.
+    /// Returns whether the remaining files cannot establish the server's identity, or its votes and
+    /// acknowledgements.
     fn is_fatal(&self) -> bool {
         let active = active(&self.moment.files).to_string_lossy();
         self.loses(&active) || self.loses("identity") && self.loses("identity.copy")
@@ -181,7 +182,8 @@ impl Trial<'_> {
     }
 }
 
-/// Starts on the folder of a moment without these files.
+/// Starts a server on the files of moment `at` with the `lost` files destroyed, and checks the
+/// outcome.
 fn try_out(
     moments: &[Moment],
     at: usize,

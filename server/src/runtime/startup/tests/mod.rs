@@ -1,11 +1,13 @@
-//! The start from disk, after crashes at every point, flipped bits, and lost files.
+//! Tests of starting from disk after crashes, bit flips and lost files.
 //!
-//! `bits` flips each bit of a small folder. `crash` runs a workload (`workload`) on a watched
-//! folder, computes from its journal every state that a crash may leave (the crate `crashed-disk`),
-//! and opens each one as a server does (`start`). `lost` removes files, or replaces them by older
-//! ones, one and two at a time, at several moments of a folder's life (`life`). `advance` compares
-//! starts that apply the log while they read it with others that keep it in memory. `format0` does the
-//! like with a folder of the first release.
+//! - `bits` flips single bits in a small directory.
+//! - `crash` runs a `workload` with journaled file operations, derives every possible state after a
+//!   crash (using the `crashed-disk` crate), and opens each as a server would (`start`).
+//! - `lost` destroys files or replaces them with older versions, singly and in pairs, at several
+//!   moments in a directory's `life`.
+//! - `advance` compares starts that apply the log while reading it with starts that keep it in
+//!   memory.
+//! - `format0` runs similar tests on a directory from the first release.
 
 mod advance;
 mod bits;

@@ -1,4 +1,4 @@
-//! Opens a folder as a server does when it starts.
+//! Opens a directory in the same way as a starting server.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::runtime::startup::{self, Read};
 /// The result of a start.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// The server is in no cluster yet. The files in the folder do not matter.
+    /// The server is not in a cluster yet, so its other files are irrelevant.
     Fresh,
-    /// A member of its cluster.
+    /// The server started as a member of its cluster.
     Member(Box<Started>),
-    /// The server must not return under its id, for this reason.
+    /// The server must not rejoin under its id, for this reason.
     Amnesia(String),
-    /// The message of an error.
+    /// The start failed with this error message.
     Refused(String),
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Started {
     pub(super) log: LogFile,
     /// Index and term of the keystore; 0 if the checkpoint was lost.
     pub(super) checkpoint: (Index, Term),
-    /// The keystore from the checkpoint, with the entries that did not stay in memory.
+    /// The keystore from the checkpoint, plus any entries that were applied while reading the log.
     pub(super) keystore: Keystore,
     pub(super) hard_state: HardState,
     pub(super) entries: Vec<Entry<Payload>>,
@@ -42,7 +42,7 @@ pub(super) struct Started {
 }
 
 impl Started {
-    /// The end of the log.
+    /// Returns the end of the log.
     pub(super) fn last(&self) -> Position {
         let (index, term) = self.checkpoint;
         let behind = Position { index, term };
@@ -51,18 +51,18 @@ impl Started {
             .map_or(behind, |entry| Position { index: entry.index, term: entry.term })
     }
 
-    /// The parts with which the process continues.
+    /// Returns the directory and the log, with which a process would continue.
     pub(super) fn run(self) -> (Folder, LogFile) {
         (self.folder, self.log)
     }
 }
 
-/// Opens the folder `dir`. All entries after the checkpoint stay in memory.
+/// Opens `dir`, keeping all entries after the checkpoint in memory.
 pub(super) fn start(dir: &Path, options: LogOptions) -> Outcome {
     start_with(dir, options, u64::MAX)
 }
 
-/// Opens the folder `dir`. Of the committed entries, only the newest ones stay in memory.
+/// Opens `dir`, keeping only the newest `newest_bytes` of committed entries in memory.
 pub(super) fn start_with(dir: &Path, options: LogOptions, newest_bytes: u64) -> Outcome {
     open(dir, (options, newest_bytes)).unwrap_or_else(Outcome::Refused)
 }
@@ -100,7 +100,7 @@ fn open(dir: &Path, options: (LogOptions, u64)) -> Result<Outcome, String> {
     })))
 }
 
-/// A configuration, of which only the paths matter.
+/// Returns a configuration for `dir`, of which the tests only use the paths.
 pub(super) fn config(dir: &Path) -> ServerConfig {
     ServerConfig {
         dead_after: Duration::ZERO,
@@ -109,7 +109,7 @@ pub(super) fn config(dir: &Path) -> ServerConfig {
     }
 }
 
-/// A keystore that has applied the entries, from index 1 on.
+/// Returns a keystore that has applied `entries`, which start at index 1.
 pub(super) fn replay<'a>(entries: impl Iterator<Item = &'a Entry<Payload>>) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for entry in entries {
@@ -123,7 +123,7 @@ pub(super) fn replay<'a>(entries: impl Iterator<Item = &'a Entry<Payload>>) -> K
     keystore
 }
 
-/// Whether both have the same items and the same position. The keys are those of
+/// Returns whether both keystores have the same position, and the same items for the keys of
 /// [`super::workload`].
 pub(super) fn same(one: &Keystore, other: &Keystore) -> bool {
     let keys = (0..super::workload::KEYS).map(super::workload::key);

@@ -1,4 +1,4 @@
-//! A workload on a server's disk, with the promises made on the way.
+//! A random workload on a server's disk, which records the durability guarantees at each step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,19 +18,19 @@ use storage::log_file::{LogFile, LogOptions};
 
 use super::start::{Outcome, replay, start};
 
-/// Small, so that a few entries fill a segment.
+/// Uses small segments, so that a few entries fill one.
 pub(super) const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, keep: false };
 
-/// Few keys, so that they are overwritten.
+/// The number of distinct keys, which is small so that keys are overwritten.
 pub(super) const KEYS: u32 = 12;
 
 /// A change of the log by one record.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     HardState(HardState),
-    /// Replaces everything from its index on.
+    /// An entry, which replaces all entries from its index on.
     Entry(Entry<Payload>),
-    /// A snapshot that replaces everything up to here.
+    /// A snapshot at this index and term, which replaces the whole log.
     Reset(Index, Term),
 }
 
@@ -43,8 +43,8 @@ pub(super) struct LogState {
     pub(super) entries: BTreeMap<Index, Entry<Payload>>,
 }
 
-/// The state that a crash must leave. Changes that are under way count as `begun`, and may be there
-/// or not.
+/// The guarantees that must hold after a crash. Steps in progress count as `begun`, and may or may
+/// not survive.
 #[derive(Clone, Debug)]
 pub(super) struct Promise {
     /// The current action, for messages.
@@ -53,7 +53,7 @@ pub(super) struct Promise {
     pub(super) durable: usize,
     /// Number of steps begun.
     pub(super) begun: usize,
-    /// The checkpoints that may be there.
+    /// The checkpoints that may be on disk after a crash.
     pub(super) checkpoints: Vec<(Index, Term)>,
     pub(super) identities: Vec<Option<Identity>>,
 }
@@ -62,7 +62,7 @@ pub(super) struct Promise {
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) journal: Vec<Op>,
-    /// A note in the journal is an index into this list.
+    /// The guarantees over time. Each `Op::Note` in the journal holds an index into this list.
     pub(super) promises: Vec<Promise>,
     /// The log before the first step and after each.
     pub(super) states: Vec<LogState>,
@@ -83,17 +83,16 @@ struct Workload<'a> {
     history: History,
 }
 
-/// The membership, which does not change.
+/// Returns the fixed membership used by all tests.
 pub(super) fn membership() -> Membership {
     Membership::of_voters([1, 2, 3].map(|id| (NodeId(id), b"here".as_slice().into())))
 }
 
-/// The name of a key.
 pub(super) fn key(number: u32) -> String {
     format!("key-{number}")
 }
 
-/// Runs `turns` operations, chosen by `seed`, on the empty folder `dir`.
+/// Runs `turns` operations, chosen by `seed`, on the empty directory `dir`.
 pub(super) fn run(dir: &Path, seed: u64, turns: usize) -> History {
     let promise = Promise {
         doing: "begin",
@@ -141,7 +140,7 @@ pub(super) fn run(dir: &Path, seed: u64, turns: usize) -> History {
 }
 
 impl Promise {
-    /// The bounds of a promise. Promises with the same bounds allow the same states.
+    /// Returns a key for deduplication: promises with the same bounds allow the same states.
     pub(super) fn bounds(&self) -> (usize, usize, Vec<(Index, Term)>, usize) {
         (self.durable, self.begun, self.checkpoints.clone(), self.identities.len())
     }
@@ -152,7 +151,7 @@ impl LogState {
         self.entries.keys().next_back().copied().unwrap_or(self.base.0)
     }
 
-    /// The term at `index`, if the log knows it.
+    /// Returns the term at `index`, if the log knows it.
     pub(super) fn term(&self, index: Index) -> Option<Term> {
         match index == self.base.0 {
             true => Some(self.base.1),
@@ -186,12 +185,12 @@ impl Workload<'_> {
         self.log.as_mut().unwrap()
     }
 
-    /// Waits for the thread that makes segments, so that the journal depends only on the seed.
+    /// Waits for the thread that allocates segments, so that the journal depends only on the seed.
     fn settle(&mut self) {
         self.log().settle();
     }
 
-    /// Begins these steps.
+    /// Records that `steps` have begun, but are not durable yet.
     fn begin(&mut self, doing: &'static str, steps: &[Step]) {
         for step in steps {
             let mut state = self.now().clone();
@@ -202,7 +201,7 @@ impl Workload<'_> {
         self.note(doing);
     }
 
-    /// The current state of the log.
+    /// Returns the current state of the log.
     fn now(&self) -> &LogState {
         self.history.states.last().unwrap()
     }
@@ -264,8 +263,8 @@ impl Workload<'_> {
         Entry { index, term, body: Body::Command(Payload(Bytes::from(bytes))) }
     }
 
-    /// Appends a batch. Sometimes a later leader replaces uncommitted entries. Then, mostly, follow
-    /// a sync and a commit.
+    /// Appends a batch, which sometimes comes from a later leader and replaces uncommitted entries.
+    /// The batch is usually followed by a sync and a commit.
     fn append(&mut self) {
         let last = self.now().last();
         let mut hard_state = None;
@@ -361,7 +360,7 @@ impl Workload<'_> {
         self.note("installed");
     }
 
-    /// Stops and starts. Written data that was not synced is then durable.
+    /// Stops and restarts the server, which makes any unsynced data durable.
     fn restart(&mut self) {
         self.note("restart");
         if self.random.random_bool(0.5) {
