@@ -1,12 +1,12 @@
-//! Five replicas elect a leader, again and again: each round kills the one
-//! that leads. In the end the leader is cut off instead of killed.
+//! Runs repeated leader elections among five replicas. Each round kills the current leader. After
+//! the last round, the leader is isolated from the network instead of killed.
 //!
 //! ```text
 //! cargo run -p store-embed --example election [-- ROUNDS]
 //! ```
 //!
-//! Prints who leads in which term. Ends with code 0 only if every round had a
-//! leader within five seconds, and no term ever had two.
+//! The example prints the leader of each term. It exits with status 0 only if every round elected a
+//! leader within five seconds and no term had two leaders.
 
 use std::process::ExitCode;
 use std::time::Duration;

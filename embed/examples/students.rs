@@ -1,12 +1,12 @@
-//! Student records, replicated: seven replicas, two clients, each asking
-//! replicas at random, while leaders and others are killed and restarted.
+//! Replicates student records on seven replicas. Two clients send requests to random replicas while
+//! leaders and followers are killed and restarted.
 //!
 //! ```text
 //! cargo run -p store-embed --example students [-- REQUESTS]
 //! ```
 //!
-//! Ends with code 0 only if every answer was the right one, nothing could be
-//! written without a majority, and all replicas are the same in the end.
+//! The example exits with status 0 only if every reply was correct, no write succeeded without a
+//! majority, and all replicas end up in the same state.
 
 use std::process::ExitCode;
 use std::time::Duration;

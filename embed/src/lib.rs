@@ -1,9 +1,9 @@
-//! Replicates a state machine of your own.
+//! Replicates your own state machine with Raft.
 //!
-//! You write a [`StateMachine`], which applies one command after the other. Each server of a
-//! cluster runs a [`Replica`] of it. The replicas agree on the order of the commands, so all of
-//! them go through the same states. The cluster continues as long as a majority of the replicas
-//! runs and can talk.
+//! You implement [`StateMachine`], which applies commands one at a time, and run a [`Replica`] of
+//! it on each server of a cluster. The replicas agree on the order of the commands, so they all go
+//! through the same states. The cluster stays available as long as a majority of the replicas are
+//! running and can reach each other.
 //!
 //! ```
 //! use store_embed::{Network, NodeId, Replica, ReplicaConfig, RestoreError, StateMachine};
@@ -57,40 +57,42 @@
 //! # }
 //! ```
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! - When [`Replica::propose`] returns a reply, a majority has the command on disk. Every later
-//!   [`Replica::read`], on any replica, sees its effect.
-//! - [`ProposeError`] says whether the command was certainly not executed, or may have been. If a
-//!   command must not take effect twice, the state machine has to recognise a repetition: see
-//!   `examples/scenarios/records.rs`.
-//! - All replicas apply the same commands in the same order. So `apply` must depend on the state
-//!   and the command alone, not on a clock, a random number or the order of a hash table.
+//! - When [`Replica::propose`] returns a reply, a majority of the replicas have the command on
+//!   disk. Every later [`Replica::read`], on any replica, sees its effect.
+//! - A [`ProposeError`] indicates whether the command was definitely not executed or may have been
+//!   executed. If a retried command must not take effect twice, the state machine has to detect
+//!   duplicates. `examples/scenarios/records.rs` shows how.
+//! - All replicas apply the same commands in the same order. `apply` must therefore be
+//!   deterministic: it may depend only on the state and the command, and not on a clock, a random
+//!   number or the iteration order of a hash table.
 //!
-//! # Where replicas live
+//! # Running replicas
 //!
-//! [`Network::udp`] connects replicas on any hosts, by authenticated QUIC links. All need the same
-//! [`ClusterKey`]. [`Network::in_process`] does the same for replicas of one process, on free ports.
-//! Tests can [cut](Network::cut) any link, in both directions or in [one](Network::cut_one_way).
+//! [`Network::udp`] connects replicas on any hosts over authenticated QUIC links. All replicas need
+//! the same [`ClusterKey`]. [`Network::in_process`] connects replicas within one process in the
+//! same way, using free ports. Tests can [cut](Network::cut) any link, either in both directions or
+//! in [one direction](Network::cut_one_way).
 //!
-//! A replica keeps its log and its newest snapshot in a folder. So it can crash at any moment, and
-//! start again. If the disk has damaged something, the other replicas send it again. If the folder
-//! is lost, or replaced by an older copy, the others turn the replica away: it has forgotten what it
-//! promised them.
+//! A replica stores its log and its latest snapshot in a directory, so it can crash at any moment
+//! and restart. If data on its disk is damaged, the other replicas send that data again. If the
+//! directory is lost or replaced by an older copy, the other replicas reject the replica, because
+//! it has forgotten the promises that it made to them.
 //!
-//! Each replica has a thread, which also runs the state machine. The futures of [`Replica`] need a
-//! tokio runtime with a timer.
+//! Each replica has its own thread, which also runs the state machine. The futures returned by
+//! [`Replica`] need a tokio runtime with the timer enabled.
 //!
 //! # Limits
 //!
-//! The members are fixed. A snapshot is a `Vec<u8>`, so it must fit into memory beside the state.
+//! The cluster's membership is fixed. A snapshot is a `Vec<u8>`, so it must fit in memory alongside
+//! the state.
 //!
-//! # Inside
+//! # Implementation
 //!
-//! A replica is a whole store server ([`server::Embedded`]) without ports for clients. A command is
-//! a `set` that the replica asks of its server. The server gives the value of each `set` to the state
-//! machine, in the order of the log ([`server::Program`]). The code is in
-//! [`server::embedding`].
+//! A replica is a complete store server ([`server::Embedded`]) without client ports. The replica
+//! submits each command to its server as a `set`, and the server passes the value of each `set` to
+//! the state machine in log order ([`server::Program`]). The code is in [`server::embedding`].
 
 pub use base::auth::cluster_key::ClusterKey;
 pub use raft::{Index, NodeId, Term};
@@ -99,7 +101,7 @@ pub use server::embedding::{
     RestoreError, StartError, State, StateMachine, Status,
 };
 
-/// The example of the manual is a test.
+/// Runs the example in the manual as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/reference/embed.md")]
 struct Manual;

@@ -1,4 +1,4 @@
-//! Errors, and whether the request may have taken effect.
+//! The client's error type, which also indicates whether a request may have taken effect.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,40 +11,40 @@ use protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// No server answered within the deadline, or let this client in. The request was certainly not executed, or was only
-    /// a read.
+    /// No server replied within the deadline, or none granted this client access. The request was
+    /// either a read or was definitely not executed.
     #[error("{}: {}; {advice}", obstacle(tried), list(tried))]
     Unreachable {
-        /// All addresses that were tried, in order of the first attempt.
+        /// The addresses that were tried, in order of first attempt.
         tried: Vec<Tried>,
-        /// Advice for the user.
+        /// A suggestion for how the user can fix the problem.
         advice: &'static str,
     },
 
-    /// All connections of this client were in use for half the time of the request. The request was
-    /// not sent.
+    /// All of this client's connections stayed in use for half of the request's deadline. The
+    /// request was not sent.
     #[error(
         "all {connections} connections of this client were in use; allow more of them, or fewer requests at once"
     )]
     Busy {
-        /// The limit for connections.
+        /// The client's connection limit.
         connections: usize,
     },
 
-    /// A write was sent, but its answer did not come. It may have taken effect, or may do so a
-    /// little later. Read the key to find out.
+    /// A write was sent, but no reply arrived. The write may have taken effect or may still do so
+    /// shortly. Read the key to find out.
     #[error(
         "outcome unknown: {cause}; the write may or may not have taken effect, read the key to find out"
     )]
     OutcomeUnknown {
-        /// What happened instead of an answer.
+        /// A description of why there was no reply.
         cause: String,
     },
 
-    /// The connection to the server that listed the keys was lost, so some keys are missing.
+    /// A listing was interrupted, for example by a lost connection, so some keys are missing.
     #[error("only a part of the keys was listed: {cause}; try again")]
     ListingBroken {
-        /// What happened instead of the next key.
+        /// A description of what interrupted the listing.
         cause: String,
     },
 
@@ -53,15 +53,16 @@ pub enum Error {
     Locked {
         /// The name of the lock.
         name: String,
-        /// The holder's description of itself.
+        /// The description that the holder gave in `LockOptions::holder`.
         holder: String,
     },
 
-    /// The server refused or failed. The text follows `SERVER_ERROR`.
+    /// The server refused the request or failed to execute it. The message is the text after
+    /// `SERVER_ERROR`.
     #[error("the server answered: {0}")]
     ServerError(String),
 
-    /// The request was invalid for the server. The text follows `CLIENT_ERROR`.
+    /// The server rejected the request as invalid. The message is the text after `CLIENT_ERROR`.
     #[error("the request was refused: {0}")]
     ClientError(String),
 
@@ -70,20 +71,22 @@ pub enum Error {
         "invalid key `{key}`: {why}; a key has 1 to 250 bytes, no spaces and no control characters"
     )]
     InvalidKey {
-        /// The key, escaped and shortened.
+        /// The key, escaped and truncated for display.
         key: String,
-        /// The rule that it violates.
+        /// The rule that the key violates.
         why: &'static str,
     },
 
-    /// The value is over the limit of the server or of this client. If the server refused it (then
-    /// `limit` is `None`), a `set` has removed the older value. Otherwise nothing was sent.
+    /// The value exceeds the size limit of the server or of this client.
+    ///
+    /// If the server rejected the value, `limit` is `None`, and a failed `set` has also removed the
+    /// previous value. Otherwise, nothing was sent.
     #[error(
         "the value of {bytes} bytes is too large; the limit is {}; store it in parts or raise the limit (`-I` of the server)",
         limit_text(*limit)
     )]
     TooLarge {
-        /// Size of the value.
+        /// The size of the value in bytes.
         bytes: usize,
         /// The limit in bytes, if this client knows it.
         limit: Option<usize>,
@@ -91,8 +94,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// The error for a write with a value of `bytes`. If the server's text says that the value is too
-    /// large, the result says so, too.
+    /// Converts the server's error for an oversized value to `TooLarge`, given the value's size in
+    /// `bytes`. Other errors are returned unchanged.
     #[doc(hidden)]
     pub fn of_value(self, bytes: usize) -> Self {
         match self {
@@ -103,7 +106,7 @@ impl Error {
         }
     }
 
-    /// Whether the store works, but has refused this request.
+    /// Returns whether the request itself was rejected, as opposed to the store being unavailable.
     pub fn is_refusal(&self) -> bool {
         match self {
             Error::ServerError(_)
@@ -118,7 +121,8 @@ impl Error {
         }
     }
 
-    /// A better text, if a node of an earlier release has taken a request in `db` for a malformed one.
+    /// Returns a clearer message if a node of an earlier release rejected a request as malformed
+    /// because it does not support database `db`.
     pub(crate) fn missing_database(&self, db: u8) -> Option<String> {
         let is_malformed =
             matches!(self, Error::ClientError(text) if text.contains("bad command line format"));
@@ -127,14 +131,14 @@ impl Error {
     }
 }
 
-/// An address that was tried.
+/// An address that the client tried, with the result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tried {
     /// The address that was tried.
     pub address: SocketAddr,
-    /// What is there.
+    /// The kind of node at the address.
     pub kind: NodeKind,
-    /// The result of the last attempt.
+    /// A description of the result of the last attempt.
     pub said: String,
 }
 
@@ -142,8 +146,8 @@ pub struct Tried {
 #[deprecated(note = "use `NodeKind`")]
 pub type Role = NodeKind;
 
-/// Lets programs for release b67f1a9 read `tried.role`. A field would break those that name all
-/// fields of [`Tried`].
+/// A compatibility shim that lets programs written for release b67f1a9 read `tried.role`. Adding a
+/// real field would break programs that name all fields of [`Tried`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct WithRole {
@@ -165,7 +169,7 @@ impl std::ops::Deref for Tried {
 }
 
 impl Tried {
-    /// The address that stands for a Unix socket.
+    /// The placeholder address for a Unix socket.
     pub(crate) const UNIX_SOCKET: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 }
 
@@ -182,15 +186,16 @@ impl fmt::Display for Tried {
     }
 }
 
-/// The result of a login that was refused.
+/// The error message for a rejected login.
 pub(crate) const WRONG_PASSWORD: &str = "the name or the password is wrong";
-/// The beginning of the errors about a certificate.
+/// The prefix of error messages about a server's certificate.
 pub(crate) const BAD_CERTIFICATE: &str = "invalid peer certificate";
-/// The beginning of the errors about the certificate of this client.
+/// The prefix of error messages about this client's certificate.
 pub(crate) const OWN_CERTIFICATE: &str = "it refuses this client's certificate";
 
-/// Whether a port turns this client away: it wants a login or TLS that the client does not have, or
-/// the client does not accept its certificate. To try again does not help.
+/// Returns whether an error message describes an access problem: the port requires a login or TLS
+/// that the client lacks, or one side rejects the other's certificate. Retrying does not help in
+/// these cases.
 pub fn is_about_access(why: &str) -> bool {
     is_text_of(why, UNAUTHENTICATED)
         || is_text_of(why, SPEAK_TLS)
@@ -198,31 +203,32 @@ pub fn is_about_access(why: &str) -> bool {
         || [WRONG_PASSWORD, BAD_CERTIFICATE, OWN_CERTIFICATE].iter().any(|it| why.starts_with(it))
 }
 
-/// Whether `text` is what follows `CLIENT_ERROR` in this line.
+/// Returns whether `line` is `CLIENT_ERROR` followed by `text`.
 pub(crate) fn is_text_of(text: &str, line: &str) -> bool {
     line.strip_prefix("CLIENT_ERROR ") == Some(text)
 }
 
-/// Advice if a port is not open to this client.
+/// The advice given when a port denies this client access.
 pub(crate) const ADVICE_ACCESS: &str =
     "--login names a file with the user, --tls-ca one with the authority of the certificates";
 
-/// Advice if a port has refused the login.
+/// The advice given when a port rejects the login.
 pub(crate) const ADVICE_PASSWORD: &str =
     "correct the file that --login names or the URL, or ask the store's operator for a user";
 
-/// Advice if neither a load balancer nor its servers answer.
+/// The advice given when neither a load balancer nor its servers reply.
 pub(crate) const ADVICE_LB: &str = "name its load balancer with --lb or STORE_LB, or start a cluster on this machine with `store up`";
 
-/// Advice if a load balancer answers, but there is no leader.
+/// The advice given when a load balancer replies but there is no leader.
 pub(crate) const ADVICE_MAJORITY: &str =
     "more than half of the voters must run, and `store status` shows which do";
 
-/// Advice if servers that were named directly do not answer.
+/// The advice given when servers that were specified directly do not reply.
 pub(crate) const ADVICE_SERVER: &str =
     "check that more than half of the servers run, and that --server names an address for clients";
 
-/// What has kept this client out. One port that has answered says more than others that are down.
+/// Summarizes why the client could not use the store. A denial from one port is more informative
+/// than other ports being down, so it takes precedence.
 fn obstacle(tried: &[Tried]) -> &'static str {
     let any = |is_it: fn(&str) -> bool| tried.iter().any(|tried| is_it(&tried.said));
     if any(|said| said.starts_with(WRONG_PASSWORD)) {

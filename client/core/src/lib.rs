@@ -1,8 +1,8 @@
-//! The client's request path and its load generator: the part of `store-client` that is built with
-//! full optimisation. The command line and the tools are in that crate.
+//! The client's request path and load generator. This is the part of `store-client` that is built
+//! with full optimization; the command line and the tools are in `store-client` itself.
 //!
-//! **Programs use `store-client`**, which exports the stable part of this crate. Everything else
-//! here may change in any release.
+//! **Applications should depend on `store-client`**, which re-exports the stable part of this
+//! crate. Everything else here may change in any release.
 
 // Some helpers are called only by the load generator.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]

@@ -1,8 +1,8 @@
-//! The progress bar of measurements and transfers.
+//! The progress bar for benchmarks and transfers.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Draws a bar for `total` things, if standard error is a terminal.
+/// Creates a progress bar for `total` steps. It is drawn only if standard error is a terminal.
 pub fn bar(label: &'static str, total: Option<u64>) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());
     let template = match total {

@@ -1,4 +1,5 @@
-//! The command lines of release b67f1a9 that `client` no longer shows, reworded into today's.
+//! Translates command lines from release b67f1a9, which `client` accepts but no longer documents,
+//! into the current syntax.
 //!
 //! | then | today |
 //! | --- | --- |
@@ -8,8 +9,8 @@
 //! | `bench --json -`, `bench --json FILE` | `bench --json`; the text, and JSON in the file |
 //! | in the shell `?`, `get -key` | `help`, `get -- -key` |
 //!
-//! Only a line that has no meaning today is reworded. So where two readings are possible, today's
-//! wins: `cas n 5 17` stores 17 if the token is 5.
+//! A line is translated only if it is invalid in the current syntax, so the current meaning wins
+//! when a line is ambiguous. For example, `cas n 5 17` stores 17 if the token is 5.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -22,7 +23,7 @@ use super::args::Arguments;
 use super::shell::line::split_word;
 use super::values;
 
-/// Parses the command line, in today's form or the earlier one.
+/// Parses the command line in the current syntax, falling back to the old syntax.
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     Arguments::try_parse_from(words).or_else(|error| {
         if !error.use_stderr() {
@@ -33,7 +34,7 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     })
 }
 
-/// Returns today's words, and the file of `bench --json FILE`.
+/// Returns the arguments in the current syntax, and the file from `bench --json FILE`, if any.
 fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
     let with_values = options_with_values();
     let takes_value = |name: &str| with_values.iter().any(|known| known == name);
@@ -75,7 +76,7 @@ fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
     (words, json_file)
 }
 
-/// The long options of all commands that are followed by a value.
+/// Returns the long options, across all commands, that are followed by a value.
 fn options_with_values() -> Vec<String> {
     let client = Arguments::command();
     let commands = client.get_subcommands().chain([&client]);
@@ -85,7 +86,7 @@ fn options_with_values() -> Vec<String> {
     options.filter_map(|option| option.get_long().map(str::to_owned)).collect()
 }
 
-/// Rewords a line of the shell.
+/// Translates a shell line from the old syntax. Returns `None` if it needs no translation.
 pub(super) fn shell_line(line: &[u8]) -> Option<Vec<u8>> {
     let (command, rest) = split_word(line);
     let is_dashed_key = |word: &[u8]| word.starts_with(b"-") && !word.starts_with(b"--");
@@ -97,7 +98,7 @@ pub(super) fn shell_line(line: &[u8]) -> Option<Vec<u8>> {
             let is_old = is_token(token) && !is_token(key) && !value.is_empty();
             is_old.then(|| [command, key, token, value].join(&b' '))
         }
-        // `incr n -1` is wrong in both forms.
+        // `incr n -1` is invalid in both syntaxes.
         b"get" | b"gets" | b"delete" | b"incr" | b"decr" => {
             let words = || rest.split(|byte| *byte == b' ');
             let is_old = words().any(is_dashed_key) && !words().any(|it| it.starts_with(b"--"));
@@ -115,7 +116,7 @@ fn is_token(word: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// What a line means, or the error.
+    /// Returns the parsed arguments in debug format, or the parse error.
     fn meaning(line: &str) -> Result<String, String> {
         let words: Vec<_> = ["client"].into_iter().chain(line.split(' ')).map(Into::into).collect();
         parse(&words).map(|parsed| format!("{parsed:?}")).map_err(|error| error.to_string())

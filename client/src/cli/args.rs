@@ -1,4 +1,4 @@
-//! The arguments of the command `client`.
+//! The command-line arguments of `client`.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ use crate::transfer::COPY_DEADLINE;
 pub(super) const SINGLE_DASH_NAMES: [&str; 8] =
     ["lbip", "lbport", "lb", "server", "timeout", "key", "keys", "value"];
 
-/// Default port of the first server for clients.
+/// The default client port of the first server.
 const SERVER_PORT: u16 = 7001;
 
 const EXAMPLES: &str = "\
@@ -62,17 +62,17 @@ pub(crate) struct Arguments {
     /// Print results as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// The database, 0 to 255 [default: 0]
+    /// Database to use, from 0 to 255 [default: 0]
     #[arg(long, global = true, value_name = "N")]
     pub(crate) db: Option<u8>,
-    /// The file of `bench --json FILE`: see `aliases.rs`.
+    /// The file from the old syntax `bench --json FILE`. See `aliases.rs`.
     #[arg(skip)]
     pub(crate) json_file: Option<PathBuf>,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Options that say which cluster to use, and how to connect.
+/// Options that select the cluster and control how to connect to it.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Target {
@@ -80,7 +80,7 @@ pub(crate) struct Target {
     lbs: LbNames,
     #[command(flatten)]
     pub(crate) access: AccessArgs,
-    /// Servers to ask instead of load balancers
+    /// Connect directly to these servers instead of asking a load balancer
     #[arg(
         long,
         global = true,
@@ -89,10 +89,11 @@ pub(crate) struct Target {
         conflicts_with = "lb"
     )]
     server: Vec<String>,
-    /// The Unix socket of a load balancer or server, to ask only that node
+    /// Connect only to the load balancer or server at this Unix socket
     #[arg(short = 's', long, global = true, value_name = "PATH", conflicts_with_all = ["lb", "server"])]
     unix_socket: Option<PathBuf>,
-    /// Time limit for a request with all its retries, e.g. 500ms, 5s or 1m [default: 5s; 1m for dump and load]
+    /// Timeout for a request including its retries, e.g. 500ms, 5s or 1m [default: 5s; 1m for dump
+    /// and load]
     #[arg(long, global = true, value_parser = input::positive_duration, value_name = "TIME")]
     timeout: Option<Duration>,
     /// See [`Command::may_guess`].
@@ -108,7 +109,7 @@ pub(crate) enum Addresses {
 }
 
 impl Target {
-    /// The addresses as they were typed.
+    /// Returns the addresses as the user entered them.
     fn typed(&self) -> Vec<String> {
         match self.server.is_empty() {
             true => lbs::typed_names(&self.lbs),
@@ -116,14 +117,14 @@ impl Target {
         }
     }
 
-    /// The database of a URL, unless that is the default one.
+    /// Returns the database given in a URL, unless it is the default database.
     pub(super) fn db(&self) -> Option<u8> {
-        // `options` reports a malformed URL.
+        // Ignore a malformed URL here, because `options` reports it.
         let url = RedisUrl::among(&self.typed()).ok().flatten()?;
         url.db.filter(|db| *db != 0 && self.unix_socket.is_none())
     }
 
-    /// The options for the library.
+    /// Builds the options for the client library.
     pub(super) fn options(&self) -> Result<Options, Stop> {
         let access = match self.unix_socket {
             Some(_) => self.access.read().map(|access| access.with_host_names(self.typed())),
@@ -142,7 +143,7 @@ impl Target {
         self.cluster_with(self.options()?)
     }
 
-    /// The cluster for a command that copies all keys.
+    /// Creates a client for a command that copies all keys, which has a longer default timeout.
     pub(super) fn cluster_for_copy(&self) -> Result<Cluster, Stop> {
         let deadline = self.timeout.unwrap_or(COPY_DEADLINE);
         self.cluster_with(Options { deadline, ..self.options()? })
@@ -177,29 +178,31 @@ impl Target {
 pub(crate) enum Command {
     #[command(flatten)]
     Request(Request),
-    /// Run a command of Redis. The word `redis` is needed only before a name that `client` has, too
+    /// Run a Redis command. The `redis` prefix is needed only if `client` has a command of the same
+    /// name
     Redis {
         /// The command and its arguments, e.g. `LPUSH jobs mail`
         #[arg(value_name = "WORD", required = true)]
         words: Vec<OsString>,
     },
-    /// Check conditions on several keys, then read and write, all in one step
+    /// Check conditions on several keys, then read and write them, in one atomic step
     Txn(TxnArgs),
-    /// Print the changes of the keys with a prefix, or run a command for each
+    /// Print changes to the keys with a prefix, or run a command on each change
     Watch(WatchArgs),
     /// Write all keys to standard output, one per line
     Dump(DumpArgs),
-    /// Store the keys of a file that `dump` has written
+    /// Load the keys from a file written by `dump`
     Load(LoadArgs),
     /// Run a command while holding a lock; other clients wait in a queue
     Lock(LockArgs),
-    /// Started by `lock`: ends the command's processes before the lock can pass on
+    /// Internal to `lock`: terminate the command's processes before the lock can pass to another
+    /// client
     #[command(hide = true)]
     SuperviseLocked(SuperviseArgs),
-    /// Started by `supervise-locked`: becomes the command
+    /// Internal to `supervise-locked`: replace this process with the command
     #[command(hide = true)]
     RunLocked(RunLockedArgs),
-    /// Read these commands and those of Redis from a prompt or from standard input, one per line
+    /// Read `client` and Redis commands from a prompt or standard input, one per line
     Shell,
     /// Measure operations per second and latency
     Bench {
@@ -213,7 +216,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether the command destroys nothing, and so may use this machine's only host if none is named.
+    /// Returns whether the command is non-destructive, and may therefore default to the only host
+    /// on this machine when no cluster is specified.
     pub(super) fn may_guess(&self) -> bool {
         match self {
             Command::Request(request) => !matches!(request, Request::Delete(_) | Request::Flush(_)),
@@ -225,9 +229,10 @@ impl Command {
         }
     }
 
-    /// Whether the command ends when its output pipe is closed. Writes do not: their exit code says
-    /// whether they took effect. Neither does a script for the shell, which may have writes, nor a
-    /// watch with a command.
+    /// Returns whether the command exits when its output pipe is closed.
+    ///
+    /// Writes keep running, because their exit code reports whether they took effect. So do shell
+    /// scripts, which may contain writes, and watches that run a command.
     pub(crate) fn ends_with_reader(&self, is_interactive: bool) -> bool {
         match self {
             Command::Request(request) => !request.is_write(),
@@ -270,7 +275,7 @@ pub(crate) struct DumpArgs {
 Items under the same keys are replaced. Items that have expired since the dump are left out. You can
 load a file repeatedly. `client dump --help` describes its format.")]
 pub(crate) struct LoadArgs {
-    /// The file; `-`: standard input
+    /// File to load, or `-` for standard input
     pub(crate) file: PathBuf,
     /// Do not replace existing keys
     #[arg(long)]

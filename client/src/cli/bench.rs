@@ -1,4 +1,4 @@
-//! `client bench`.
+//! The `client bench` command.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,7 +15,8 @@ use super::closed_pipe;
 use super::console::Console;
 use super::exit::{DONE, Stop, UNREACHABLE, by_signal};
 
-/// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.
+/// Runs the benchmark and prints the report. If `json_file` is set, the report is also written
+/// there as JSON.
 pub(super) fn run(
     plan: &Plan,
     redis: &RedisPlan,
@@ -55,10 +56,10 @@ pub(super) fn run(
     })
 }
 
-// Events that end a measurement early: Ctrl-C, SIGTERM, a closed terminal, a closed output pipe.
-// It still deletes its keys, unless a second signal comes.
+// A benchmark ends early on Ctrl-C, SIGTERM, a closed terminal or a closed output pipe. It still
+// deletes its keys unless a second signal arrives.
 
-/// Listens until the process ends.
+/// Starts listening for events that end the benchmark early, for the rest of the process's life.
 fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
     let ends = Arc::new(Ends::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
@@ -77,17 +78,17 @@ fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
     });
     let told = ends.clone();
     closed_pipe::when_nobody_reads(move || {
-        // This has no effect if a signal came before.
+        // This has no effect if a signal has already set the exit code.
         let _ = told.set(DONE);
     });
     Ok(ends)
 }
 
-/// Signals that no longer end this process, with their exit codes.
+/// The signals being handled instead of terminating the process, each with its exit code.
 struct Signals(Vec<(Signal, u8)>);
 
 impl Signals {
-    /// Starts to listen. Needs a runtime.
+    /// Installs the signal handlers. Must be called within a tokio runtime.
     fn listen(kinds: &[SignalKind]) -> io::Result<Self> {
         let each = kinds.iter().map(|&kind| Ok((signal(kind)?, by_signal(kind.as_raw_value()))));
         each.collect::<io::Result<_>>().map(Signals)

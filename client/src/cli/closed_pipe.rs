@@ -1,4 +1,4 @@
-//! Notices when the reader of standard output closes its pipe, as `head` does.
+//! Detects when the reader of standard output closes the pipe, as `head` does.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -6,8 +6,8 @@ use std::os::fd::AsFd;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// Whether the reader of standard output is gone. Waits up to `timeout` for that. Only pipes,
-/// sockets and terminals have a reader.
+/// Waits up to `timeout` for the reader of standard output to go away, and returns whether it has.
+/// Only pipes, sockets and terminals have a reader.
 fn has_no_reader(timeout: PollTimeout) -> bool {
     let stdout = io::stdout();
     let mut asked = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
@@ -23,8 +23,8 @@ fn has_no_reader(timeout: PollTimeout) -> bool {
     }
 }
 
-/// Calls `then` as soon as the reader of standard output is gone. Without this, a process notices
-/// it only at its next write, which may come late.
+/// Calls `then` as soon as the reader of standard output goes away. A process would otherwise
+/// notice only at its next write, which may be much later.
 pub fn when_nobody_reads(then: impl FnOnce() + Send + 'static) {
     if has_no_reader(PollTimeout::ZERO) {
         return then();
@@ -36,8 +36,8 @@ pub fn when_nobody_reads(then: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// From now on, this process ends with exit code 0 when the reader of its standard output is gone.
-/// Use it for commands that only read or wait.
+/// Makes this process exit with status 0 when the reader of its standard output goes away. Use this
+/// for commands that only read or wait.
 pub fn end_with_reader() {
     when_nobody_reads(|| std::process::exit(0));
 }

@@ -1,5 +1,5 @@
-//! Replicas of one process that a scenario kills, restarts and cuts off, and
-//! the record of everything that they said about themselves.
+//! A cluster of in-process replicas that a scenario can kill, restart and isolate, along with a
+//! record of their status changes.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,17 +8,18 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-// This is `store_embed`, which the suite `faults` knows by another name.
+// `library` is an alias for `store_embed`. The `faults` test suite, which also uses this file,
+// imports that API under a different name.
 use super::library::{Network, NodeId, Replica, ReplicaConfig, State, StateMachine, Status, Term};
 
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
-/// Any error as a text.
+/// Converts any error to its message.
 pub(crate) fn text(error: impl Display) -> String {
     error.to_string()
 }
 
-/// What the replicas have said, printed as it comes.
+/// Prints the status changes of the replicas as they happen, and records the leader of each term.
 pub(crate) struct Timeline {
     started: Instant,
     seen: Mutex<Seen>,
@@ -28,7 +29,7 @@ pub(crate) struct Timeline {
 #[derive(Default)]
 struct Seen {
     leaders: BTreeMap<Term, NodeId>,
-    /// Two leaders in one term: must never be.
+    /// Set if two replicas were leader in the same term, which must never happen.
     violation: Option<String>,
 }
 
@@ -60,20 +61,20 @@ impl Timeline {
     }
 }
 
-/// The cluster.
+/// A set of replicas that run in this process.
 pub(crate) struct Cluster<M: StateMachine> {
     pub(crate) network: Network,
     pub(crate) timeline: Arc<Timeline>,
     replicas: Mutex<BTreeMap<NodeId, Arc<Replica<M>>>>,
     folder: tempfile::TempDir,
-    /// No election may take longer.
+    /// The maximum time that an election may take.
     elected_within: Duration,
     deadline: Duration,
 }
 
 impl<M: StateMachine + Default> Cluster<M> {
-    /// Starts `size` replicas, each with a folder of its own. `deadline` is
-    /// that of a proposal.
+    /// Starts `size` replicas, each with its own directory. `deadline` is the timeout for a
+    /// proposal.
     pub(crate) fn start(size: u64, elected_within: Duration, deadline: Duration) -> Result<Self> {
         let network = Network::in_process((1..=size).map(NodeId)).map_err(text)?;
         let timeline =
@@ -92,7 +93,7 @@ impl<M: StateMachine + Default> Cluster<M> {
         Ok(cluster)
     }
 
-    /// Starts a replica, with what is in its folder.
+    /// Starts a replica from the state saved in its directory.
     pub(crate) fn revive(&self, id: NodeId) -> Result<()> {
         let config = ReplicaConfig {
             deadline: self.deadline,
@@ -114,14 +115,14 @@ impl<M: StateMachine + Default> Cluster<M> {
         Ok(())
     }
 
-    /// Stops a replica without a word to the others.
+    /// Stops a replica without notifying the others.
     pub(crate) async fn kill(&self, id: NodeId) -> Result<()> {
         let replica = self.lock().remove(&id).ok_or_else(|| format!("{id} does not run"))?;
         replica.stop();
         replica.stopped().await.map_err(text)
     }
 
-    /// Those that run, in order.
+    /// Returns the running replicas, ordered by id.
     pub(crate) fn alive(&self) -> Vec<Arc<Replica<M>>> {
         self.lock().values().cloned().collect()
     }
@@ -130,7 +131,8 @@ impl<M: StateMachine + Default> Cluster<M> {
         self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until all those that `include` names follow one leader among them.
+    /// Waits until all running replicas selected by `include` agree on a leader among them, and
+    /// returns that leader.
     pub(crate) async fn elected(
         &self,
         include: impl Fn(NodeId) -> bool,
@@ -155,13 +157,15 @@ impl<M: StateMachine + Default> Cluster<M> {
                 let views = Vec::from_iter(alive.iter().map(|it| (it.id(), it.status())));
                 return Err(format!("no leader for all within {seconds} s: {views:?}"));
             }
-            // A follower learns of its leader a moment after the last event.
+            // Also poll on a timer, because a follower learns of its leader shortly after the last
+            // event.
             let changed = self.timeline.changed.notified();
             let _ = tokio::time::timeout(Duration::from_millis(10), changed).await;
         }
     }
 
-    /// Stops everything; fails if two ever led in one term.
+    /// Stops all replicas and returns the number of terms that had a leader. Fails if any term had
+    /// two leaders.
     pub(crate) async fn end(self) -> Result<usize> {
         for replica in self.alive() {
             self.kill(replica.id()).await?;

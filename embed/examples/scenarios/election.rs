@@ -1,11 +1,11 @@
-//! Elections: leaders that are killed, and a leader that is cut off.
+//! An election scenario that repeatedly kills the leader and then isolates it.
 
 use std::time::{Duration, Instant};
 
 use super::cluster::{Cluster, Result, text};
 use super::library::{Index, ProposeError, RestoreError, StateMachine};
 
-/// Counts its commands.
+/// A state machine that counts the commands applied to it.
 #[derive(Default)]
 pub(crate) struct Count(u64);
 
@@ -27,11 +27,10 @@ impl StateMachine for Count {
     }
 }
 
-/// Five replicas; the leader is killed `rounds` times, then cut off once.
+/// Starts five replicas, kills the leader `rounds` times, and then isolates the leader once.
 ///
 /// # Errors
-/// When an election took too long, two led in one term, or a command
-/// was lost.
+/// Fails if an election takes too long, a term has two leaders, or a command is lost.
 pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
     let cluster: Cluster<Count> = Cluster::start(5, elected_within, Duration::from_secs(2))?;
     let mut leader = cluster.elected(|_| true).await?;
@@ -66,9 +65,11 @@ pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
     Ok(())
 }
 
-/// The leader is cut off. It goes on believing that it leads for a while, and
-/// the others elect another one: two leaders, legally, in different terms. What
-/// the old one is given then must not be executed, also when it is back.
+/// Isolates the leader and checks that a command proposed to it is never executed, even after it
+/// rejoins.
+///
+/// The old leader still considers itself the leader for a while after the others have elected a new
+/// one. That is legal, because the two lead in different terms.
 async fn partition(cluster: &Cluster<Count>, before: u64) -> Result<()> {
     let old = cluster.elected(|_| true).await?;
     let (old_id, old_term) = (old.id(), old.status().term);

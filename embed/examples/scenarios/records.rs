@@ -1,4 +1,4 @@
-//! Student records as a state machine.
+//! A state machine that stores student records.
 
 use std::collections::BTreeMap;
 
@@ -6,38 +6,40 @@ use serde::{Deserialize, Serialize};
 
 use super::library::{Index, RestoreError, StateMachine};
 
-/// What is known about a student.
+/// The data stored for a student.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Roll number.
+    /// The student's roll number.
     pub(crate) roll: u32,
     pub(crate) address: String,
     pub(crate) phone: String,
 }
 
-/// What can be done with the record of a student.
+/// An operation on a student's record.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Operation {
-    /// An empty record.
+    /// Creates an empty record.
     Create,
-    /// All fields at once.
+    /// Replaces all fields at once.
     Fill(Record),
     ChangeRoll(u32),
     ChangeAddress(String),
     ChangePhone(String),
-    /// The record. A command as any other, so it is answered in its turn.
+    /// Returns the record. This read goes through the log, so it is ordered like any other command.
     Get,
     Delete,
 }
 
-/// A command. The numbers of a client ascend; each takes effect once, however
-/// often it is proposed, because the state remembers the last one.
+/// A command for the state machine.
+///
+/// Each client numbers its requests in ascending order. The state machine remembers each client's
+/// last number, so a request takes effect only once, however often it is proposed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) client: u32,
     pub(crate) number: u64,
-    /// Whose record.
+    /// The student whose record the operation applies to.
     pub(crate) student: u32,
     pub(crate) operation: Operation,
 }
@@ -48,19 +50,19 @@ impl Request {
     }
 }
 
-/// What a command is answered with.
+/// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Answer {
     Done,
     Record(Record),
-    /// There is no such student.
+    /// The student has no record.
     NotFound,
-    /// There is one already.
+    /// The student already has a record.
     Exists,
-    /// The client has gone on to later commands.
+    /// The client has since sent a request with a higher number.
     Outdated,
-    /// The bytes are no command.
+    /// The command could not be decoded.
     Nonsense,
 }
 
@@ -68,12 +70,13 @@ pub(crate) enum Answer {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Students {
     pub(crate) records: BTreeMap<u32, Record>,
-    /// The last command of each client, and its answer.
+    /// The number of each client's last request, and the reply to that request.
     last: BTreeMap<u32, (u64, Answer)>,
 }
 
 impl Students {
-    /// Carries out one operation; also what a client expects of it.
+    /// Executes one operation. Clients also call this on a local copy to compute the reply that
+    /// they expect.
     pub(crate) fn execute(&mut self, student: u32, operation: &Operation) -> Answer {
         if *operation == Operation::Create {
             if self.records.contains_key(&student) {

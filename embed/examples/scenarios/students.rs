@@ -1,4 +1,5 @@
-//! Seven replicas of the student records, two clients, and trouble.
+//! A scenario in which two clients use seven replicas of the student records while replicas are
+//! killed and restarted.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,37 +13,36 @@ use super::records::{Answer, Operation, Record, Request, Students};
 
 const REPLICAS: u64 = 7;
 
-/// Students that each client has to itself.
+/// The number of students per client. Clients do not share students.
 const STUDENTS: u32 = 20;
 
-/// A proposal is given up after this, and proposed again elsewhere.
+/// The time after which a proposal is abandoned and retried on a randomly chosen replica.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// A client that gets no answer for so long gives up.
+/// The time after which a client that has received no reply gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Between two kills.
+/// The pause before each round of kills, and before the killed replicas restart.
 const PEACE: Duration = Duration::from_millis(300);
 
-/// One client: what it does, and what it expects.
+/// A client that sends random operations and checks the replies.
 struct Client {
     number: u32,
     cluster: Arc<Cluster<Students>>,
     random: StdRng,
     requests: u64,
-    /// What the records of its own students must be.
+    /// The expected records of this client's students.
     expected: Students,
-    /// Requests that had to be proposed again.
+    /// The number of proposals that had to be retried.
     repeated: u64,
 }
 
-/// Two clients do `requests` operations each, on replicas chosen at random,
-/// while leaders and others are killed and restarted; then more are killed
-/// than a majority can spare.
+/// Runs two clients that each send `requests` operations to random replicas while leaders and
+/// followers are killed and restarted. Then kills so many replicas that no majority remains.
 ///
 /// # Errors
-/// When any answer differs from what was to be expected, something is written
-/// without a majority, or the replicas differ in the end.
+/// Fails if a reply differs from the expected one, a write succeeds without a majority, or the
+/// replicas end up in different states.
 pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> Result<()> {
     let cluster: Arc<Cluster<Students>> =
         Arc::new(Cluster::start(REPLICAS, elected_within, DEADLINE)?);
@@ -79,7 +79,8 @@ pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> R
     Ok(())
 }
 
-/// Kills the leader, and replicas 1 and 3 as well, in turns, and restarts them.
+/// Kills and restarts either the leader or replicas 1 and 3 until `done` returns true. Returns the
+/// number of kills.
 async fn trouble(cluster: &Cluster<Students>, done: impl Fn() -> bool) -> Result<u32> {
     let mut kills = 0;
     while !done() {
@@ -137,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Proposes to one replica after the other until one answers.
+    /// Proposes the operation to random replicas until one of them replies.
     async fn request(&mut self, student: u32, operation: Operation) -> Result<Answer> {
         self.requests += 1;
         let request = Request { client: self.number, number: self.requests, student, operation };
@@ -156,7 +157,7 @@ impl Client {
     }
 }
 
-/// Kills four of seven: nothing can be written until one is back.
+/// Kills four of the seven replicas, checks that no write succeeds, and restarts them.
 async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
     let leader = cluster.elected(|_| true).await?.id();
     let others = cluster.network.members().into_iter().filter(|id| *id != leader);
@@ -165,7 +166,8 @@ async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
     for &victim in &victims {
         cluster.kill(victim).await?;
     }
-    // A number that no client has: the command itself changes nothing.
+    // Neither client uses this client number or student, so the command changes no record even if
+    // it is applied later.
     let request = Request { client: 3, number: 1, student: 0, operation: Operation::Delete };
     let mut attempts = tokio::task::JoinSet::new();
     for replica in cluster.alive() {
@@ -184,13 +186,13 @@ async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
     Ok(())
 }
 
-/// All replicas must have the same records, and those that the clients expect.
+/// Checks that every replica has exactly the records that the clients expect.
 async fn compare(cluster: &Cluster<Students>, expected: &Students) -> Result<()> {
     cluster.elected(|_| true).await?;
     for replica in cluster.alive() {
         let until = Instant::now() + PATIENCE;
         let records = loop {
-            // A replica that was restarted last may still have much to fetch.
+            // A recently restarted replica may still be catching up, so retry the read.
             match replica.read(|students| students.records.clone()).await {
                 Ok(records) => break records,
                 Err(error) if Instant::now() >= until => return Err(text(error)),

@@ -1,4 +1,4 @@
-//! The commands of the store as methods.
+//! The `Cluster` client and its methods for the basic memcached commands.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,46 +20,55 @@ use crate::routing::session::Call;
 /// The outcome of a storage command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The value is stored.
+    /// The value was stored.
     Stored,
-    /// The condition of `add`, `replace`, `append` or `prepend` is not met.
+    /// The condition of an `add`, `replace`, `append` or `prepend` was not met.
     NotStored,
-    /// `cas`: the item was changed since `gets`.
+    /// A `cas` failed because the item has changed since `gets` returned the token.
     Exists,
-    /// `cas`: there is no such item.
+    /// A `cas` failed because the item does not exist.
     NotFound,
 }
 
-/// A client of the cluster. Clones share its connections, which are opened when they are needed.
-/// After a connection is lost, the client connects to the new leader.
+/// A client for a cluster.
 ///
-/// Any number of tasks may use it at once. A connection has one pending request at a time. So a
-/// request takes a free connection, or opens another one, up to [`Options::connections`].
+/// Connections are opened on demand and shared between clones. If a connection is lost, the client
+/// connects to the new leader.
 ///
-/// The first write opens a session, which costs as much as a write. From then on, if the server of
-/// a write is lost, the client repeats the write at the next server until the deadline, and the
-/// write takes effect once.
+/// Any number of tasks may use the client concurrently. Each connection carries one request at a
+/// time, so a request either takes an idle connection or opens a new one, up to
+/// [`Options::connections`].
 ///
-/// The methods with the names of memcached's commands see what its clients see: the strings of
-/// database 0. For them, a collection is a missing key. [`command`](Self::command) and
-/// [`transact`](Self::transact) see all types and databases.
+/// The first write opens a session, which costs as much as one write. The session lets the cluster
+/// recognize retries: if the server handling a write is lost, the client retries the write on the
+/// next server until the deadline, and the write takes effect only once.
+///
+/// The methods named after memcached commands see the same data as memcached clients, namely the
+/// strings in database 0. They treat a key that holds a collection as missing.
+/// [`command`](Self::command) and [`transact`](Self::transact) can access all types and databases.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pool: Arc<Pool>,
 }
 
 impl Cluster {
-    /// A client that asks the load balancers `lbs` for the leader. Once it knows servers, it asks
-    /// them, too, so it keeps working if all load balancers are gone.
+    /// Creates a client that finds the leader through the load balancers `lbs`.
+    ///
+    /// Once the client has learned of servers, it asks them as well, so it keeps working even if
+    /// all load balancers are down.
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
         Cluster { pool: Arc::new(Pool::new(KnownServers::of_lbs(lbs), options)) }
     }
 
-    /// A client of the load balancer at `redis://[[user]:password@]host[:port][/db]`, or of several
-    /// with commas between them. `rediss://` uses TLS with the system's authorities. A login or TLS in
-    /// [`Options::access`] takes precedence. It blocks while the system looks up a name.
+    /// Creates a client from a load balancer's URL, `redis://[[user]:password@]host[:port][/db]`,
+    /// or from a comma-separated list of such URLs.
     ///
-    /// Also returns the URL's database. A client has no selected one, so pass it to each request:
+    /// `rediss://` enables TLS with the system's certificate authorities. Credentials or TLS
+    /// settings in [`Options::access`] take precedence over the URL. This function blocks while the
+    /// system resolves host names.
+    ///
+    /// The URL's database number is returned along with the client. A client has no selected
+    /// database, so pass the number to each request:
     ///
     /// ```no_run
     /// # use store_client::{Cluster, Options};
@@ -71,8 +80,8 @@ impl Cluster {
     /// ```
     ///
     /// # Errors
-    /// A URL is malformed, a host has no address, or the authorities cannot be read. The error never
-    /// has the password.
+    /// Fails if a URL is malformed, a host does not resolve, or the certificate authorities cannot
+    /// be read. The error never contains the password.
     pub fn from_url(url: &str, options: Options) -> io::Result<(Self, u8)> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         let names: Vec<_> = input::list(url).collect();
@@ -83,13 +92,16 @@ impl Cluster {
         Ok((Cluster::new(lbs, Options { access, ..options }), first.db.unwrap_or(0)))
     }
 
-    /// A client of fixed servers. It prefers the first one, and never looks for others.
+    /// Creates a client for a fixed list of servers. The client prefers the first server and never
+    /// discovers others.
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
         Cluster { pool: Arc::new(Pool::new(KnownServers::of_servers(servers), options)) }
     }
 
-    /// A client of the load balancer or server that listens at the Unix socket `path`. It never
-    /// looks for others. In results and errors, that node has the address 127.0.0.1:0.
+    /// Creates a client for the load balancer or server that listens on the Unix socket `path`.
+    ///
+    /// The client never discovers other nodes. Results and errors report the node's address as
+    /// 127.0.0.1:0.
     pub fn with_unix_socket(path: impl AsRef<std::path::Path>, options: Options) -> Self {
         let access = options.access.at_unix_socket(path.as_ref().into());
         Cluster::with_servers(
@@ -98,8 +110,10 @@ impl Cluster {
         )
     }
 
-    /// Another client with other options and its own connections. Both share what they learn about
-    /// the servers, and only one of them looks for servers at a time.
+    /// Creates a second client with different options and its own connections.
+    ///
+    /// The two clients share what they learn about the servers, and only one of them runs server
+    /// discovery at a time.
     pub fn another(&self, mut options: Options) -> Self {
         if let Some(path) = &self.options().access.unix_socket {
             options.access = options.access.at_unix_socket(path.clone());
@@ -107,18 +121,18 @@ impl Cluster {
         Cluster { pool: Arc::new(self.pool.another(options)) }
     }
 
-    /// The options of this client.
+    /// Returns the options that this client was created with.
     pub fn options(&self) -> &Options {
         self.pool.options()
     }
 
-    /// The server of the last request, if the connection still exists.
+    /// Returns the server that handled the last request, if that connection is still open.
     pub fn connected_to(&self) -> Option<SocketAddr> {
         self.pool.connected_to()
     }
 
-    /// Waits until a server is available. Returns all known servers in the load balancer's order:
-    /// the leader first, unless its policy is another.
+    /// Waits until a server is available, then returns all known servers in the load balancer's
+    /// order. The leader comes first unless the load balancer has a different policy.
     pub async fn discover(&self) -> Result<Vec<SocketAddr>, Error> {
         self.pool.take().await?.discover().await
     }
@@ -128,18 +142,18 @@ impl Cluster {
         answer.expect("one answer for each request")
     }
 
-    /// See [`Pool::place_to_wait`].
+    /// Reserves a connection for a long wait. See [`Pool::place_to_wait`].
     pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
         self.pool.place_to_wait()
     }
 
-    /// Opens a connection that is not shared.
+    /// Opens a dedicated connection outside the pool.
     #[doc(hidden)]
     pub async fn open(&self) -> Result<Connection, Error> {
         self.pool.take().await?.open().await
     }
 
-    /// Sends several requests together.
+    /// Pipelines several requests and returns one result for each.
     pub(crate) async fn run_all(
         &self,
         calls: Vec<Call>,
@@ -147,18 +161,20 @@ impl Cluster {
         Ok(self.pool.take().await?.run(calls).await)
     }
 
-    /// Sends the requests of a transfer together. Each has its own deadline.
+    /// Pipelines the requests of a bulk transfer, giving each request its own deadline.
     #[doc(hidden)]
     pub async fn run_each(&self, calls: Vec<Call>) -> Result<Vec<Result<Answer, Error>>, Error> {
         Ok(self.pool.take().await?.run_each(calls).await)
     }
 
-    /// Reads the items that exist under `keys`. Several keys are one snapshot.
+    /// Returns the items stored under `keys`, omitting missing keys. All keys are read from a
+    /// single snapshot.
     pub async fn get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
         self.read_keys("get", keys).await
     }
 
-    /// As [`get`](Cluster::get), with the token of each item for [`cas`](Cluster::cas).
+    /// Like [`get`](Cluster::get), but also returns each item's token for use with
+    /// [`cas`](Cluster::cas).
     pub async fn gets(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
         self.read_keys("gets", keys).await
     }
@@ -171,12 +187,12 @@ impl Cluster {
         }
     }
 
-    /// Stores a value if the key does not exist. Returns whether it was stored.
+    /// Stores a value only if the key does not exist. Returns whether the value was stored.
     pub async fn add(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
         self.store_if(StoreVerb::Add, key.as_ref(), value.as_ref()).await
     }
 
-    /// Stores a value if the key exists. Returns whether it was stored.
+    /// Stores a value only if the key exists. Returns whether the value was stored.
     pub async fn replace(
         &self,
         key: impl AsRef<[u8]>,
@@ -185,7 +201,7 @@ impl Cluster {
         self.store_if(StoreVerb::Replace, key.as_ref(), value.as_ref()).await
     }
 
-    /// Appends to an existing value. Returns false if there is none.
+    /// Appends to an existing value. Returns `false` if the key does not exist.
     pub async fn append(
         &self,
         key: impl AsRef<[u8]>,
@@ -194,7 +210,7 @@ impl Cluster {
         self.store_if(StoreVerb::APPEND, key.as_ref(), value.as_ref()).await
     }
 
-    /// Prepends to an existing value. Returns false if there is none.
+    /// Prepends to an existing value. Returns `false` if the key does not exist.
     pub async fn prepend(
         &self,
         key: impl AsRef<[u8]>,
@@ -203,7 +219,7 @@ impl Cluster {
         self.store_if(StoreVerb::PREPEND, key.as_ref(), value.as_ref()).await
     }
 
-    /// Stores a value if the item was not changed since `gets` returned `token`.
+    /// Stores a value only if the item has not changed since `gets` returned `token`.
     pub async fn cas(
         &self,
         key: impl AsRef<[u8]>,
@@ -213,8 +229,10 @@ impl Cluster {
         self.store(StoreVerb::Cas(token), key.as_ref(), 0, 0, value.as_ref()).await
     }
 
-    /// Runs any storage command. `exptime` is as in the protocol: 0 for never, up to 30 days in
-    /// seconds from now, or else a Unix time.
+    /// Runs any storage command.
+    ///
+    /// `exptime` follows the memcached protocol: 0 means that the item never expires, a value of up
+    /// to 30 days is a number of seconds from now, and a larger value is a Unix timestamp.
     pub async fn store(
         &self,
         verb: StoreVerb,
@@ -245,8 +263,8 @@ impl Cluster {
         }
     }
 
-    /// Sets when `key` expires, with `exptime` as in [`Cluster::store`]. Returns whether the key
-    /// exists.
+    /// Sets the expiry time of `key`, with `exptime` as in [`Cluster::store`]. Returns whether the
+    /// key exists.
     pub async fn touch(&self, key: impl AsRef<[u8]>, exptime: i64) -> Result<bool, Error> {
         let request = protocol::encode_touch(key.as_ref(), exptime)?;
         match self.run(Call::write(request, Expect::Touch)).await? {
@@ -256,9 +274,11 @@ impl Cluster {
         }
     }
 
-    /// Reads `key`, which need not exist. Returns the server that answered, and the time for the
-    /// request without connecting. A majority must confirm the read, so the answer shows that the
-    /// cluster works.
+    /// Checks that the cluster works by reading `key`, which need not exist.
+    ///
+    /// Returns the server that replied and the round-trip time, excluding the time to connect. A
+    /// majority of the servers must confirm the read, so a reply shows that the cluster is
+    /// available.
     pub async fn ping(&self, key: impl AsRef<[u8]>) -> Result<(SocketAddr, Duration), Error> {
         let mut router = self.pool.take().await?;
         let mut before = None;
@@ -274,7 +294,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes all items of database 0, now or after this many seconds.
+    /// Deletes all items in database 0 after `delay_s` seconds, or immediately if `delay_s` is 0.
     pub async fn flush_all(&self, delay_s: u32) -> Result<(), Error> {
         let line = format!("flush_all {delay_s}\r\n").into_bytes();
         match self.run(Call::without_ids(line, Expect::Ok)).await? {
@@ -283,19 +303,19 @@ impl Cluster {
         }
     }
 
-    /// Adds to a number, wrapping at 2^64. Returns the new number, or `None` if the key does not
-    /// exist.
+    /// Adds `delta` to a number, wrapping at 2^64. Returns the new value, or `None` if the key does
+    /// not exist.
     pub async fn incr(&self, key: impl AsRef<[u8]>, delta: u64) -> Result<Option<u64>, Error> {
         self.arithmetic(key.as_ref(), Delta::Incr(delta)).await
     }
 
-    /// Subtracts from a number, stopping at 0. Returns the new number, or `None` if the key does
-    /// not exist.
+    /// Subtracts `delta` from a number, saturating at 0. Returns the new value, or `None` if the
+    /// key does not exist.
     pub async fn decr(&self, key: impl AsRef<[u8]>, delta: u64) -> Result<Option<u64>, Error> {
         self.arithmetic(key.as_ref(), Delta::Decr(delta)).await
     }
 
-    /// The server's version.
+    /// Returns the server's version.
     pub async fn version(&self) -> Result<String, Error> {
         match self.run(Call::read(b"version\r\n".to_vec(), Expect::Version)).await? {
             Answer::Version(text) => Ok(text),
@@ -303,7 +323,8 @@ impl Cluster {
         }
     }
 
-    /// The server's statistics, in its order. `what` may be empty.
+    /// Returns the server's statistics in the order in which it sent them. `what` is the argument
+    /// of `stats` and may be empty.
     pub async fn stats(&self, what: &str) -> Result<Vec<(String, String)>, Error> {
         match self.run(Call::read(protocol::encode_stats(what)?, Expect::Stats)).await? {
             Answer::Stats(stats) => Ok(stats),
@@ -311,7 +332,7 @@ impl Cluster {
         }
     }
 
-    /// Refuses a value above this client's limit.
+    /// Rejects a value that exceeds this client's `max_value_bytes`.
     #[doc(hidden)]
     pub fn check_size(&self, value: &[u8]) -> Result<(), Error> {
         let limit = self.pool.options().max_value_bytes;
@@ -355,7 +376,8 @@ impl Cluster {
     }
 }
 
-/// An answer of the wrong kind. The connection checks replies, so this does not happen.
+/// Returns the error for a reply of the wrong kind. The connection already validates replies, so
+/// this error should never occur.
 pub(crate) fn misfit(answer: &Answer) -> Error {
     Error::ServerError(format!("an answer that does not fit the request: {answer:?}"))
 }
@@ -383,7 +405,8 @@ mod tests {
         Options { deadline: Duration::from_secs(10), ..Options::default() }
     }
 
-    /// Answers `first` to the first requests, then `then` to all others.
+    /// Starts a server that sends the replies in `first` in order, and replies `then` to every
+    /// later request.
     fn scripted(first: &'static [&'static str], then: &'static str) -> Fake {
         let mut first = first.iter().copied();
         Fake::start(move |_, _| reply(first.next().unwrap_or(then)))
@@ -506,8 +529,9 @@ mod tests {
         cluster.set("a", "1").await.unwrap();
         assert_eq!(cluster.connected_to(), Some(old.address));
         old.stop();
-        // The connection is idle for so long that it is checked before the next use. So the close is
-        // noticed before anything is sent, and even a write is certainly not executed.
+        // Leave the connection idle long enough that the client checks it before reusing it. The
+        // client then notices the close before sending anything, so it knows that the write was not
+        // executed.
         tokio::time::sleep(Duration::from_millis(30)).await;
         *named.lock().unwrap() = vec![old.address, new.address];
         cluster.set("a", "2").await.unwrap();

@@ -10,42 +10,43 @@ use crate::connection::{Answer, Expect};
 use crate::error::Error;
 use crate::routing::session::Call;
 
-/// Most keys on a page.
+/// The maximum number of keys on a page.
 const PAGE_KEYS: usize = 10_000;
 
-/// The same for whoever reads all pages. A page must arrive whole within one attempt, also over a
-/// slow network.
+/// The page size for callers that read an entire listing. It is small because a complete page must
+/// arrive within one attempt, even over a slow network.
 pub const SHORT_PAGE_KEYS: usize = 2000;
 
-/// The prefix that stands for all keys.
+/// The prefix argument that matches all keys.
 const ALL: &str = "*";
 
-/// Most empty pages in a row that come no further. A server sends two of them per second while it
-/// sorts its keys.
+/// The number of consecutive empty pages with an unchanged cursor after which a listing fails. A
+/// server sends two empty pages per second while it sorts its keys.
 const MOST_EMPTY_PAGES: usize = 3600;
 
-/// Whether an error of [`Cluster::prompt_page`] says that the server lacks the command or one
-/// of its flags.
+/// Returns whether an error from [`Cluster::prompt_page`] means that the server does not support
+/// the command or one of its flags.
 pub fn is_unknown(error: &Error) -> bool {
     let is_unknown = |text: &str| text == "invalid flag" || text.contains("this command: ERROR");
     matches!(error, Error::ClientError(text) if is_unknown(text))
 }
 
 impl Cluster {
-    /// Lists the strings of database 0 whose keys begin with `prefix`, which may be empty. `next`
-    /// is from the previous page, or `None` for the first one.
+    /// Returns one page of the string keys in database 0 that begin with `prefix`, which may be
+    /// empty. `next` is the cursor from the previous page, or `None` for the first page.
     ///
-    /// A server sorts its keys for its first page, which takes seconds for millions of them. The
-    /// deadline does not run while it reports that it does so.
+    /// The server sorts its keys before it returns the first page, which takes seconds if there are
+    /// millions of them. The deadline is suspended while the server reports that it is sorting.
     ///
     /// # Errors
-    /// Those of a `get`. `ClientError` from a memcached, which does not have this command.
+    /// Fails for the same reasons as `get`. A memcached server does not have this command and
+    /// causes a `ClientError`.
     pub async fn list(&self, prefix: impl AsRef<[u8]>, next: Option<&[u8]>) -> Result<Page, Error> {
         self.list_up_to(PAGE_KEYS, prefix.as_ref(), next).await
     }
 
-    /// As [`Cluster::list`], with this many `keys` on a page. An older server scans all items for each
-    /// page, so it is asked for long ones.
+    /// Like [`Cluster::list`], but with a page size of `keys`. An older server scans all items for
+    /// each page, so it is asked for pages of the maximum size instead.
     #[doc(hidden)]
     pub async fn list_up_to(
         &self,
@@ -63,8 +64,10 @@ impl Cluster {
         Ok(Page { keys: page.items.into_iter().map(|item| item.key).collect(), next: page.next })
     }
 
-    /// A page of `keys`, with these `flags` of `ml`. No request for it takes long, however large the store is.
-    /// It is empty only if it is the last one.
+    /// Fetches a page of up to `keys` keys, passing `flags` to the `ml` command.
+    ///
+    /// Each underlying request returns quickly, however large the store is. The returned page is
+    /// empty only if it is the last page.
     #[doc(hidden)]
     pub async fn prompt_page(
         &self,
@@ -107,10 +110,11 @@ impl Cluster {
         }
     }
 
-    /// Deletes all keys of database 0 that begin with `prefix`, of any type, in one step.
+    /// Atomically deletes all keys in database 0 that begin with `prefix`, whatever their type.
     ///
     /// # Errors
-    /// Those of a `delete`. `ClientError` from a memcached, which does not have this command.
+    /// Fails for the same reasons as `delete`. A memcached server does not have this command and
+    /// causes a `ClientError`.
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<(), Error> {
         check_key(prefix.as_ref())?;
         let request = [b"mx ", prefix.as_ref(), b"\r\n"].concat();

@@ -1,14 +1,14 @@
-//! The meta commands as methods, with all their options.
+//! Methods for memcached's meta commands, with all of their options.
 //!
 //! ```no_run
 //! # async fn example(cluster: store_client::Cluster) -> Result<(), store_client::Error> {
 //! use store_client::{Delta, MetaCount, MetaGet};
 //!
-//! // A counter that begins with 1 and lives for an hour.
+//! // A counter that starts at 1 and expires after an hour.
 //! let count = MetaCount { initial: Some((1, 3600)), ..MetaCount::default() };
 //! let visits = cluster.meta_count("visits", Delta::Incr(1), count).await?;
 //!
-//! // One of many clients makes a new value before the old one has expired.
+//! // Only one of many clients recomputes the value before it expires.
 //! let early = MetaGet { recache: Some(30), ..MetaGet::default() };
 //! match cluster.meta_get("page", early).await? {
 //!     Some(page) if !page.wins => println!("{} bytes, {visits:?}", page.value.len()),
@@ -18,8 +18,8 @@
 //! # }
 //! ```
 //!
-//! Keys may be any bytes here: those that the text protocol cannot carry are sent in base64. Expiry
-//! times are as in [`Cluster::store`].
+//! These methods accept arbitrary bytes as keys. Keys that the text protocol cannot carry are sent
+//! in base64. Expiry times have the same format as in [`Cluster::store`].
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -37,32 +37,34 @@ use crate::routing::session::Call;
 /// The options of [`Cluster::meta_get`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MetaGet {
-    /// Sets when the item expires.
+    /// Sets the item's expiry time.
     pub touch: Option<i64>,
-    /// If there is no item, stores an empty one with this expiry. This client then wins.
+    /// If the item does not exist, creates an empty item with this expiry time. This client then
+    /// wins the right to compute the value (see `Item::wins`).
     pub vivify: Option<i64>,
-    /// One client wins if the item has less than this number of seconds left.
+    /// If the item expires in fewer than this many seconds, one client wins the right to recompute
+    /// the value (see `Item::wins`).
     pub recache: Option<i64>,
 }
 
-/// An item with everything that is known about it.
+/// An item's value together with its metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
-    /// The value.
+    /// The bytes stored under the key.
     pub value: Vec<u8>,
-    /// The flags from the `set`, which mean nothing to the store.
+    /// The flags that were stored with the item. The store does not interpret them.
     pub flags: u32,
-    /// The token for cas.
+    /// The token to pass to a compare-and-swap.
     pub cas: u64,
-    /// The time until it expires; `None` for never.
+    /// The time until the item expires, or `None` if it never expires.
     pub ttl: Option<Duration>,
-    /// Whether the answering server knows of a read since the item was stored.
+    /// Whether the item has been read since it was stored, as far as the replying server knows.
     pub was_read: bool,
-    /// The time since the last use.
+    /// The time since the item was last used.
     pub idle: Duration,
-    /// Whether this client, and no other one, is to make a new value.
+    /// Whether this client, and no other, has been chosen to recompute the value.
     pub wins: bool,
-    /// Whether another client makes a new value.
+    /// Whether another client has already been chosen to recompute the value.
     pub is_claimed: bool,
     /// Whether the value was invalidated.
     pub is_stale: bool,
@@ -71,48 +73,49 @@ pub struct Item {
 /// The options of [`Cluster::meta_set`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MetaSet {
-    /// Flags, which mean nothing to the store.
+    /// The flags to store with the item. The store does not interpret them.
     pub flags: u32,
-    /// When it expires.
+    /// The item's expiry time.
     pub exptime: i64,
-    /// The new cas token, instead of the next one of the store.
+    /// The cas token to give the item, instead of one assigned by the store.
     pub cas: Option<u64>,
-    /// With `cas` and a token that is too old, store the value as stale.
+    /// If a compare-and-swap has an outdated token, stores the value anyway and marks it as stale.
     pub invalidate: bool,
-    /// If there is no item, `append` and `prepend` store the value with this expiry.
+    /// If the item does not exist, `append` and `prepend` create it with this expiry time.
     pub vivify: Option<i64>,
 }
 
 /// The options of [`Cluster::meta_delete`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MetaDelete {
-    /// Delete only the item with this token.
+    /// Deletes the item only if it has this cas token.
     pub compare: Option<u64>,
-    /// Do not delete the item, but mark it as stale. It expires at this time, or as before.
+    /// Marks the item as stale instead of deleting it. The inner value sets a new expiry time, and
+    /// `Some(None)` keeps the current one.
     pub invalidate: Option<Option<i64>>,
-    /// Keep the item, but delete its value.
+    /// Keeps the item but clears its value.
     pub empty: bool,
 }
 
 /// The options of [`Cluster::meta_count`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MetaCount {
-    /// Change only the item with this token.
+    /// Changes the item only if it has this cas token.
     pub compare: Option<u64>,
-    /// If there is no item, store this number with this expiry.
+    /// The initial number and expiry time to store if the item does not exist.
     pub initial: Option<(u64, i64)>,
-    /// Sets when the number expires.
+    /// Sets the item's expiry time.
     pub touch: Option<i64>,
 }
 
 /// A request line that is being built.
 struct Line(Vec<u8>);
 
-/// The longest key that fits into 250 bytes of base64.
+/// The length of the longest key whose base64 encoding fits in 250 bytes.
 pub const ENCODED_KEY_BYTES: usize = 186;
 
-/// Refuses a key that no meta command can carry, neither as it is nor in base64. Clients of the
-/// binary protocol can store items under such keys.
+/// Rejects a key that a meta command cannot carry, either verbatim or in base64. Such keys can
+/// exist, because clients of the binary protocol can store them.
 pub fn check_any_key(key: &[u8]) -> Result<(), Error> {
     match (1..=ENCODED_KEY_BYTES).contains(&key.len()) {
         true => Ok(()),
@@ -164,7 +167,7 @@ impl Line {
 }
 
 impl MetaGet {
-    /// The request for a key, which may be any bytes.
+    /// Builds the `mg` request for `key`, which may contain any bytes.
     #[doc(hidden)]
     pub fn call(self, key: &[u8], max_value_bytes: usize) -> Result<Call, Error> {
         let MetaGet { touch, vivify, recache } = self;
@@ -182,7 +185,7 @@ impl MetaGet {
 }
 
 impl MetaSet {
-    /// The request for a key, which may be any bytes.
+    /// Builds the `ms` request for `key`, which may contain any bytes.
     #[doc(hidden)]
     pub fn call(self, verb: StoreVerb, key: &[u8], value: &[u8]) -> Result<Call, Error> {
         let mut line = Line::new("ms", key, Some(value.len()))?;
@@ -207,7 +210,7 @@ impl MetaSet {
 }
 
 impl MetaDelete {
-    /// The request for a key, which may be any bytes.
+    /// Builds the `md` request for `key`, which may contain any bytes.
     #[doc(hidden)]
     pub fn call(self, key: &[u8]) -> Result<Call, Error> {
         let mut line = Line::new("md", key, None)?;
@@ -227,7 +230,7 @@ fn write(bytes: Vec<u8>) -> Call {
     Call::write(bytes, Expect::Meta { max_value_bytes: 0 })
 }
 
-/// The outcome of a write. `Stored` means success.
+/// Extracts the outcome and flags from the reply to a meta write. `Stored` means success.
 pub fn outcome(answer: Answer) -> Result<(Outcome, Flags), Error> {
     let Answer::Meta(status, flags, _) = answer else { return Err(misfit(&answer)) };
     let outcome = match status {
@@ -239,7 +242,7 @@ pub fn outcome(answer: Answer) -> Result<(Outcome, Flags), Error> {
     Ok((outcome, flags))
 }
 
-/// The item in an answer to `mg`.
+/// Extracts the item from a reply to `mg`.
 pub fn item(answer: Answer) -> Result<Option<Item>, Error> {
     let Answer::Meta(status, flags, value) = answer else { return Err(misfit(&answer)) };
     match status {
@@ -259,14 +262,14 @@ pub fn item(answer: Answer) -> Result<Option<Item>, Error> {
     }
 }
 
-/// The time until the item expires; `None` for never.
+/// Returns the time until the item expires, or `None` if it never expires.
 fn ttl(flags: &Flags) -> Option<Duration> {
-    // For an item that never expires, the flag is `t-1`, which is not a number here.
+    // An item that never expires has the flag `t-1`, which does not parse as an unsigned number.
     flags.find(b't').map(Duration::from_secs)
 }
 
 impl Cluster {
-    /// `mg`: reads an item.
+    /// Reads an item with the `mg` command. Returns `None` if the item does not exist.
     pub async fn meta_get(
         &self,
         key: impl AsRef<[u8]>,
@@ -275,8 +278,11 @@ impl Cluster {
         item(self.run(how.call(key.as_ref(), self.options().max_value_bytes)?).await?)
     }
 
-    /// The time until an item expires: `None` if there is no item, `Some(None)` if it never expires.
-    /// Unlike [`meta_get`](Self::meta_get), it neither counts as a use nor wins a stale item.
+    /// Returns the time until an item expires: `None` if the item does not exist, or `Some(None)`
+    /// if it never expires.
+    ///
+    /// Unlike [`meta_get`](Self::meta_get), this does not count as a use of the item and does not
+    /// claim the right to recompute a stale item.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Option<Duration>>, Error> {
         let request = Line::new("me", key.as_ref(), None)?.end(None);
         let answer = self.run(Call::read(request, Expect::Meta { max_value_bytes: 0 })).await?;
@@ -287,13 +293,13 @@ impl Cluster {
         };
         match seconds {
             Some(Ok(-1)) => Ok(Some(None)),
-            // Some versions of memcached give the time that is left a minus sign.
+            // Some versions of memcached report the remaining time as a negative number.
             Some(Ok(seconds)) => Ok(Some(Some(Duration::from_secs(seconds.unsigned_abs())))),
             _ => Err(misfit(&answer)),
         }
     }
 
-    /// Reads the items that exist under `keys`, and sets when they expire.
+    /// Returns the items stored under `keys` and sets their expiry time. Missing keys are omitted.
     pub async fn gat(&self, exptime: i64, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
         let how = MetaGet { touch: Some(exptime), ..MetaGet::default() };
         let limit = self.options().max_value_bytes;
@@ -308,9 +314,10 @@ impl Cluster {
         Ok(values)
     }
 
-    /// `ms`: stores an item. Returns the outcome and the new token. The token is `None` if an
-    /// earlier sending stored the item: its answer was lost, and the item may have been changed
-    /// since.
+    /// Stores an item with the `ms` command. Returns the outcome and the item's new cas token.
+    ///
+    /// The token is `None` if the item was stored by an earlier attempt whose reply was lost,
+    /// because the item may have changed since then.
     pub async fn meta_set(
         &self,
         verb: StoreVerb,
@@ -326,7 +333,7 @@ impl Cluster {
         Ok((outcome, flags.find(b'c').filter(|token| *token != 0)))
     }
 
-    /// `md`: deletes an item. Returns [`Outcome::Stored`] on success.
+    /// Deletes an item with the `md` command. Returns [`Outcome::Stored`] on success.
     pub async fn meta_delete(
         &self,
         key: impl AsRef<[u8]>,
@@ -335,7 +342,8 @@ impl Cluster {
         outcome(self.run(how.call(key.as_ref())?).await?).map(|(outcome, _)| outcome)
     }
 
-    /// `ma`: changes a number and returns it. `None` if there is no item, or not with that token.
+    /// Increments or decrements a number with the `ma` command and returns the new value. Returns
+    /// `None` if the item does not exist or its token does not match `how.compare`.
     pub async fn meta_count(
         &self,
         key: impl AsRef<[u8]>,
@@ -360,7 +368,7 @@ impl Cluster {
         let expect = Expect::Meta { max_value_bytes: 64 };
         match self.run(Call::write(line.end(None), expect)).await? {
             Answer::Meta(Status::Done, flags, value) => {
-                // After a number that became shorter, memcached may leave a blank.
+                // memcached may pad a number with spaces when it becomes shorter.
                 match crate::connection::protocol::parse_number(value.trim_ascii_end()) {
                     Some(number) => Ok(Some(number)),
                     None => Err(misfit(&Answer::Meta(Status::Done, flags, value))),
@@ -379,7 +387,7 @@ mod tests {
     use super::*;
     use crate::routing::router::Options;
 
-    /// A client, and a server that gives these answers one after another.
+    /// Returns a server that sends `answers` in order, and a client for it.
     fn scripted(answers: &'static [&'static str]) -> (Fake, Cluster) {
         let mut answers = answers.iter();
         let server = Fake::start(move |_, _| reply(answers.next().unwrap()));
@@ -387,7 +395,7 @@ mod tests {
         (server, cluster)
     }
 
-    /// The server would refuse the line, and could take the value for commands.
+    /// The server would reject the request line and might then parse the value as commands.
     #[test]
     fn keys_that_do_not_fit_are_not_sent() {
         let line = |key: &[u8]| Line::new("ms", key, Some(9)).map(|line| line.end(None));

@@ -1,5 +1,4 @@
-//! What programs call: the commands of the store, transactions, watches, locks, and the status of a
-//! node.
+//! The client API: the store's commands, transactions, watches, locks and node status.
 
 pub mod cluster;
 pub mod keys;

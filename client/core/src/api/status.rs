@@ -14,22 +14,22 @@ use crate::connection::access::Access;
 use crate::connection::{Answer, Connection, Expect};
 use crate::error::is_about_access;
 
-/// The answer of an address.
+/// The kind of node found at an address, with the status that it reported.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Peer {
     /// A load balancer, with its view of the cluster.
     LoadBalancer(Box<Status>),
     /// A server, with its own report.
     Server(Box<Report>),
-    /// A memcached of this version.
+    /// A memcached server, with its version.
     Memcached(String),
 }
 
-/// Asks `address` once.
+/// Asks the node at `address` for its status, without retrying.
 ///
 /// # Errors
-/// There is no answer `within` that time, or it is not from a store or memcached. The text is for
-/// people.
+/// Returns a human-readable message if no reply arrives in the time `within`, or if the peer is
+/// neither a store node nor a memcached server.
 pub async fn ask(address: SocketAddr, within: Duration, access: &Access) -> Result<Peer, String> {
     let until = Instant::now() + within;
     let mut connection =
@@ -61,10 +61,11 @@ pub async fn ask(address: SocketAddr, within: Duration, access: &Access) -> Resu
     }
 }
 
-/// The latest events that the load balancer at `address` has seen, oldest first.
+/// Returns the most recent events that the load balancer at `address` has seen, oldest first.
 ///
 /// # Errors
-/// It does not answer `within` that time, or is none: in words.
+/// Returns a human-readable message if no reply arrives in the time `within`, or if the peer is not
+/// a load balancer.
 pub async fn events(
     address: SocketAddr,
     within: Duration,
@@ -73,11 +74,12 @@ pub async fn events(
     read(address, "json events", "events", within, access).await
 }
 
-/// The report of the server at `address`, once it has applied everything that was acknowledged
-/// before this call.
+/// Returns the report of the server at `address` once it has applied every write that was
+/// acknowledged before this call.
 ///
 /// # Errors
-/// It cannot tell `within` that time, or is none: in words.
+/// Returns a human-readable message if the server cannot confirm this in the time `within`, or if
+/// the peer is not a server.
 pub async fn current(
     address: SocketAddr,
     within: Duration,
@@ -86,17 +88,18 @@ pub async fn current(
     read(address, CURRENT, "report", within, access).await
 }
 
-/// Looks whether the server at `address` is ready, as its `/ready` does: it votes, has caught up and
-/// can write, so that another server may stop. Takes less than a second.
+/// Checks whether the server at `address` is ready, by the same criteria as its `/ready` endpoint:
+/// it is a voter, has caught up and can write, so another server may safely stop. The check takes
+/// less than a second.
 ///
 /// # Errors
-/// Why it is not ready, in words.
+/// Returns a human-readable reason if the server is not ready.
 pub async fn ready(address: SocketAddr, access: &Access) -> Result<(), String> {
     let ask = |what| read(address, what, "report", readiness::LOOK_WITHIN, access);
     readiness::server(ask).await.map_err(|not| not.why)
 }
 
-/// Asks for `stats WHAT`, which has one value by this `name`.
+/// Sends `stats WHAT` and decodes the single JSON value in the reply, which must be called `name`.
 async fn read<T: Json>(
     address: SocketAddr,
     what: &str,
@@ -121,10 +124,10 @@ async fn read<T: Json>(
 }
 
 impl Peer {
-    /// The status from a load balancer.
+    /// Returns the load balancer's status.
     ///
     /// # Errors
-    /// The address belongs to something else.
+    /// Fails if the peer is not a load balancer.
     pub fn load_balancer(self) -> Result<Status, String> {
         match self {
             Peer::LoadBalancer(status) => Ok(*status),
@@ -132,10 +135,10 @@ impl Peer {
         }
     }
 
-    /// The report from a server.
+    /// Returns the server's report.
     ///
     /// # Errors
-    /// The address belongs to something else.
+    /// Fails if the peer is not a server.
     pub fn server(self) -> Result<Report, String> {
         match self {
             Peer::Server(report) => Ok(*report),
@@ -143,10 +146,11 @@ impl Peer {
         }
     }
 
-    /// Says why this is not the `wanted` node.
+    /// Returns a message explaining that this peer is not the `wanted` kind of node.
     fn is_not(&self, wanted: &str) -> String {
         match self {
-            // The nodes of that release say this version, and have no status for us.
+            // Nodes of release b67f1a9 report this version and provide no status that this client
+            // can read.
             Peer::Memcached(version) if version == "1.1.0" => "it is of the release b67f1a9, and \
                 all nodes must stop for an upgrade from that: `store down`, then `store up`"
                 .to_owned(),

@@ -1,8 +1,8 @@
 //! The event loop of the load generator.
 //!
-//! It uses edge-triggered readiness, with one read and one write for each round trip. All
-//! connections share the buffers, which therefore stay in the cache. A connection has bytes of its
-//! own only after a partial read or write.
+//! The loop uses edge-triggered readiness and needs one read and one write per round trip. All
+//! connections share the same buffers, which therefore stay in the CPU cache. A connection buffers
+//! bytes of its own only after a partial read or write.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
@@ -29,7 +29,7 @@ use super::workload::Workload;
 use crate::connection::unix_socket;
 use crate::error::{ADVICE_SERVER, Error, Tried};
 
-/// Set to end a measurement early, to the exit code of the process.
+/// A cell that ends the benchmark early when it is set. Its value is the exit code for the process.
 pub type Ends = OnceLock<u8>;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,13 +37,13 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(20);
 /// The interval for checking the clock, the progress bar and lost connections.
 const TICK: Duration = Duration::from_millis(20);
 const SHOW_EVERY: Duration = Duration::from_millis(100);
-/// At the end, pending requests get this long for their answers.
+/// How long to wait for outstanding replies at the end of a run.
 const LAST_ANSWERS: Duration = Duration::from_secs(5);
-/// A measurement by number of requests ends if nothing has succeeded for this long.
+/// A run with a fixed number of requests ends if no request has succeeded for this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 256 * 1024;
 
-/// A pending request.
+/// A request that is in flight.
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     kind: Kind,
@@ -51,7 +51,7 @@ struct Flight {
     since: Instant,
 }
 
-/// One connection with its pending requests.
+/// One connection and its in-flight requests.
 #[derive(Debug)]
 struct Lane {
     socket: Option<Socket>,
@@ -70,7 +70,7 @@ impl Lane {
     }
 }
 
-/// All connections and the measurement.
+/// The connections and statistics of a benchmark run.
 pub(crate) struct Load<'a> {
     plan: &'a Plan,
     targets: &'a mut Targets,
@@ -80,9 +80,9 @@ pub(crate) struct Load<'a> {
     ends: &'a Ends,
     schedule: Option<Schedule>,
     tally: Tally,
-    /// How many requests may still be sent.
+    /// The number of requests that may still be sent.
     budget: u64,
-    /// With a fixed rate: the connections without a pending request.
+    /// The connections that have no request in flight. Used when sending at a fixed rate.
     free: Vec<usize>,
     under_way: u64,
     output: Vec<u8>,
@@ -133,7 +133,7 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// Warms up, measures, and waits for the last answers.
+    /// Warms up, runs the measurement and waits for the outstanding replies.
     pub(crate) fn run(mut self, progress: &ProgressBar) -> io::Result<Tally> {
         let mut watch = Stopwatch::start();
         let begin = watch.started();
@@ -191,7 +191,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Waits for the pending requests, so that they do not disturb the next measurement.
+    /// Waits for in-flight requests so that they do not disturb the next run.
     fn drain(&mut self, events: &mut Events) -> io::Result<()> {
         self.budget = 0;
         let until = Instant::now() + LAST_ANSWERS;
@@ -239,7 +239,7 @@ impl<'a> Load<'a> {
             }
         }
         if writable && let Some(socket) = &mut lane.socket {
-            // An error here appears again below.
+            // Any error here is reported again by the calls below.
             let _ = socket.flush();
             let unsent = std::mem::take(&mut lane.unsent);
             self.send(index, &unsent);
@@ -247,7 +247,7 @@ impl<'a> Load<'a> {
         self.receive(index);
     }
 
-    /// Reads until the socket is empty. A short read shows that without another call.
+    /// Reads until the socket is drained. A short read indicates this without another system call.
     fn receive(&mut self, index: usize) {
         loop {
             let lane = &mut self.lanes[index];

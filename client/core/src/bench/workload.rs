@@ -1,4 +1,4 @@
-//! Generates the requests, without an allocation for each.
+//! Generates benchmark requests without allocating for each one.
 
 use super::message::{Form, Kind};
 use super::options::{Plan, RedisPlan};
@@ -8,28 +8,28 @@ use super::shape::{Sampler, Shape, ValueKind};
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Choice {
-    /// At random.
+    /// Keys are sampled at random.
     Random,
-    /// One after the other.
+    /// Keys are used in ascending order.
     Sequential,
-    /// The keys that were set, one after the other, to delete them.
+    /// The keys that were set are deleted in ascending order.
     CleanUp,
 }
 
-/// Generates the requests of a measurement.
+/// Generates the requests of a benchmark run.
 #[derive(Debug)]
 pub(crate) struct Workload<'a> {
     choice: Choice,
     sampler: Sampler,
     keys: &'a mut Keys,
-    /// The next key, unless keys are random.
+    /// The number of the next key. Unused if keys are random.
     next: u32,
-    /// For each kind of value, the requests in the order of [`Kind`].
+    /// The request templates for each kind of value, indexed by [`Kind`].
     forms: Vec<[Form; 3]>,
 }
 
 impl<'a> Workload<'a> {
-    /// The requests for `plan`.
+    /// Creates the workload described by `plan`.
     pub(crate) fn new(
         plan: &Plan,
         shape: &Shape,
@@ -43,17 +43,16 @@ impl<'a> Workload<'a> {
         Workload { choice, sampler, keys, next: 0, forms }
     }
 
-    /// The requests that delete the keys.
+    /// Creates a workload that deletes the keys that were set.
     pub(crate) fn clean_up(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
         Workload { choice: Choice::CleanUp, ..Self::new(plan, &Shape::default(), redis, keys) }
     }
 
-    /// The keys.
     pub(crate) fn keys(&self) -> &Keys {
         self.keys
     }
 
-    /// Notes that a key is deleted.
+    /// Records that a key has been deleted.
     pub(crate) fn note_deleted(&mut self, key: u32) {
         self.keys.note_deleted(key);
     }
@@ -85,9 +84,9 @@ impl<'a> Workload<'a> {
     }
 }
 
-/// The requests for one kind of value, in the order of [`Kind`].
+/// Builds the request templates for one kind of value, indexed by [`Kind`].
 fn forms(plan: &Plan, redis: Option<RedisPlan>, key_bytes: usize, kind: ValueKind) -> [Form; 3] {
-    // Text that compresses badly, and needs no escapes when printed.
+    // The value consists only of letters, so it needs no escaping when printed.
     let value: String = (0..kind.bytes).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
     if let Some(mut redis) = redis {
         redis.waitaof &= !redis.waits_after_reply(plan);
@@ -99,24 +98,23 @@ fn forms(plan: &Plan, redis: Option<RedisPlan>, key_bytes: usize, kind: ValueKin
         .map(|(before, behind)| vec![before.into(), behind.into()])
 }
 
-// The keys of a measurement, such as `bench:1:00000042`, with the seed in the middle. The
-// measurement remembers which ones it has set, so that it can delete them at the end.
+// Benchmark keys look like `bench:1:00000042`, with the seed in the middle. The benchmark records
+// which keys it has set so that it can delete them at the end.
 
-/// The digits at the end of a key.
+/// The number of digits at the end of a key.
 const DIGITS: usize = 8;
 
-/// The keys, numbered from 0.
+/// The benchmark's keys, numbered from 0.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    /// The common prefix.
     prefix: Vec<u8>,
     count: u32,
-    /// One bit for each key that may exist.
+    /// A bitmap of the keys that may exist in the store.
     set: Vec<u64>,
 }
 
 impl Keys {
-    /// `count` keys. Simultaneous measurements use different keys if their seeds differ.
+    /// Creates `count` keys. Concurrent benchmarks use disjoint keys if their seeds differ.
     pub(crate) fn new(seed: u64, count: u32) -> Self {
         let prefix = format!("bench:{seed}:").into_bytes();
         Keys { prefix, count, set: vec![0; count.div_ceil(u64::BITS) as usize] }
@@ -126,33 +124,33 @@ impl Keys {
         self.count
     }
 
-    /// Appends a key.
+    /// Appends the key with this number to `out`.
     pub(crate) fn push(&self, number: u32, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.prefix);
         out.extend_from_slice(&digits(number));
     }
 
-    /// The length of each key, in bytes.
+    /// Returns the length of each key in bytes.
     pub(crate) fn length(&self) -> usize {
         self.prefix.len() + DIGITS
     }
 
-    /// Whether `text` is the key with this number.
+    /// Returns whether `text` is the key with this number.
     pub(crate) fn is(&self, number: u32, text: &[u8]) -> bool {
         text.strip_prefix(&*self.prefix).is_some_and(|rest| rest == digits(number))
     }
 
-    /// Notes that the key may exist from now on.
+    /// Records that the key may now exist.
     pub(crate) fn note_set(&mut self, number: u32) {
         self.set[(number / u64::BITS) as usize] |= 1 << (number % u64::BITS);
     }
 
-    /// Notes that the key is deleted.
+    /// Records that the key has been deleted.
     pub(crate) fn note_deleted(&mut self, number: u32) {
         self.set[(number / u64::BITS) as usize] &= !(1 << (number % u64::BITS));
     }
 
-    /// The first key from `number` on that may exist.
+    /// Returns the first key at or after `number` that may exist.
     pub(crate) fn next_set(&self, number: u32) -> Option<u32> {
         let mut place = (number / u64::BITS) as usize;
         let mut word = self.set.get(place)? & (u64::MAX << (number % u64::BITS));
@@ -163,7 +161,7 @@ impl Keys {
         Some(place as u32 * u64::BITS + word.trailing_zeros())
     }
 
-    /// How many keys may exist.
+    /// Returns the number of keys that may exist.
     pub(crate) fn left(&self) -> u64 {
         self.set.iter().map(|word| u64::from(word.count_ones())).sum()
     }

@@ -1,10 +1,11 @@
-//! How a client logs in, and how it uses TLS. By default it does neither.
+//! Login and TLS settings for a client. By default, a client uses neither.
 //!
 //! ```text
 //! client --login alice.txt --tls-ca ca.pem get greeting
 //! ```
 //!
-//! The command `store` needs neither: it proves by TLS that it has the cluster key.
+//! The `store` command needs no such settings, because it uses TLS to prove that it has the cluster
+//! key.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -34,7 +35,7 @@ use tokio_util::either::Either;
 
 use crate::error::{BAD_CERTIFICATE, OWN_CERTIFICATE, WRONG_PASSWORD};
 
-/// The alerts by which a port refuses a client's certificate, or the lack of one.
+/// The TLS alerts with which a server rejects a missing or unacceptable client certificate.
 const REFUSALS: [AlertDescription; 9] = [
     AlertDescription::CertificateRequired,
     AlertDescription::BadCertificate,
@@ -50,17 +51,17 @@ const REFUSALS: [AlertDescription; 9] = [
 /// A connection with or without TLS.
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// Options of a command for passwords and TLS.
+/// Command-line options for logging in and for TLS.
 #[derive(Clone, Default, Debug)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct AccessArgs {
-    /// Log in as the first user in FILE, a line `name:password`
+    /// Log in as the first user listed in FILE, which has lines of the form `name:password`
     #[cfg_attr(
         feature = "cli",
         arg(long, global = true, env = "STORE_LOGIN", hide_env_values = true, value_name = "FILE")
     )]
     pub login: Option<PathBuf>,
-    /// Use TLS. FILE has the authorities that sign the servers' certificates (PEM)
+    /// Use TLS, and trust the certificate authorities in FILE (PEM)
     #[cfg_attr(
         feature = "cli",
         arg(
@@ -72,7 +73,8 @@ pub struct AccessArgs {
         )
     )]
     pub tls_ca: Option<PathBuf>,
-    /// Name in the servers' certificates, if they have neither the typed host nor their addresses
+    /// Name to expect in the servers' certificates, if they contain neither the given host name nor
+    /// the servers' addresses
     #[cfg_attr(
         feature = "cli",
         arg(
@@ -84,7 +86,7 @@ pub struct AccessArgs {
         )
     )]
     pub tls_name: Option<String>,
-    /// FILE has the certificate of this client, and its key (PEM)
+    /// Present the client certificate and private key in FILE (PEM)
     #[cfg_attr(
         feature = "cli",
         arg(
@@ -98,29 +100,30 @@ pub struct AccessArgs {
     pub tls_identity: Option<PathBuf>,
 }
 
-/// A client's user and its TLS settings.
+/// A client's credentials and TLS settings.
 #[derive(Clone, Default)]
 pub struct Access {
     user: Option<User>,
     tls: Option<(TlsConnector, Option<ServerName<'static>>)>,
-    /// Checks the certificates of servers, if that TLS is by authorities.
+    /// The verifier for server certificates, if TLS is based on certificate authorities.
     authorities: Option<Arc<WebPkiServerVerifier>>,
-    /// The most likely reason if a port refuses this client's certificate; `None` without one.
+    /// The most likely reason for a server to reject this client's certificate, or `None` if the
+    /// client has no certificate.
     own_flaw: Option<String>,
-    /// Whether that TLS proves the cluster key.
+    /// Whether TLS is used to prove possession of the cluster key.
     pub(super) is_by_key: bool,
-    /// Used instead, if a port does not let this client in.
+    /// The settings to fall back to if a node denies this client access.
     otherwise: Option<Arc<Access>>,
-    /// The Unix socket of the one node that this client uses.
+    /// The path of the Unix socket, if this client talks to a single node through one.
     #[doc(hidden)]
     pub unix_socket: Option<Arc<Path>>,
 }
 
 impl AccessArgs {
-    /// Reads the files.
+    /// Reads the files named by these options.
     ///
     /// # Errors
-    /// A file cannot be read or understood.
+    /// Fails if a file cannot be read or parsed.
     pub fn read(&self) -> io::Result<Access> {
         let user = self.login.as_deref().map(User::read).transpose().map_err(unusable)?;
         let Some(ca) = &self.tls_ca else { return Ok(Access { user, ..Access::default() }) };
@@ -156,21 +159,24 @@ impl AccessArgs {
 }
 
 impl Access {
-    /// Adds a user with a password.
+    /// Sets the user name and password to log in with.
     #[must_use]
     pub fn with_user(self, name: &str, password: &str) -> Self {
         Access { user: Some(User::new(name, password)), ..self }
     }
 
-    /// Also accepts certificates for these hosts, each written as `HOST` or `HOST:PORT`. Without
-    /// them, a server's certificate must have its address. They have no effect if
+    /// Also accepts server certificates issued for these hosts, each written as `HOST` or
+    /// `HOST:PORT`.
+    ///
+    /// By default, a server's certificate must contain its IP address. The hosts are ignored if
     /// [`AccessArgs::tls_name`] is set.
     #[must_use]
     pub fn with_host_names(self, typed: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.accepting(typed.into_iter().filter_map(|typed| host_name(typed.as_ref())).collect())
     }
 
-    /// The same for one server, which is also told its host name (SNI).
+    /// Accepts a certificate for a single server's host name or address, and sends the host name to
+    /// that server (SNI).
     #[doc(hidden)]
     pub fn with_server_name(self, typed: &str, address: SocketAddr) -> Self {
         let Some(host) = host_name(typed) else { return self };
@@ -191,20 +197,22 @@ impl Access {
         self
     }
 
-    /// Access to everything, by the cluster key. Both sides prove that they have it, so a stranger at
-    /// a node's address learns nothing. A port that everybody can use does not support this.
+    /// Creates settings that use the cluster key, which grants full access.
+    ///
+    /// Both sides prove that they have the key, so an impostor at a node's address learns nothing.
+    /// Ports that are open to everyone do not support this method.
     pub fn by_key(key: &ClusterKey) -> Self {
         let connector = TlsConnector::from(key.dialling_tls());
         Access { tls: Some((connector, None)), is_by_key: true, ..Access::default() }
     }
 
-    /// Uses `other` at ports that do not let this client in.
+    /// Falls back to `other` at nodes that deny access with these settings.
     #[must_use]
     pub fn or(self, other: Access) -> Self {
         Access { otherwise: Some(Arc::new(other)), ..self }
     }
 
-    /// The same access, at the Unix socket `path`.
+    /// Returns the same settings for connecting to the Unix socket `path`.
     #[doc(hidden)]
     pub fn at_unix_socket(self, path: Arc<Path>) -> Self {
         let other = |other: Arc<Access>| Access::clone(&other).at_unix_socket(path.clone()).into();
@@ -216,12 +224,12 @@ impl Access {
         self.otherwise.as_deref()
     }
 
-    /// Whether this client logs in.
+    /// Returns whether this client logs in with a password.
     pub fn is_by_login(&self) -> bool {
         self.user.is_some()
     }
 
-    /// Whether this client uses TLS.
+    /// Returns whether this client uses TLS.
     pub fn is_by_tls(&self) -> bool {
         self.tls.is_some()
     }
@@ -237,8 +245,8 @@ impl Access {
         Ok(Either::Right(secured.map_err(|error| self.explain(error))?))
     }
 
-    /// Whether a port may still refuse this client's certificate after the handshake. In TLS 1.3,
-    /// the client learns that in place of its first answer.
+    /// Returns whether a server may still reject this client's certificate after the handshake. In
+    /// TLS 1.3, the rejection arrives in place of the first reply.
     pub(crate) fn may_be_refused_late(&self) -> bool {
         self.authorities.is_some()
     }
@@ -254,7 +262,7 @@ impl Access {
             let why = pki::explain(refusal, Usage::Server);
             return io::Error::new(error.kind(), format!("{BAD_CERTIFICATE}: {why}"));
         }
-        // After the handshake, only the text of the error is left.
+        // After the handshake, the alert is available only as part of the error message.
         let text = error.to_string();
         let is_it = |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
         let Some(alert) = REFUSALS.into_iter().find(is_it) else { return error };
@@ -262,7 +270,7 @@ impl Access {
         io::Error::new(error.kind(), format!("{OWN_CERTIFICATE} ({alert:?}): {why}"))
     }
 
-    /// The error for a login that was refused.
+    /// Returns the error for a rejected login.
     #[doc(hidden)]
     pub fn wrong_password(&self) -> io::Error {
         let why = match self.user.as_ref().and_then(|user| user.doubt.as_ref()) {
@@ -272,7 +280,7 @@ impl Access {
         io::Error::new(io::ErrorKind::PermissionDenied, why)
     }
 
-    /// A TLS connection without a socket, for callers that read and write by themselves.
+    /// Creates a TLS connection that has no socket, for callers that do their own I/O.
     pub(crate) fn tls(&self, address: SocketAddr) -> io::Result<Option<ClientConnection>> {
         let Some((connector, name)) = &self.tls else { return Ok(None) };
         let config = connector.config().clone();
@@ -280,20 +288,22 @@ impl Access {
         connection.map(Some).map_err(io::Error::other)
     }
 
-    /// The login requests to try in turn: each a first `set`, as with memcached. Send them only to a
-    /// port that asks for a login, because others store them as items.
+    /// Returns the login requests to try, in order. As in memcached, a login is a `set` sent as the
+    /// first command. Send these only to a port that requires a login, because any other port
+    /// stores them as items.
     #[doc(hidden)]
     pub fn logins(&self) -> Vec<Vec<u8>> {
         self.user.as_ref().map(User::requests).unwrap_or_default()
     }
 
-    /// The same as names and passwords, for Redis's `AUTH`. A name may be empty.
+    /// Returns the names and passwords to try with Redis's `AUTH`, in order. A name may be empty.
     #[doc(hidden)]
     pub fn passwords(&self) -> Vec<(String, String)> {
         self.user.as_ref().map(User::passwords).unwrap_or_default()
     }
 
-    /// Notes which of the [`logins`](Self::logins) a port has accepted. It comes first from now on.
+    /// Records which of the [`logins`](Self::logins) was accepted, so that it is tried first from
+    /// now on.
     pub(crate) fn note_accepted(&self, login: &[u8]) {
         self.user.iter().for_each(|user| user.note_accepted(login));
     }
@@ -306,13 +316,15 @@ impl fmt::Debug for Access {
     }
 }
 
-/// The name to expect in a server's certificate: the given one, or else its address.
+/// Returns the name to expect in a server's certificate: `given` if it is set, and the server's IP
+/// address otherwise.
 fn name_of(address: SocketAddr, given: &Option<ServerName<'static>>) -> ServerName<'static> {
     given.clone().unwrap_or_else(|| ServerName::IpAddress(address.ip().into()))
 }
 
-/// Reads the file with this client's certificate and its private key. Also returns the most likely
-/// reason for a port to refuse it. It is shown all the same, as other servers accept more than ours.
+/// Reads this client's certificate and private key, and also returns the most likely reason for a
+/// server to reject the certificate. A flawed certificate is still presented, because other servers
+/// accept more than this project's do.
 fn identity(path: &Path) -> Result<(SingleCertAndKey, String), FileError> {
     let file = PkiFile::read(path)?;
     let own = pki::identity(&file, &file, Usage::Client)?;
@@ -325,10 +337,12 @@ fn unusable(error: FileError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, error)
 }
 
-// Accepts a server's certificate for its address, or for a host name that the user has typed.
+// Accepts a server certificate that is valid for the server's address or for any host name that the
+// user entered.
 //
-// A client dials addresses: those of the names that it was given, and those of the servers that
-// load balancers tell it. All of them are one store, so each may show any of the typed names.
+// A client connects to IP addresses, which come either from resolving the given names or from the
+// server lists of load balancers. All of these nodes belong to one store, so each may present any
+// of the given names.
 
 #[derive(Debug)]
 struct AnyOfHosts {
@@ -348,7 +362,8 @@ impl ServerCertVerifier for AnyOfHosts {
         let verify =
             |name| self.authorities.verify_server_cert(own, intermediates, name, ocsp, now);
         let mut result = verify(address);
-        // The last error is the one that is shown, and it is about the first name.
+        // Iterate in reverse so that the last error, which is the one reported, is about the first
+        // name.
         for host in self.hosts.iter().rev() {
             use CertificateError::{NotValidForName, NotValidForNameContext};
             match result {
@@ -384,27 +399,28 @@ impl ServerCertVerifier for AnyOfHosts {
     }
 }
 
-/// The host name in `HOST` or `HOST:PORT`. An address has none.
+/// Extracts the host name from `HOST` or `HOST:PORT`. Returns `None` for an IP address.
 fn host_name(typed: &str) -> Option<ServerName<'static>> {
     let host = Address::for_clients(typed).ok().filter(Address::is_name)?.host;
     ServerName::try_from(host.trim_end_matches('.').to_owned()).ok()
 }
 
-// The file of `--login`: a line `name:password`.
+// The `--login` file has lines of the form `name:password`.
 //
-// It may be memcached's file of users, where everything after the first colon is the password, or a
-// node's, where a prefix and rights may follow. Few lines differ between the two. For those, both
-// readings are tried, the more likely one first.
+// The file may be a memcached user file, in which everything after the first colon is the password,
+// or a node's user file, in which a prefix and permissions may follow. Few lines are ambiguous. For
+// those, both interpretations are tried, starting with the more likely one.
 
-/// A name and its password.
+/// A user name and password.
 #[derive(Clone)]
 struct User {
     name: String,
-    /// The name and the password as a login has them, for each reading of the line.
+    /// The login payload, `name password`, for each interpretation of the line.
     logins: Vec<String>,
-    /// The reading to try first. Connections share it, as a refusal takes half a second.
+    /// The index of the interpretation to try first. It is shared between connections, because a
+    /// rejected login takes half a second.
     first: Arc<AtomicUsize>,
-    /// Says how the line was read, if its author may have meant something else.
+    /// A note on how the line was parsed, if its author may have meant something else.
     doubt: Option<String>,
 }
 
@@ -414,27 +430,28 @@ impl User {
         User { name: name.to_owned(), logins, first: Arc::default(), doubt: None }
     }
 
-    /// The requests to try in turn: each a first `set`, as with memcached.
+    /// Returns the login requests to try, in order. As in memcached, each is a `set` sent as the
+    /// first command.
     fn requests(&self) -> Vec<Vec<u8>> {
         let mut requests: Vec<_> = self.logins.iter().map(|login| request(login)).collect();
         requests.rotate_left(self.first.load(Ordering::Relaxed));
         requests
     }
 
-    /// The names and passwords to try in turn, for Redis's `AUTH`.
+    /// Returns the names and passwords to try with Redis's `AUTH`, in order.
     fn passwords(&self) -> Vec<(String, String)> {
         let logins = self.logins.iter().filter_map(|login| login.split_once(' '));
         logins.map(|(name, password)| (name.to_owned(), password.to_owned())).collect()
     }
 
-    /// Notes that a port has accepted this request.
+    /// Records that a server accepted this login request.
     fn note_accepted(&self, accepted: &[u8]) {
         if let Some(place) = self.logins.iter().position(|login| request(login) == accepted) {
             self.first.store(place, Ordering::Relaxed);
         }
     }
 
-    /// The first user in the file.
+    /// Reads the first user in the file.
     fn read(path: &Path) -> Result<Self, FileError> {
         let text = String::from_utf8(text_file::decode(&text_file::read(path)?))
             .map_err(|_| FileError::new(path, "it is not text: save it as UTF-8"))?;
@@ -470,9 +487,9 @@ fn request(login: &str) -> Vec<u8> {
     format!("set login 0 -1 {}\r\n{login}\r\n", login.len()).into_bytes()
 }
 
-// The login and the TLS that a `redis://` or `rediss://` URL asks for.
+// Login and TLS settings taken from a `redis://` or `rediss://` URL.
 
-/// Where Debian, Red Hat, SUSE and Alpine keep the authorities that they trust.
+/// The locations of the trusted certificate authorities on Debian, Red Hat, SUSE and Alpine.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -481,12 +498,15 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 ];
 
 impl AccessArgs {
-    /// Reads the files, for a cluster with these addresses as they were typed. A URL among them adds
-    /// its login, unless [`login`](Self::login) is set. `rediss://` trusts the system's authorities,
-    /// unless [`tls_ca`](Self::tls_ca) is set.
+    /// Reads the files named by these options, for a cluster whose `addresses` are given as the
+    /// user entered them.
+    ///
+    /// If one of the addresses is a URL, its credentials are used unless [`login`](Self::login) is
+    /// set. A `rediss://` URL trusts the system's certificate authorities unless
+    /// [`tls_ca`](Self::tls_ca) is set.
     ///
     /// # Errors
-    /// A file or a URL cannot be used.
+    /// Fails if a file or URL is unusable.
     pub fn read_for(&self, addresses: &[impl AsRef<str>]) -> io::Result<Access> {
         let mut args = self.clone();
         if args.tls_ca.is_none() && url_among(addresses)?.is_some_and(|url| url.is_tls) {
@@ -497,7 +517,8 @@ impl AccessArgs {
 }
 
 impl Access {
-    /// Adds the host names of these addresses, and what only their URLs ask for.
+    /// Adds the host names in `addresses`, along with any login or TLS that their URLs request and
+    /// that is not already configured.
     pub(crate) fn completed_by(mut self, addresses: &[impl AsRef<str>]) -> io::Result<Self> {
         if let Some(url) = url_among(addresses)? {
             if url.is_tls && !self.is_by_tls() {

@@ -1,5 +1,5 @@
-//! One connection. It sends requests and reads their replies, with a deadline and with limited
-//! memory.
+//! A single connection, which sends requests and reads their replies under a deadline and with
+//! bounded memory.
 
 pub mod access;
 pub mod protocol;
@@ -29,33 +29,35 @@ use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, UNKNOWN_COMMAND};
 pub use protocol::Value;
 pub(crate) use protocol::{Answer, Expect, Flags};
 
-/// Most lines in the answer to `stats`. With more, the peer counts as broken.
+/// The maximum number of lines in a reply to `stats`. A peer that sends more is considered broken.
 const MAX_STATS_LINES: usize = 10_000;
 
-/// Most lines in an answer to `get-servers`. With more, the peer counts as broken. Load balancers
-/// of this version send fewer.
+/// The maximum number of lines in a reply to `get-servers`. A peer that sends more is considered
+/// broken. Load balancers of this version send fewer.
 const MAX_SERVER_LINES: usize = MAX_DISCOVERY_LINES * 20;
 
-/// Room for one read.
+/// The buffer capacity to reserve for one read.
 const READ_BYTES: usize = 4096;
 
-/// After this idle time, the connection is checked before the next use. The server may have closed
-/// it, and a write on it would end with an unknown outcome for no reason.
+/// A connection that has been idle for this long is checked before it is reused. The server may
+/// have closed it, in which case a write would needlessly end with an unknown outcome.
 const LOOK_BEFORE_USE_AFTER: Duration = Duration::from_millis(20);
 
-/// A request that every port answers, but that a port with passwords refuses before the login.
+/// A probe request that every port supports, but that a password-protected port rejects before
+/// login.
 pub(crate) const ANYTHING: &[u8] = b"version\r\n";
 
-/// Longest wait for the answer to a login. A wrong password is answered after half a second.
+/// The minimum timeout for the reply to a login. A server takes half a second to reject a wrong
+/// password.
 const LOGIN_WAIT: Duration = Duration::from_secs(1);
 
-/// The reason why there is no reply. The connection cannot be used any more.
+/// The reason why a request got no reply. The connection is unusable afterward.
 #[derive(Clone, Debug)]
 pub struct NoReply {
     /// Whether the last byte of the request was handed to the kernel. If not, no server can have
     /// executed the request.
     pub(crate) sent: bool,
-    /// What went wrong, for people.
+    /// A human-readable description of the failure.
     pub cause: String,
 }
 
@@ -65,7 +67,7 @@ pub struct Connection<S = Stream> {
     stream: S,
     input: BytesMut,
     used_at: Instant,
-    /// The longest line of the current reply.
+    /// The maximum line length allowed in the current reply.
     line_bytes: usize,
 }
 
@@ -80,7 +82,8 @@ impl Connection {
             matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut)
         };
         match (Self::enter(address, wait, access).await, access.otherwise()) {
-            // A port with another cluster key ends the handshake.
+            // A node with a different cluster key aborts the handshake, so try the fallback
+            // settings.
             (Err(error), Some(other)) if access.is_by_key && !is_down(&error) => {
                 Box::pin(Self::enter(address, wait, other)).await
             }
@@ -123,7 +126,8 @@ impl Connection {
         })
     }
 
-    /// Whether a request can be sent: the connection is open, and there are no unexpected bytes.
+    /// Returns whether a request can be sent, meaning that the connection is open and has no
+    /// unexpected input.
     pub(crate) async fn is_usable(&mut self) -> bool {
         if !self.input.is_empty() {
             return false;
@@ -149,8 +153,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Connection { stream, input, used_at: Instant::now(), line_bytes: MAX_REPLY_LINE_BYTES }
     }
 
-    /// Logs in, if the port asks for it. An open port would take the login for an item: the password
-    /// would get into the log and the backups of all servers.
+    /// Logs in if the port requires it. A port without passwords would store the login as an item,
+    /// which would put the password into the log and backups of every server.
     async fn log_in(&mut self, access: &Access, until: Instant) -> io::Result<()> {
         match self.refusal(until).await? {
             None => return Ok(()),
@@ -170,7 +174,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Err(access.wrong_password())
     }
 
-    /// Why the port does not let this client in. `None` if it does.
+    /// Probes the port and returns its reason for denying access, or `None` if access is granted.
     async fn refusal(&mut self, until: Instant) -> io::Result<Option<String>> {
         match self.call(ANYTHING, Expect::Version, until).await {
             Ok(Answer::ClientError(why)) => Ok(Some(why)),
@@ -179,7 +183,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Sends `request` and reads its reply, until the instant `until`.
+    /// Sends `request` and reads its reply, giving up at the deadline `until`.
     pub(crate) async fn call(
         &mut self,
         request: &[u8],
@@ -205,7 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         answer.map_err(|cause| NoReply { sent: true, cause })
     }
 
-    /// Reads the next line of an answer with many lines.
+    /// Reads the next line of a multi-line reply.
     pub async fn line(&mut self, until: Instant) -> Result<Vec<u8>, NoReply> {
         self.line_bytes = MAX_REPLY_LINE_BYTES;
         let line = match timeout_at(until, self.read_line()).await {
@@ -215,7 +219,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         line.map_err(|cause| NoReply { sent: true, cause })
     }
 
-    /// Asks a load balancer for the servers, the leader first. Empty if there is no leader.
+    /// Asks a load balancer for the servers, with the leader first. The list is empty if there is
+    /// no leader.
     pub async fn discover(&mut self, until: Instant) -> Result<Vec<SocketAddr>, NoReply> {
         self.send(b"get-servers\r\n", until).await?;
         match timeout_at(until, self.read_servers()).await {
@@ -225,15 +230,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         .map_err(|cause| NoReply { sent: true, cause })
     }
 
-    /// Sends one or more requests. Meanwhile it reads replies, because a server that cannot send
-    /// its replies reads no more requests.
+    /// Sends one or more requests. Replies are buffered in the meantime, because a server that
+    /// cannot send its replies stops reading requests.
     pub async fn send(&mut self, request: &[u8], until: Instant) -> Result<(), NoReply> {
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
         let taking_in = async {
             loop {
                 self.input.reserve(READ_BYTES);
                 if !matches!(reader.read_buf(&mut self.input).await, Ok(1..)) {
-                    // The same error appears again when the replies are read.
+                    // The error will be reported when the replies are read.
                     std::future::pending::<()>().await;
                 }
             }
@@ -243,7 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 biased;
                 sent = async {
                     writer.write_all(request).await?;
-                    // TLS keeps what the socket did not take at once.
+                    // The TLS layer buffers whatever the socket did not accept immediately.
                     writer.flush().await
                 } => sent,
                 never = taking_in => never,
@@ -374,8 +379,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Reads a data block and its line end. Memory is allocated for the received bytes, not for the
-    /// announced length.
+    /// Reads a data block and its line ending. The buffer grows with the bytes actually received,
+    /// rather than trusting the announced length.
     async fn read_block(&mut self, bytes: usize) -> Result<Vec<u8>, String> {
         let mut block = Vec::with_capacity(bytes.min(64 * 1024));
         while block.len() < bytes {

@@ -1,7 +1,7 @@
-//! The client's side of the memcached text protocol: encodes requests and parses reply lines.
+//! The client side of the memcached text protocol: request encoding and reply parsing.
 //!
-//! Source: memcached `doc/protocol.txt` (1.6). Anything else from a peer becomes `Line::Garbage`,
-//! never a panic.
+//! The reference is memcached's `doc/protocol.txt` (1.6). Any other input from a peer is parsed as
+//! `Line::Garbage` and never causes a panic.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,21 +11,21 @@ use model::transaction::Reply;
 
 use crate::error::Error;
 
-/// Longest accepted reply line, without a data block. The longest ones in practice are `STAT` lines
-/// and error texts.
+/// The maximum length of a reply line, excluding any data block. In practice, the longest lines are
+/// `STAT` lines and error messages.
 pub const MAX_REPLY_LINE_BYTES: usize = 4096;
 
-/// Most bytes of the ids of a write in its request line, and the text before them.
+/// The maximum size of a write's ids in its request line, including the text that introduces them.
 pub(crate) const TOKEN_BYTES: usize = 64;
 
-/// The beginning of the error for the reply `ERROR`.
+/// The prefix of the error message used for an `ERROR` reply.
 pub(crate) const UNKNOWN_COMMAND: &str = "the server does not know this command: ERROR";
 
-/// A transaction without conditions and commands. It is harmless at a server that does not know
-/// `txn`, and so reads the block as another command.
+/// A transaction with no conditions or commands, used as a probe. It is harmless even if the server
+/// does not know `txn` and therefore parses the data block as another command.
 pub(crate) const EMPTY_TRANSACTION: &[u8] = b"txn 4\r\n\x02\0\0\0\r\n";
 
-/// One line of a reply, without its line end.
+/// One line of a reply, without its line ending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Line<'a> {
     Stored,
@@ -38,7 +38,7 @@ pub(crate) enum Line<'a> {
     End,
     /// The new number after `incr` or `decr`.
     Number(u64),
-    /// A data block of `bytes` bytes and a line end follow.
+    /// The header of a value. A data block of `bytes` bytes and a line ending follow.
     Value {
         key: &'a [u8],
         flags: u32,
@@ -50,13 +50,13 @@ pub(crate) enum Line<'a> {
         value: &'a [u8],
     },
     Version(&'a [u8]),
-    /// The answer to a meta command. With a length, a data block follows.
+    /// The reply to a meta command. A data block follows if `bytes` is set.
     Meta {
         status: Status,
         bytes: Option<usize>,
         flags: &'a [u8],
     },
-    /// A block of `bytes` bytes with the reply to a transaction follows.
+    /// The header of a transaction's reply. A data block of `bytes` bytes follows.
     Transaction {
         bytes: usize,
     },
@@ -64,20 +64,20 @@ pub(crate) enum Line<'a> {
     Error(&'a [u8]),
     ClientError(&'a [u8]),
     ServerError(&'a [u8]),
-    /// Not a valid line.
+    /// A line that is not valid in the protocol.
     Garbage,
 }
 
 /// The result of a meta command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Status {
-    /// `HD`, `VA`, `ME`
+    /// The command succeeded (`HD`, `VA` or `ME`).
     Done,
-    /// `EN`, `NF`
+    /// The item does not exist (`EN` or `NF`).
     NotFound,
-    /// `NS`
+    /// The item was not stored (`NS`).
     NotStored,
-    /// `EX`
+    /// The item has a different cas token (`EX`).
     Exists,
 }
 
@@ -126,38 +126,39 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A page of keys in byte order, as a snapshot.
+/// A page of keys in byte order, read from a single snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page {
-    /// The keys.
+    /// The keys on this page.
     pub keys: Vec<Vec<u8>>,
-    /// The start of the next page. `None` if this is the last one.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<Vec<u8>>,
 }
 
-/// The listed data of an item.
+/// An item's key and metadata in a listing.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Listed {
-    /// The key.
+    /// The item's key.
     pub key: Vec<u8>,
-    /// Expiry in seconds since 1970; `None` for never, or if it is not listed.
+    /// The expiry time as a Unix timestamp, or `None` if the item never expires or the listing
+    /// omits expiry times.
     pub expires: Option<u64>,
-    /// Its approximate size; 0 if that is not listed.
+    /// The item's approximate size, or 0 if the listing omits sizes.
     pub bytes: usize,
 }
 
-/// An answer to `ml`.
+/// A reply to `ml`.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ListedPage {
     /// The items of this page.
     pub items: Vec<Listed>,
-    /// As in [`Page`].
+    /// The cursor for the next page, as in [`Page`].
     pub next: Option<Vec<u8>>,
 }
 
 impl ListedPage {
-    /// Reads a line of the answer: `KY <key in base64> b <flags>*` or `EN [<next>]`. Returns whether
-    /// it was the last.
+    /// Parses one line of the reply, either `KY <key in base64> b <flags>*` or `EN [<next>]`.
+    /// Returns whether it was the last line, or `None` if it has neither form.
     pub(crate) fn read(&mut self, line: &[u8]) -> Option<bool> {
         if line == b"EN" {
             return Some(true);
@@ -173,7 +174,7 @@ impl ListedPage {
         for word in words {
             match word {
                 [b's', bytes @ ..] => listed.bytes = usize::try_from(parse_number(bytes)?).ok()?,
-                // `-1` does not parse as a number.
+                // `-1`, which means no expiry, does not parse and becomes `None`.
                 [b'x', at @ ..] => listed.expires = parse_number(at),
                 _ => return None,
             }
@@ -200,7 +201,7 @@ fn parse_value(rest: &[u8]) -> Option<Line<'_>> {
     (!key.is_empty()).then_some(Line::Value { key, flags, bytes, cas })
 }
 
-/// Parses an unsigned decimal number. `None` if it is none, or is too large.
+/// Parses an unsigned decimal number. Returns `None` if the input is malformed or overflows.
 pub fn parse_number(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || digits.len() > 20 {
         return None;
@@ -213,7 +214,7 @@ pub fn parse_number(digits: &[u8]) -> Option<u64> {
     })
 }
 
-/// Refuses a key that would break its line.
+/// Rejects a key that cannot be sent in a text protocol line.
 pub fn check_key(key: &[u8]) -> Result<(), Error> {
     let why = if key.is_empty() {
         "it is empty"
@@ -228,7 +229,8 @@ pub fn check_key(key: &[u8]) -> Result<(), Error> {
     Err(Error::InvalidKey { key: cut.escape_ascii().to_string(), why })
 }
 
-/// Encodes `get` or `gets` with all keys in one line. The store answers it as one snapshot.
+/// Encodes a `get` or `gets` with all keys on one line. The store reads them from a single
+/// snapshot.
 pub(crate) fn encode_get(verb: &str, keys: &[impl AsRef<[u8]>]) -> Result<Vec<u8>, Error> {
     let mut line = Vec::with_capacity(64);
     line.extend_from_slice(verb.as_bytes());
@@ -313,7 +315,7 @@ pub(crate) fn encode_transaction(body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Appends a command in Redis's protocol.
+/// Appends a command to `out` in the Redis protocol.
 pub fn put_redis_command(words: &[&[u8]], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {
@@ -333,25 +335,26 @@ pub(crate) fn encode_stats(what: &str) -> Result<Vec<u8>, Error> {
     Ok(format!("stats{gap}{what}\r\n").into_bytes())
 }
 
-// The replies that a request may get, and those that it got.
+// Types for expected and received replies.
 
-/// Longest `STAT` line with JSON. The status of the largest cluster is much shorter.
+/// The maximum length of a `STAT` line that contains JSON. Even the largest cluster's status is
+/// much shorter.
 const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
 
-/// An item that was found.
+/// An item returned by a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Value {
     /// The key, as in the request.
     pub key: Vec<u8>,
-    /// The flags from the `set`, which mean nothing to the store.
+    /// The flags that were stored with the item. The store does not interpret them.
     pub flags: u32,
-    /// The token for `cas`. Only `gets` returns it.
+    /// The token to pass to `cas`, or `None` if the item was read with `get`.
     pub cas: Option<u64>,
-    /// The value.
+    /// The bytes stored under the key.
     pub value: Vec<u8>,
 }
 
-/// The valid replies to a request.
+/// The set of replies that are valid for a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Expect {
     /// `STORED`, `NOT_STORED`, `EXISTS`, `NOT_FOUND`
@@ -360,28 +363,28 @@ pub(crate) enum Expect {
     Delete,
     /// `TOUCHED`, `NOT_FOUND`
     Touch,
-    /// a number, `NOT_FOUND`
+    /// A number or `NOT_FOUND`.
     Number,
-    /// At most this many values, then `END`.
+    /// Up to `at_most` values, then `END`.
     Values { at_most: usize, max_value_bytes: usize },
-    /// Any answer to a meta command, with or without a value.
+    /// Any reply to a meta command, with or without a value.
     Meta { max_value_bytes: usize },
     /// `OK`
     Ok,
-    /// At most this many `KY` lines, then `EN`.
+    /// Up to `at_most` `KY` lines, then `EN`.
     Page { at_most: usize },
     /// `VERSION ...`
     Version,
     /// `STAT` lines, then `END`.
     Stats,
-    /// As `Stats`, but one line may be long.
+    /// A single `STAT` line, which may be long, then `END`.
     Json,
-    /// `TXN` and its block.
+    /// A `TXN` line and its data block.
     Transaction,
 }
 
 impl Expect {
-    /// The longest line of the reply, without a data block.
+    /// Returns the maximum line length of the reply, excluding any data block.
     pub(super) fn line_bytes(self) -> usize {
         match self {
             Expect::Json => MAX_JSON_BYTES,
@@ -409,17 +412,17 @@ pub enum Answer {
     Ok,
     /// The result of `incr` or `decr`.
     Number(u64),
-    /// The hits of `get` or `gets`.
+    /// The items found by `get` or `gets`.
     Values(Vec<Value>),
-    /// The answer to a meta command, with its flags and value.
+    /// The reply to a meta command, with its flags and value.
     Meta(Status, Flags, Vec<u8>),
-    /// The answer to `ml`.
+    /// The reply to `ml`.
     Page(ListedPage),
-    /// The answer to `txn`.
+    /// The reply to `txn`.
     Transaction(Reply),
     /// The text after `VERSION`.
     Version(String),
-    /// The names and values of `stats`.
+    /// The names and values in a reply to `stats`.
     Stats(Vec<(String, String)>),
     /// The text after `CLIENT_ERROR`.
     ClientError(String),
@@ -427,7 +430,7 @@ pub enum Answer {
     ServerError(Vec<u8>),
 }
 
-/// The flags in an answer to a meta command.
+/// The flags in a reply to a meta command.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Flags(pub(super) Vec<u8>);
 
@@ -436,23 +439,23 @@ impl Flags {
         self.0.split(|byte| *byte == b' ').find(|word| word.first() == Some(&letter))
     }
 
-    /// The text after `name=` in an answer to `me`.
+    /// Returns the text after `name=` in a reply to `me`.
     pub(crate) fn named(&self, name: &str) -> Option<&str> {
         let mut words = str::from_utf8(&self.0).ok()?.split(' ');
         words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
     }
 
-    /// Whether the flag is present.
+    /// Returns whether the flag is present.
     pub(crate) fn has(&self, letter: u8) -> bool {
         self.word(letter).is_some()
     }
 
-    /// The number after a flag, if there is one.
+    /// Returns the flag's numeric argument, if it has one.
     pub(crate) fn find(&self, letter: u8) -> Option<u64> {
         parse_number(&self.word(letter)?[1..])
     }
 
-    /// The number after a flag, or 0.
+    /// Returns the flag's numeric argument, or 0 if it has none.
     pub(crate) fn number(&self, letter: u8) -> u64 {
         self.find(letter).unwrap_or(0)
     }

@@ -16,7 +16,7 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_secs(1)
 }
 
-/// The client's result for `bytes`, after which the peer closes.
+/// Returns the client's result when the peer sends `bytes` and then closes the connection.
 async fn answer_to(expect: Expect, bytes: &[u8]) -> Result<Answer, NoReply> {
     let (mut connection, mut peer) = pair();
     peer.write_all(bytes).await.unwrap();
@@ -44,7 +44,7 @@ async fn replies_may_come_byte_by_byte() {
     feeder.await.unwrap();
 }
 
-/// A server whose replies nobody reads stops reading requests.
+/// A server stops reading requests if nobody reads its replies.
 #[tokio::test(start_paused = true)]
 async fn answers_do_not_hold_up_requests_that_are_sent_together() {
     let (ours, mut theirs) = duplex(64);

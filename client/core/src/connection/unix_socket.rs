@@ -1,7 +1,8 @@
 //! Connections to a node's Unix socket.
 //!
-//! The rest of the client knows nodes by their TCP addresses. A client of a Unix socket has one node,
-//! at [`ADDRESS`], and its [`Access`](crate::connection::access::Access) has the path.
+//! The rest of the client identifies nodes by TCP address. A client that uses a Unix socket
+//! therefore has a single node at the placeholder [`ADDRESS`], and its
+//! [`Access`](crate::connection::access::Access) holds the path.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -10,15 +11,17 @@ use std::path::Path;
 
 use crate::error::Tried;
 
-/// Stands for the socket. No TCP port has this address, and a certificate for this host fits it.
+/// The placeholder address for a Unix socket. No TCP port has this address, and a certificate for
+/// 127.0.0.1 matches it.
 pub const ADDRESS: SocketAddr = Tried::UNIX_SOCKET;
 
-/// Advice if nothing answers at the socket.
+/// The advice given when nothing responds on the socket.
 pub(crate) const ADVICE: &str = "check that a node runs with this path as its --unix-socket, and \
     that its --unix-mask lets this user in";
 
-/// Connects, which never waits. The connection does not block. It has the type of TCP connections,
-/// which only reads, writes and polls its descriptor, so one code serves both.
+/// Connects without waiting and returns a non-blocking stream. The stream is wrapped in
+/// `TcpStream`, which only reads, writes and polls its descriptor, so that the same code handles
+/// both kinds of socket.
 pub(crate) fn connect(path: &Path) -> io::Result<TcpStream> {
     match mio::net::UnixStream::connect(path) {
         Ok(stream) => Ok(OwnedFd::from(stream).into()),
@@ -26,7 +29,7 @@ pub(crate) fn connect(path: &Path) -> io::Result<TcpStream> {
     }
 }
 
-/// The address of a node, for people.
+/// Formats a node's address for display.
 pub fn shown(address: SocketAddr) -> String {
     match address {
         ADDRESS => "unix".to_owned(),

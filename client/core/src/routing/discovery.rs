@@ -1,5 +1,7 @@
-//! Looks up servers for all connections of a client. There is one lookup at a time, and all of them
-//! use its result. `known_servers.rs` makes the decisions.
+//! Server discovery, shared by all connections of a client.
+//!
+//! Only one lookup runs at a time, and all connections use its result. This module does the I/O,
+//! and `known_servers.rs` makes the decisions.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,12 +18,12 @@ use super::retry::Attempts;
 use crate::connection::Connection;
 use crate::connection::access::Access;
 
-/// The state that the connections of a client share.
+/// The discovery state shared by a client's connections.
 #[derive(Debug)]
 pub(crate) struct Discovery {
     known: Mutex<KnownServers>,
     access: Access,
-    /// Locked during a lookup.
+    /// Held for the duration of a lookup.
     asking: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -30,13 +32,15 @@ impl Discovery {
         Discovery { known: Mutex::new(known), access, asking: Arc::default() }
     }
 
-    /// The knowledge about servers. Hold it only briefly, never across an await.
+    /// Locks the state of the known servers. Hold the guard only briefly, and never across an
+    /// await.
     pub(crate) fn known(&self) -> MutexGuard<'_, KnownServers> {
         locked(&self.known)
     }
 
-    /// The servers to connect to, best first; empty if none is known. Looks them up, unless another
-    /// connection has just done so. `wait` is the time limit for one answer.
+    /// Returns the servers to connect to, best first, or an empty list if none is known. Performs a
+    /// lookup unless another connection has just done so. `wait` is the timeout for each node that
+    /// is asked.
     pub(crate) async fn servers(&self, attempts: &mut Attempts, wait: Duration) -> Vec<SocketAddr> {
         let seen = {
             let known = self.known();
@@ -61,7 +65,7 @@ impl Discovery {
         servers
     }
 
-    /// Starts another lookup in the background if it is time for one.
+    /// Starts a background lookup if one is due.
     pub(crate) fn recheck(self: &Arc<Self>, server: SocketAddr, wait: Duration) {
         if !self.known().is_due(server, Instant::now()) {
             return;
@@ -93,8 +97,9 @@ impl Discovery {
         }
     }
 
-    /// Asks `address` for servers. An empty list from a load balancer is an error: it knows no
-    /// leader. A server waits for a leader itself.
+    /// Asks `address` for the list of servers. An empty list means that the node knows no leader.
+    /// That is an error for a load balancer, but not for a server, which accepts requests and waits
+    /// for a leader itself.
     async fn ask_one(
         &self,
         address: SocketAddr,
@@ -164,7 +169,7 @@ mod tests {
         Fake::start(|_, _| Act::Silence)
     }
 
-    /// A server that lists `named`, and answers `1` to everything else.
+    /// Starts a server that replies to `get-servers` with `named` and to everything else with `1`.
     fn server(named: &Arc<Mutex<Vec<SocketAddr>>>) -> Fake {
         let named = named.clone();
         Fake::start(move |line, _| match line {
@@ -181,7 +186,7 @@ mod tests {
         fake.log().iter().filter(|asked| *asked == line).count()
     }
 
-    /// Longer than the idle time after which a connection is checked.
+    /// Sleeps long enough that an idle connection is checked before its next use.
     async fn a_moment() {
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
@@ -195,7 +200,7 @@ mod tests {
         cluster.set("a", "1").await.unwrap();
         assert_eq!((hung.log(), lb.log().len()), (vec!["get-servers".to_owned()], 1));
         a_moment().await;
-        // The failed address is not the first one to be asked again.
+        // The next lookup does not start with the address that failed.
         cluster.discover().await.unwrap();
         assert_eq!((hung.log().len(), lb.log().len()), (1, 2));
     }
@@ -250,7 +255,7 @@ mod tests {
             cluster.incr("n", 1).await.unwrap();
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // It is not asked before each request, but sometimes.
+        // The load balancer is asked periodically, not before every request.
         assert!(lb.log().len() < 10, "{}", lb.log().len());
     }
 

@@ -1,6 +1,7 @@
-//! Asks several addresses the same question, so that a silent one causes little delay. The next
-//! address is asked when the previous one has failed, or has not answered for a moment. The first
-//! good answer wins.
+//! Hedged requests, which limit the delay caused by an unresponsive address.
+//!
+//! The same request is sent to several addresses in turn. The next address is tried as soon as the
+//! previous one fails or has not replied for a short time. The first successful reply wins.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -10,14 +11,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// The time before the next address is also asked.
+/// The time to wait for one address before also trying the next.
 pub const HEAD_START: Duration = Duration::from_millis(50);
 
-/// Returns the first good answer to `ask`, and its address. Then it drops the other questions. Each
-/// `ask` must end by itself.
+/// Returns the first successful result of `ask` together with its address, and cancels the other
+/// attempts. Each future returned by `ask` must enforce its own timeout.
 ///
 /// # Errors
-/// No address gave a good answer. Returns the errors of all `addresses`, in their order.
+/// If every attempt fails, returns the errors for all `addresses`, in order.
 pub async fn first_good<T, E, F>(
     addresses: &[SocketAddr],
     ask: impl FnMut(SocketAddr) -> F,
@@ -28,10 +29,10 @@ where
     first_good_after(HEAD_START, addresses, ask).await
 }
 
-/// Like [`first_good`], with another time before the next address is asked.
+/// Like [`first_good`], but waits for `head_start` before trying the next address.
 ///
 /// # Errors
-/// As for [`first_good`].
+/// Fails for the same reason as [`first_good`].
 pub async fn first_good_after<T, E, F>(
     head_start: Duration,
     addresses: &[SocketAddr],
@@ -68,7 +69,7 @@ where
     }
 }
 
-/// Waits for the first of `asked` that ends, and removes it.
+/// Waits for any future in `asked` to complete, and removes it.
 async fn any<F: Future>(asked: &mut Vec<(usize, Pin<Box<F>>)>) -> (usize, F::Output) {
     poll_fn(|context| {
         for at in 0..asked.len() {
@@ -92,8 +93,8 @@ mod tests {
         (1..=count).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect()
     }
 
-    /// A race of addresses, given by port, that succeed or fail after some milliseconds. Returns
-    /// the winner, the times at which the addresses were asked, and the duration.
+    /// Races addresses that each succeed or fail after the given number of milliseconds. Returns
+    /// the winner's port, the time at which each address was tried, and the total duration.
     async fn race(ends: &[(u64, bool)]) -> (Result<u16, Vec<u16>>, Vec<(u16, u64)>, u64) {
         let began = Instant::now();
         let asked = RefCell::new(Vec::new());

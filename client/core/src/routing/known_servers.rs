@@ -1,11 +1,11 @@
-//! Decides which addresses to ask for servers, and in which order to try the servers.
+//! Decides which addresses to ask for the server list, and in which order to try the servers.
 //!
-//! Load balancers and servers both answer `get-servers`, and every server accepts every command. So
-//! a client that knows servers no longer needs load balancers: any live server names the leader, or
-//! accepts the request and waits for the next leader itself.
+//! Both load balancers and servers reply to `get-servers`, and every server accepts every command.
+//! A client that already knows some servers therefore no longer needs a load balancer: any live
+//! server either names the leader or accepts the request and waits for the next leader itself.
 //!
-//! This file is pure: it has no sockets, and gets the time from its callers. `discovery.rs` sends
-//! the questions.
+//! This module does no I/O and gets the current time from its callers. `discovery.rs` sends the
+//! requests.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,58 +15,62 @@ use tokio::time::Instant;
 
 use crate::error::Tried;
 
-/// The result for a load balancer whose servers have no leader.
+/// The result recorded for a node that knows no leader.
 pub(crate) const NO_LEADER: &str = "knows no leader";
 
-/// After a failure, a server is tried last for this long. Load balancers that list it may not have
+/// How long a server is tried last after it fails. The load balancers that list it may not have
 /// noticed the failure yet.
 const SHUN_SERVER: Duration = Duration::from_secs(1);
 
-/// The same for load balancers, because a silent one delays each lookup.
+/// How long a load balancer is asked last after it fails. An unresponsive load balancer would
+/// otherwise delay every lookup.
 const SHUN_SOURCE: Duration = Duration::from_secs(10);
 
-/// The result of a lookup counts for at least this long, even if many connections lose their server
-/// at that moment.
+/// The minimum time for which a lookup's result is reused, even if many connections lose their
+/// server at once.
 const STANDS: Duration = Duration::from_millis(20);
 
-/// Without failures, servers are looked up again after this time, because servers come and go.
+/// The interval between lookups when nothing fails. Periodic lookups are needed because servers
+/// join and leave.
 const RECHECK: Duration = Duration::from_secs(10);
 
-/// The same if the current server was not the first choice, or if no load balancer has listed it.
+/// The interval between lookups while the current server is not the first choice or was not listed
+/// by a load balancer.
 const RECHECK_MAKESHIFT: Duration = Duration::from_secs(1);
 
-/// What all connections of a client know about the cluster.
+/// The view of the cluster that all connections of a client share.
 #[derive(Debug)]
 pub(crate) struct KnownServers {
     lbs: Vec<SocketAddr>,
-    /// The servers in the order of the last list, best first.
+    /// The servers in the order of the latest list, best first.
     servers: Vec<SocketAddr>,
-    /// Whether a load balancer listed them.
+    /// Whether the latest list came from a load balancer.
     by_lb: bool,
     /// Whether the last lookup found servers.
     found: bool,
-    /// The failed addresses, with the time of the failure.
+    /// The addresses that failed recently, with the time of each failure.
     failed: Vec<(SocketAddr, Instant)>,
-    /// Number of finished lookups.
+    /// The number of completed lookups.
     lookups: u64,
     ended: Option<Instant>,
-    /// The answers in the last lookup.
+    /// The result for each address in the last lookup.
     said: Vec<Tried>,
-    /// The addresses that were asked and have not answered.
+    /// The addresses that were asked but have not replied.
     silent: Vec<SocketAddr>,
     /// Whether all addresses refused the connection.
     only_refused: bool,
-    /// Whether any address has ever answered.
+    /// Whether any address has ever replied.
     reached: bool,
 }
 
 impl KnownServers {
-    /// No servers yet: load balancers are asked for them, and later the servers too.
+    /// Starts with no servers. Lookups ask the load balancers, and later also the discovered
+    /// servers.
     pub(crate) fn of_lbs(lbs: Vec<SocketAddr>) -> Self {
         KnownServers { lbs, ..KnownServers::of_servers(Vec::new()) }
     }
 
-    /// Fixed servers: nobody is asked.
+    /// Uses a fixed list of servers, with no lookups.
     pub(crate) fn of_servers(servers: Vec<SocketAddr>) -> Self {
         KnownServers {
             lbs: Vec::new(),
@@ -83,33 +87,33 @@ impl KnownServers {
         }
     }
 
-    /// Whether the servers are fixed.
+    /// Returns whether the list of servers is fixed.
     pub(crate) fn is_fixed(&self) -> bool {
         self.lbs.is_empty()
     }
 
-    /// Number of finished lookups.
+    /// Returns the number of completed lookups.
     pub(crate) fn lookups(&self) -> u64 {
         self.lookups
     }
 
-    /// Whether any address has ever answered.
+    /// Returns whether any address has ever replied.
     pub(crate) fn was_reached(&self) -> bool {
         self.reached
     }
 
-    /// Whether a load balancer answered, but knows no leader.
+    /// Returns whether a node replied in the last lookup that it knows no leader.
     pub(crate) fn lacks_leader(&self) -> bool {
         self.said.iter().any(|tried| tried.said == NO_LEADER)
     }
 
-    /// Whether the current result is new enough for a caller that began to wait after `seen`
-    /// lookups.
+    /// Returns whether the current result is fresh enough for a caller that started waiting after
+    /// `seen` lookups.
     pub(crate) fn stands(&self, seen: u64, now: Instant) -> bool {
         self.lookups != seen || self.ended.is_some_and(|ended| now < ended + STANDS)
     }
 
-    /// Whether it is time for another lookup without a failure, for a connection to `server`.
+    /// Returns whether a periodic lookup is due for a connection to `server`.
     pub(crate) fn is_due(&self, server: SocketAddr, now: Instant) -> bool {
         let interval = match self.by_lb && self.is_first(server) {
             true => RECHECK,
@@ -118,8 +122,8 @@ impl KnownServers {
         !self.is_fixed() && self.ended.is_some_and(|ended| now >= ended + interval)
     }
 
-    /// Begins a lookup. Returns the addresses to ask, in this order: load balancers first, then
-    /// servers, but addresses that have failed lately at the end.
+    /// Starts a lookup and returns the addresses to ask, in order: load balancers, then servers,
+    /// and finally any addresses that failed recently.
     pub(crate) fn begin(&mut self, now: Instant) -> Vec<(SocketAddr, NodeKind)> {
         self.said.clear();
         self.silent.clear();
@@ -131,18 +135,18 @@ impl KnownServers {
         asked.into_iter().map(|(address, kind, _)| (address, kind)).collect()
     }
 
-    /// Notes that an address is asked.
+    /// Records that a request to `address` is in flight.
     pub(crate) fn asks(&mut self, address: SocketAddr, kind: NodeKind) {
         self.silent.push(address);
         self.says(address, kind, "no answer yet".into());
     }
 
-    /// Notes that an address has answered in some way, or refused the connection.
+    /// Records that `address` has replied or refused the connection.
     pub(crate) fn is_not_silent(&mut self, address: SocketAddr) {
         self.silent.retain(|silent| *silent != address);
     }
 
-    /// Notes the answer of an address.
+    /// Records the result for `address`.
     pub(crate) fn says(&mut self, address: SocketAddr, kind: NodeKind, said: String) {
         match self.said.iter_mut().find(|tried| tried.address == address) {
             Some(tried) => tried.said = said,
@@ -150,23 +154,23 @@ impl KnownServers {
         }
     }
 
-    /// Notes that an address did not refuse the connection.
+    /// Records that some address did not refuse the connection.
     pub(crate) fn not_refused(&mut self) {
         self.only_refused = false;
     }
 
-    /// Whether all addresses refused the connection in the last lookup.
+    /// Returns whether all addresses refused the connection in the last lookup.
     pub(crate) fn only_refused(&self) -> bool {
         self.only_refused
     }
 
-    /// The answers in the last lookup.
+    /// Returns the result for each address in the last lookup.
     pub(crate) fn said(&self) -> &[Tried] {
         &self.said
     }
 
-    /// Ends a lookup of the addresses `asked`: `by` listed `servers`. A server that knows no leader
-    /// lists none, and is then the only choice.
+    /// Completes a lookup of the addresses `asked`, in which `by` replied with `servers`. A server
+    /// that knows no leader replies with an empty list and then becomes the first choice itself.
     pub(crate) fn named(
         &mut self,
         asked: &[(SocketAddr, NodeKind)],
@@ -186,14 +190,15 @@ impl KnownServers {
         self.ends(true, now);
     }
 
-    /// Ends a lookup of the addresses `asked` without a result.
+    /// Completes a lookup in which none of the addresses `asked` gave a result.
     pub(crate) fn nobody(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
         self.shuns(asked, now);
         self.ends(false, now);
     }
 
-    /// Notes the failures of a lookup. A load balancer that answers at once that it knows no leader
-    /// does not count: it costs no time, and may be the first to know the next leader.
+    /// Records the failures of a lookup. A load balancer that promptly replied that it knows no
+    /// leader does not count as failed, because asking it costs no time and it may be the first to
+    /// learn of the next leader.
     fn shuns(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
         for (address, kind) in asked {
             if *kind == NodeKind::Server || self.silent.contains(address) {
@@ -208,7 +213,8 @@ impl KnownServers {
         self.ended = Some(now);
     }
 
-    /// The servers to connect to, best first. Empty if the last lookup found none.
+    /// Returns the servers to connect to, best first. The list is empty if the last lookup found
+    /// none.
     pub(crate) fn targets(&self, now: Instant) -> Vec<SocketAddr> {
         if !self.found {
             return Vec::new();
@@ -218,13 +224,14 @@ impl KnownServers {
         servers
     }
 
-    /// Whether `server` is the first in the list.
+    /// Returns whether `server` is first in the list.
     pub(crate) fn is_first(&self, server: SocketAddr) -> bool {
         self.servers.first() == Some(&server)
     }
 
-    /// Whether a connection to `server` should be replaced by one to another server. It was made
-    /// after `seen` lookups, with the first choice or not.
+    /// Returns whether a connection to `server` should be replaced by a connection to another
+    /// server. The connection was opened after `seen` lookups, and `first` says whether `server`
+    /// was the first choice at that time.
     pub(crate) fn is_better(
         &self,
         server: SocketAddr,
@@ -240,13 +247,13 @@ impl KnownServers {
         usable && (!first && !self.is_first(server) || !self.servers.contains(&server))
     }
 
-    /// Notes a failure of `address`.
+    /// Records that `address` failed.
     pub(crate) fn failed(&mut self, address: SocketAddr, now: Instant) {
         self.failed.retain(|(failed, at)| *failed != address && now < *at + SHUN_SOURCE);
         self.failed.push((address, now));
     }
 
-    /// Notes a success of `address`.
+    /// Records that `address` replied successfully.
     pub(crate) fn worked(&mut self, address: SocketAddr) {
         self.reached = true;
         if !self.failed.is_empty() {
@@ -254,7 +261,8 @@ impl KnownServers {
         }
     }
 
-    /// The time of its failure, if that still counts. Addresses without a failure sort first.
+    /// Returns when `address` failed, if that was less than `shun` ago. As a sort key, this puts
+    /// addresses without a recent failure first.
     fn failed_at(&self, address: SocketAddr, shun: Duration, now: Instant) -> Option<Instant> {
         let failed = self.failed.iter().find(|(failed, _)| *failed == address);
         failed.map(|(_, at)| *at).filter(|at| now < *at + shun)
@@ -281,7 +289,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Load balancers 1 and 2, of which the first has listed 11, 12 and 13.
+    /// Returns a state with load balancers 1 and 2, in which the first has listed servers 11, 12
+    /// and 13.
     fn informed(now: Instant) -> KnownServers {
         let mut known = KnownServers::of_lbs(vec![at(1), at(2)]);
         let whom = known.begin(now);
@@ -318,7 +327,7 @@ mod tests {
         assert_eq!(asked(&mut known, now + SHUN_SOURCE - MS), [2, 11, 12, 1]);
         let now = now + SHUN_SOURCE;
         assert_eq!(asked(&mut known, now), [1, 2, 11, 12]);
-        // A load balancer that says at once that it knows no leader keeps its place.
+        // A load balancer that promptly replies that it knows no leader keeps its position.
         let whom = known.begin(now);
         known.asks(at(1), LoadBalancer);
         known.is_not_silent(at(1));
@@ -332,7 +341,7 @@ mod tests {
         let mut known = informed(now);
         let whom = known.begin(now);
         known.named(&whom, at(12), Vec::new(), now);
-        // The load balancers and server 11 were asked before it, and had no result.
+        // The load balancers and server 11 were asked before server 12 and gave no result.
         assert_eq!(ports(&known.targets(now)), [12, 13, 11]);
         assert_eq!(ports(&known.targets(now + SHUN_SERVER)), [12, 11, 13], "it stays the first");
         let whom = known.begin(now);

@@ -1,5 +1,4 @@
-//! The way of a request to a server: which servers there are, which one to ask, and when to try
-//! again.
+//! Request routing: discovering the servers, choosing one, and deciding when to retry.
 
 pub(crate) mod discovery;
 pub mod hedge;

@@ -1,4 +1,5 @@
-//! The connections of a client. A request takes a free one, or opens another one up to a limit.
+//! A client's connection pool. A request takes an idle connection or opens a new one, up to a
+//! limit.
 
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
@@ -17,18 +18,19 @@ use crate::error::Error;
 pub(crate) struct Pool {
     discovery: Arc<Discovery>,
     options: Options,
-    /// The free connections, the last used one at the end.
+    /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<Router>>,
     places: Semaphore,
-    /// Half as many, for those that keep a connection while they wait for an event.
+    /// Permits for callers that hold a connection while waiting for an event. There are half as
+    /// many as in `places`.
     places_to_wait: Arc<Semaphore>,
 }
 
-/// A connection in use. It returns to the pool when this is dropped, even in the middle of a
-/// request.
+/// A connection that is checked out of the pool. Dropping it returns the connection, even in the
+/// middle of a request.
 #[derive(Debug)]
 pub(crate) struct Taken<'a> {
-    /// Present until the connection returns.
+    /// Always `Some` until the connection is returned to the pool.
     router: Option<Router>,
     pool: &'a Pool,
     _place: SemaphorePermit<'a>,
@@ -46,7 +48,7 @@ impl Pool {
         Pool { discovery, options, idle: Mutex::default(), places, places_to_wait }
     }
 
-    /// A pool with its own connections. It shares what is known about the servers.
+    /// Creates a pool that has its own connections but shares this pool's discovery state.
     pub(crate) fn another(&self, options: Options) -> Self {
         Pool::with_discovery(self.discovery.clone(), options)
     }
@@ -55,18 +57,20 @@ impl Pool {
         &self.options
     }
 
-    /// The right to keep one connection for requests that wait, if enough are left for others.
+    /// Returns a permit to occupy one connection with long polls, or `None` if that would leave too
+    /// few for other requests.
     pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
         self.places_to_wait.clone().try_acquire_owned().ok()
     }
 
-    /// The server of the connection that was used last.
+    /// Returns the server of the most recently used idle connection.
     pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
         locked(&self.idle).last().and_then(Router::connected_to)
     }
 
-    /// Waits for a free connection, up to half the deadline of a request. If it were all of it, then
-    /// under constant load each request would get its connection just before its end.
+    /// Waits for a free connection for up to half of the request deadline. If the wait could take
+    /// the entire deadline, then under sustained load every request would get its connection just
+    /// before timing out.
     pub(crate) async fn take(&self) -> Result<Taken<'_>, Error> {
         let began = Instant::now();
         let busy = || Error::Busy { connections: self.options.connections };

@@ -1,4 +1,4 @@
-//! The history of a request, and the pauses between its attempts.
+//! Tracks the attempts of a request and the backoff between them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,15 +13,16 @@ use crate::error::{ADVICE_ACCESS, ADVICE_PASSWORD, Error, Tried, WRONG_PASSWORD,
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
 
-/// If less time than this is left, nothing is sent again. A late answer would turn a write that was
-/// certainly not executed into one with an unknown outcome.
+/// A request is not retried if less than this much time remains. A reply that misses the deadline
+/// would turn a write that was definitely not executed into one with an unknown outcome.
 const LEAST_LEFT: Duration = Duration::from_millis(50);
 
-/// If all addresses refuse the connection and none has ever answered, most likely nothing runs
-/// there. Then a user gets the error after this time, not after the whole deadline.
+/// How long to keep retrying if every address refuses the connection and none has ever replied.
+/// Most likely nothing is running there, so the user gets the error without waiting for the full
+/// deadline.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
-/// The history of one request.
+/// The deadline of a request and the results of its attempts so far.
 #[derive(Debug)]
 pub(crate) struct Attempts {
     started: Instant,
@@ -29,12 +30,12 @@ pub(crate) struct Attempts {
     tried: Vec<Tried>,
     cause: Option<String>,
     only_refused: bool,
-    /// Whether a server has answered, but does not execute the request.
+    /// Whether a server replied but did not execute the request.
     was_answered: bool,
-    /// For requests that are sent together, but have a deadline each: the time from one answer to
+    /// For pipelined requests that each have their own deadline, the time allowed from one reply to
     /// the next.
     each: Option<Duration>,
-    /// How many attempts have ended because no answer came in time.
+    /// The number of attempts that timed out.
     pub(crate) timeouts: u32,
 }
 
@@ -53,12 +54,13 @@ impl Attempts {
         }
     }
 
-    /// Gives each request this much time from the answer before it.
+    /// Gives each pipelined request this much time, measured from the previous reply.
     pub(crate) fn with_time_for_each(self, time: Duration) -> Self {
         Attempts { each: Some(time), ..self }
     }
 
-    /// Notes that one of the requests is done. Returns whether the next one has a new deadline.
+    /// Records that one pipelined request has completed. Returns whether the deadline was reset for
+    /// the next one.
     pub(crate) fn one_is_done(&mut self) -> bool {
         self.each.inspect(|time| self.deadline = Instant::now() + *time).is_some()
     }
@@ -67,22 +69,22 @@ impl Attempts {
         self.deadline
     }
 
-    /// Limits `wait` to the deadline.
+    /// Caps `wait` at the time remaining until the deadline.
     pub(crate) fn cap(&self, wait: Duration) -> Duration {
         wait.min(self.deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Notes the reason why the last attempt failed.
+    /// Records why the last attempt failed.
     pub(crate) fn note(&mut self, cause: String) {
         self.cause = Some(cause);
     }
 
-    /// Notes the error of a server, or that it is tried.
+    /// Records the latest result for `server`.
     pub(crate) fn says(&mut self, server: SocketAddr, said: &str) {
         self.put(server, NodeKind::Server, said);
     }
 
-    /// Notes the answers of a lookup.
+    /// Records the results of a lookup.
     pub(crate) fn heard(&mut self, said: &[Tried], only_refused: bool) {
         self.only_refused &= only_refused;
         for tried in said {
@@ -111,12 +113,13 @@ impl Attempts {
         self.cause.clone().unwrap_or_else(|| "no address to connect to".into())
     }
 
-    /// Whether no port that was tried is open to this client.
+    /// Returns whether every address that was tried denied this client access.
     pub(crate) fn is_shut_out(&self) -> bool {
         !self.tried.is_empty() && self.tried.iter().all(|tried| is_about_access(&tried.said))
     }
 
-    /// The advice if a port has turned this client away. Other ports may be down.
+    /// Returns advice if any address denied this client access. The other addresses may simply be
+    /// down.
     pub(crate) fn advice_on_access(&self) -> Option<&'static str> {
         let said = || self.tried.iter().map(|tried| tried.said.as_str());
         match said().any(|said| said.starts_with(WRONG_PASSWORD)) {
@@ -125,7 +128,7 @@ impl Attempts {
         }
     }
 
-    /// Notes that a server has answered with this error. Returns the error for people.
+    /// Records that a server replied with an error, and returns a human-readable message for it.
     pub(crate) fn answered(&mut self, server_error: &[u8]) -> String {
         self.was_answered = true;
         format!("the server answered: {}", String::from_utf8_lossy(server_error))
@@ -146,8 +149,8 @@ impl Attempts {
     }
 }
 
-/// Pauses that double and are random, so that clients that lost the same leader do not all return
-/// at once.
+/// Exponential backoff with jitter, so that clients that lost the same leader do not all retry at
+/// once.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     wait: Duration,
@@ -160,7 +163,8 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Waits before the next attempt. Returns false if there is no time for one.
+    /// Sleeps before the next attempt. Returns `false` if there is no time left or retrying is
+    /// pointless.
     pub(crate) async fn wait(&mut self, attempts: &Attempts) -> bool {
         if attempts.is_hopeless() {
             return false;

@@ -1,14 +1,15 @@
-//! Sends requests to the best server, and repeats them when that is safe.
+//! Sends requests to the best server and retries them when that is safe.
 //!
-//! The first of the known servers is the leader, unless the load
-//! balancer's policy is another. Every server accepts every command, so the router stays with a
-//! server until that fails, then takes the next one.
+//! The first known server is the leader, unless the load balancer has a different policy. Every
+//! server accepts every command, so the router stays with one server until it fails and then moves
+//! to the next.
 //!
-//! The table in `common/cluster/src/forward/attempt.rs` says when it is safe to repeat a request. A write
-//! has ids once the server has opened a session. A write without ids is sent once; if its answer is
-//! lost, it ends with [`Error::OutcomeUnknown`]. There is a pause before each repetition. At the
-//! deadline, a write that may have been executed ends with [`Error::OutcomeUnknown`], and any other
-//! request with [`Error::Unreachable`].
+//! The table in `common/cluster/src/forward/attempt.rs` defines when a retry is safe. Once the
+//! server has opened a session, each write carries ids that let the cluster recognize a retry. A
+//! write without ids is sent only once and fails with [`Error::OutcomeUnknown`] if its reply is
+//! lost. The router backs off before each retry. At the deadline, a write that may have been
+//! executed fails with [`Error::OutcomeUnknown`], and any other request fails with
+//! [`Error::Unreachable`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,27 +30,30 @@ use crate::connection::protocol::EMPTY_TRANSACTION;
 use crate::connection::{Answer, Connection, Expect, NoReply, unix_socket};
 use crate::error::{ADVICE_LB, ADVICE_MAJORITY, ADVICE_SERVER, Error};
 
-/// The time for connecting to a server before the next one is also tried. It is longer than almost
-/// any round trip (RFC 8305 recommends the same).
+/// The time to wait for a connection to one server before also trying the next. It is longer than
+/// almost any round trip and matches the recommendation of RFC 8305.
 const SERVER_HEAD_START: Duration = Duration::from_millis(250);
 
-/// The limits and the access data of a client.
+/// A client's timeouts, limits and access settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Time limit for a request with all its repetitions.
+    /// The timeout for a request, including all of its retries.
     pub deadline: Duration,
-    /// Time limit for one attempt. Servers answer or refuse within [`REQUEST_DEADLINE`], so it must
-    /// be longer than that. Only behind a long transaction do they take longer. So the limit doubles
-    /// whenever a request has reached it.
+    /// The timeout for a single attempt.
+    ///
+    /// Servers reply to or refuse a request within [`REQUEST_DEADLINE`], so this timeout must be
+    /// longer than that. They take longer only when the request is queued behind a long
+    /// transaction. To allow for that case, the timeout doubles each time an attempt of the request
+    /// times out.
     pub attempt_timeout: Duration,
-    /// Time limit for connecting to one address.
+    /// The timeout for connecting to one address.
     pub connect_timeout: Duration,
-    /// Largest value to send or accept, in bytes. It limits this client's memory; the server has a
-    /// limit of its own.
+    /// The maximum size of a value to send or accept, in bytes. This bounds the client's memory
+    /// use; the server has its own limit.
     pub max_value_bytes: usize,
-    /// Most connections. Further requests wait for one of them.
+    /// The maximum number of connections. Additional requests wait for a connection to become free.
     pub connections: usize,
-    /// The user and the TLS settings.
+    /// The credentials and TLS settings.
     pub access: Access,
 }
 
@@ -71,26 +75,28 @@ impl Default for Options {
 struct Held {
     server: SocketAddr,
     connection: Connection,
-    /// The number of lookups at that time, and whether the server was the first choice.
+    /// The number of completed lookups when the connection was opened. `first` records whether the
+    /// server was the first choice at that time.
     lookups: u64,
     first: bool,
-    /// Whether the server is known to have the command `txn`.
+    /// Whether the server is known to support the `txn` command.
     has_transactions: bool,
 }
 
-/// One connection to the cluster, which can move to another server.
+/// A logical connection to the cluster, which can move from one server to another.
 #[derive(Debug)]
 pub(crate) struct Router {
     discovery: Arc<Discovery>,
     options: Options,
     held: Option<Held>,
     session: WriteSession,
-    /// How long the next request has waited for this connection.
+    /// How long the next request waited for this connection. The time is deducted from its
+    /// deadline.
     pub(crate) waited: Duration,
 }
 
 impl Router {
-    /// A router that shares its knowledge about servers with others through `discovery`.
+    /// Creates a router that shares `discovery` with other routers.
     pub(crate) fn with_discovery(discovery: Arc<Discovery>, options: Options) -> Self {
         Router {
             discovery,
@@ -124,7 +130,7 @@ impl Router {
         }
     }
 
-    /// Opens a connection that is not shared, for a long answer.
+    /// Opens a dedicated connection for reading a long reply.
     pub(crate) async fn open(&mut self) -> Result<Connection, Error> {
         let mut attempts = self.attempts();
         let mut backoff = Backoff::default();
@@ -139,15 +145,15 @@ impl Router {
         }
     }
 
-    /// Runs requests to their end. They are sent together, and take effect in order unless a server
-    /// is lost.
+    /// Runs requests to completion. They are pipelined and take effect in order unless a server is
+    /// lost.
     pub(crate) async fn run(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
         let attempts = self.attempts();
         self.run_within(calls, attempts).await
     }
 
-    /// As [`Router::run`], but the time of each request begins with the answer before it. So any
-    /// number of them get through a slow network.
+    /// Like [`Router::run`], but each request's deadline starts at the previous reply, so any
+    /// number of requests can complete over a slow network.
     pub(crate) async fn run_each(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
         let attempts = self.attempts().with_time_for_each(self.options.deadline);
         self.run_within(calls, attempts).await
@@ -177,7 +183,7 @@ impl Router {
         calls.into_iter().map(Call::into_result).collect()
     }
 
-    /// Sends all requests that have no result yet, once.
+    /// Makes one attempt at all requests that have no result yet.
     async fn send_all(&mut self, calls: &mut [Call], attempts: &mut Attempts) {
         let mut left: Vec<_> = calls.iter_mut().filter(|call| !call.is_settled()).collect();
         let mut answers = Vec::with_capacity(left.len());
@@ -190,7 +196,7 @@ impl Router {
         }
     }
 
-    /// Ends a request, unless it must be sent again.
+    /// Completes a request with the result of an attempt, unless the request must be retried.
     fn judge(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
         let (ended, cause) = match answer {
             Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
@@ -215,8 +221,9 @@ impl Router {
         }
     }
 
-    /// Handles a refusal. The connection stays if the server is only busy or does not know the
-    /// session. If the server stops or has no leader, another one may be better.
+    /// Handles a refusal. The connection is kept if the server is merely busy or does not know the
+    /// session. If the server is stopping or has no leader, the connection is dropped, because
+    /// another server may do better.
     fn refused(&mut self, ended: Ended, text: &[u8], cause: &str, attempts: &mut Attempts) {
         match ended {
             Ended::SessionUnknown | Ended::SessionOver => {}
@@ -231,8 +238,8 @@ impl Router {
         }
     }
 
-    /// Opens a session if one is needed and the server supports it. An error does not concern the
-    /// writes, which were not sent yet.
+    /// Opens a session if one is needed and the server supports sessions. An error leaves no doubt
+    /// about the writes, because they have not been sent yet.
     async fn open_session(
         &mut self,
         held: &mut Held,
@@ -258,9 +265,10 @@ impl Router {
         Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
-    /// Finds out whether the server has transactions, before the first one on a connection. A server
-    /// without them would read the keys and values in the block as commands. If it refuses, the
-    /// transactions among `calls` end with its error.
+    /// Probes whether the server supports transactions before the first one is sent on a
+    /// connection. A server without support would parse the keys and values in the data block as
+    /// commands. If the server rejects the probe, the transactions among `calls` fail with its
+    /// error.
     async fn check_transactions(
         &mut self,
         held: &mut Held,
@@ -275,7 +283,8 @@ impl Router {
         let answer = held.connection.call(EMPTY_TRANSACTION, Expect::Transaction, until).await;
         let cause = match answer {
             Ok(Answer::ClientError(text)) => {
-                // If an earlier sending may have taken effect, another server must tell.
+                // If an earlier attempt may have taken effect, leave the call pending so that
+                // another server can report its outcome.
                 for call in calls.iter_mut().filter(|it| is_transaction(it) && !it.is_exposed()) {
                     call.settle(Err(Error::ClientError(text.clone())));
                 }
@@ -299,8 +308,8 @@ impl Router {
         attempts.deadline().min(Instant::now() + limit)
     }
 
-    /// Gives ids to the writes among `calls` if there is a session, sends all requests, and reads
-    /// `answers` until one is missing.
+    /// Assigns ids to the writes among `calls` if there is a session, sends all requests, and
+    /// collects replies in `answers` until all have arrived or one fails.
     async fn attempt(
         &mut self,
         calls: &mut [&mut Call],
@@ -321,7 +330,7 @@ impl Router {
             calls => {
                 let parts: Vec<_> = calls.iter().map(|call| call.bytes()).collect();
                 let sent = held.connection.send(&parts.concat(), until).await;
-                // A part of the requests may have arrived.
+                // Some of the requests may have arrived.
                 sent.map_err(|failure| NoReply { sent: true, ..failure })
             }
         };
@@ -332,8 +341,8 @@ impl Router {
             attempts.timeouts +=
                 u32::from(answer.is_err() && Instant::now() >= until + call.wait());
             let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
-            // After a `CLIENT_ERROR` or `ERROR` to a storage command, the server may read the data
-            // block as commands.
+            // After replying `CLIENT_ERROR` or `ERROR` to a storage command, the server may parse
+            // the data block as commands, so the connection cannot be reused.
             in_step &= !matches!(answer, Answer::ClientError(_));
             if !matches!(answer, Answer::ServerError(_)) && attempts.one_is_done() {
                 until = self.until(attempts);
@@ -347,7 +356,8 @@ impl Router {
         Ok(())
     }
 
-    /// Notes that `server` failed. All connections of this client then try it last for a while.
+    /// Records that `server` failed, so that all of this client's connections try it last for a
+    /// while.
     fn failed(&self, server: SocketAddr, failure: &NoReply, attempts: &mut Attempts) -> NoReply {
         self.discovery.known().failed(server, Instant::now());
         attempts.says(server, &failure.cause);

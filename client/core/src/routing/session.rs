@@ -1,8 +1,9 @@
-//! The ids of this client's writes. With them, a write whose answer was lost can be sent again and
-//! takes effect once.
+//! Write sessions. A session assigns ids to a client's writes, so that a write whose reply was lost
+//! can be retried and still take effect only once.
 //!
 //! `common/protocol/src/memcached/ids.rs` describes the protocol. The first write opens a session,
-//! which is valid on all connections. If a server does not support sessions, writes have no ids.
+//! which stays valid across connections. If a server does not support sessions, writes are sent
+//! without ids.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,15 +16,16 @@ use crate::connection::protocol::TOKEN_BYTES;
 use crate::connection::{Answer, Expect};
 use crate::error::Error;
 
-/// After this time, a server without sessions is asked again.
+/// The time after which a server that did not open a session is asked again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// The session of this client.
+/// The session that numbers one router's writes.
 #[derive(Debug)]
 pub(crate) struct WriteSession {
     started: Instant,
     session: Session<()>,
-    /// A server that does not support sessions or has no room for one, and the time of its answer.
+    /// A server that does not support sessions or has no capacity for another, and the time at
+    /// which it reported this.
     without: Option<(SocketAddr, Instant)>,
 }
 
@@ -40,13 +42,13 @@ impl WriteSession {
         self.started.elapsed()
     }
 
-    /// The line that opens a session at `server`, if the next write needs one.
+    /// Returns the request line that opens a session at `server`, if the next write needs one.
     pub(crate) fn open(&mut self, server: SocketAddr) -> Option<Vec<u8>> {
         let now = self.now();
         if self.session.is_open(now) || self.goes_without(server) {
             return None;
         }
-        // Only one request to open a session is pending at a time.
+        // Only one request to open a session is in flight at a time, so discard any earlier one.
         self.session.link_lost(());
         let id = self.session.open(now, (), 0)?;
         let mut line = Vec::with_capacity(32);
@@ -54,12 +56,12 @@ impl WriteSession {
         Some(line)
     }
 
-    /// Notes that the session is open.
+    /// Records that the session is open.
     pub(crate) fn opened(&mut self) {
         self.session.opened(self.now(), true);
     }
 
-    /// Notes that `server` opens no sessions.
+    /// Records that `server` did not open a session.
     pub(crate) fn without(&mut self, server: SocketAddr) {
         self.without = Some((server, Instant::now()));
     }
@@ -69,38 +71,39 @@ impl WriteSession {
             .is_some_and(|(without, since)| without == server && since.elapsed() < ASK_AGAIN_AFTER)
     }
 
-    /// Gives ids to a write. Returns false if there is no session.
+    /// Assigns ids to a write. Returns `false` if there is no session.
     pub(crate) fn assign_ids(&mut self, call: &mut Call) -> bool {
         let ids = self.session.name(self.now(), &mut call.attempt, 1).ok();
         call.put_token(ids);
         ids.is_some()
     }
 
-    /// Decides what to do with a request after a sending.
+    /// Decides what to do with a request after an attempt.
     pub(crate) fn ended(&mut self, call: &mut Call, ended: Ended) -> Next {
         self.session.ended(&mut call.attempt, ended, call.is_write)
     }
 }
 
-/// A request over all its sendings.
+/// A request and its state across all attempts.
 #[derive(Debug)]
 pub struct Call {
     bytes: Vec<u8>,
-    /// The position of the token and the blank before it, or where they would be.
+    /// The offset at which the token with the write's ids, including its leading space, is or would
+    /// be inserted.
     token_at: usize,
     token_bytes: usize,
     is_write: bool,
-    /// Whether the command can have a token.
+    /// Whether the command can carry a token with write ids.
     takes_ids: bool,
     expect: Expect,
-    /// How much longer than others its answer may take.
+    /// The extra time allowed for the reply.
     wait: Duration,
     attempt: Attempt,
     result: Option<Result<Answer, Error>>,
 }
 
 impl Call {
-    /// A write. `bytes` are the command line, and the data block if there is one.
+    /// Creates a write. `bytes` holds the command line and the data block, if any.
     pub(crate) fn write(bytes: Vec<u8>, expect: Expect) -> Self {
         let token_at = memchr::memchr(b'\r', &bytes).unwrap_or(bytes.len());
         let (is_write, takes_ids) = (true, true);
@@ -109,18 +112,18 @@ impl Call {
         Call { bytes, token_at, token_bytes, is_write, takes_ids, expect, wait, attempt, result }
     }
 
-    /// A write without ids, which is sent only once.
+    /// Creates a write that has no ids and is therefore never retried once it may have been
+    /// executed.
     pub(crate) fn without_ids(bytes: Vec<u8>, expect: Expect) -> Self {
         Call { takes_ids: false, ..Call::write(bytes, expect) }
     }
 
-    /// A request that changes nothing, and needs no ids.
+    /// Creates a read-only request, which needs no ids.
     pub(crate) fn read(bytes: Vec<u8>, expect: Expect) -> Self {
         Call { is_write: false, ..Call::without_ids(bytes, expect) }
     }
 
-    /// The same request, whose answer may take so much longer at each sending, even beyond the
-    /// deadline.
+    /// Allows the reply to each attempt to take `wait` longer, even beyond the deadline.
     pub(crate) fn waiting(self, wait: Duration) -> Self {
         Call { wait, ..self }
     }
@@ -129,7 +132,7 @@ impl Call {
         self.wait
     }
 
-    /// Ends the request with this result.
+    /// Completes the request with this result.
     pub(crate) fn settle(&mut self, result: Result<Answer, Error>) {
         self.result = Some(result);
     }
@@ -138,7 +141,6 @@ impl Call {
         self.result.is_some()
     }
 
-    /// The result.
     pub(crate) fn into_result(self) -> Result<Answer, Error> {
         let unsettled =
             || Err(Error::OutcomeUnknown { cause: "it was not sent to its end".into() });
@@ -157,7 +159,7 @@ impl Call {
         self.takes_ids
     }
 
-    /// Whether an earlier sending may have taken effect.
+    /// Returns whether an earlier attempt may have taken effect.
     pub(crate) fn is_exposed(&self) -> bool {
         self.attempt.is_exposed()
     }
@@ -165,7 +167,7 @@ impl Call {
     fn put_token(&mut self, ids: Option<WriteIds>) {
         let mut token = Vec::with_capacity(TOKEN_BYTES);
         if let Some(ids) = &ids {
-            // Meta commands have the token in a flag.
+            // Meta commands carry the token in the `P` flag.
             let is_meta =
                 matches!(self.bytes[..], [b'm', b's' | b'd' | b'a' | b'g' | b'x', b' ', ..]);
             token.extend_from_slice(if is_meta { b" P" } else { b" " });
@@ -198,7 +200,8 @@ mod tests {
         Cluster::with_servers(addresses, options(Duration::from_secs(10)))
     }
 
-    /// A server that opens every session, and answers the writes with `acts`, one after another.
+    /// Starts a server that accepts every session and responds to each write with the next of
+    /// `acts`.
     fn scripted(acts: impl IntoIterator<Item = Act, IntoIter: Send + 'static>) -> Fake {
         let mut acts = acts.into_iter();
         Fake::with_sessions(move |line, _| match line.starts_with("session ") {
@@ -207,7 +210,8 @@ mod tests {
         })
     }
 
-    /// The received lines. Letters replace the session ids, in order of appearance.
+    /// Returns the lines that the servers received, with session ids replaced by letters in order
+    /// of appearance.
     fn shown(fakes: &[&Fake]) -> Vec<String> {
         let lines: Vec<String> = fakes.iter().flat_map(|fake| fake.log()).collect();
         let mut sessions: Vec<&str> = Vec::new();

@@ -1,4 +1,4 @@
-//! A lock that one client holds at a time, and that expires when its holder dies.
+//! A distributed lock that expires if its holder dies.
 //!
 //! ```no_run
 //! # async fn example(cluster: store_client::Cluster) -> Result<(), store_client::Error> {
@@ -14,18 +14,23 @@
 //! # async fn work(_token: u64) {}
 //! ```
 //!
-//! The lock `nightly` is the item `nightly.lock`, whose value names the holder. `add` creates it,
-//! so only one client succeeds. It expires after the time limit, unless the holder renews it, which
-//! happens after each third of that time. The holder renews and releases the lock by `cas`, after
-//! it has read its own name there. So a client never changes the lock of another one. Servers know
-//! a lock by its form, and neither evict nor flush it: see `common/model/src/operation/item.rs`.
+//! The lock `nightly` is stored as the item `nightly.lock`, whose value identifies the holder. The
+//! item is created with `add`, so only one client can succeed. It expires after the lock's TTL
+//! unless it is renewed, which the holder does every third of the TTL. To renew or release the
+//! lock, the holder first checks that the item still has its own value and then writes with `cas`,
+//! so a client never modifies another client's lock. Servers recognize locks by their format and
+//! neither evict nor flush them (see `common/model/src/operation/item.rs`).
 //!
-//! **The token** is the cas token that `add` gave to the item. All tokens come from one counter,
-//! which never goes back, so each holder has a larger token than all earlier ones. A holder that
-//! stands still for longer than the time limit does not know that it has lost the lock. The system
-//! that receives its writes can notice it by the token. See `docs/reference/locks.md`.
+//! # Fencing tokens
 //!
-//! **Order**: see `queue.rs`. **Waiting**: see `queue.rs`.
+//! A lock's token is the cas token that `add` assigned to the item. All tokens come from one
+//! monotonic counter, so each holder has a larger token than every earlier holder. A holder that is
+//! paused for longer than the TTL does not know that it has lost the lock, but the system that
+//! receives its writes can detect this from the token. See `docs/reference/locks.md`.
+//!
+//! # Waiting
+//!
+//! `queue.rs` describes how clients wait for a lock and in which order they get it.
 
 mod queue;
 #[cfg(test)]
@@ -47,25 +52,28 @@ use queue::{Lookout, Queue, QueueSnapshot};
 /// The pause between attempts to renew a lock.
 const RENEW_AGAIN: Duration = Duration::from_millis(20);
 
-/// A client that gives up gets this long to leave the queue.
+/// The timeout for each final step of a client that stops waiting: its last check of the lock, and
+/// leaving the queue.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The item expires this much later than the holder gives up the lock. Items expire in whole
-/// seconds, and in a memcached up to a second early.
+/// The number of seconds by which the item's expiry exceeds the lock's TTL. Items expire in whole
+/// seconds, and memcached may expire them up to a second early.
 const SPARE_S: i64 = 1;
 
-/// The longest time limit. The protocol takes more than 30 days for a date, which would be long past.
+/// The maximum TTL. The protocol interprets an expiry of more than 30 days as a Unix timestamp,
+/// which would lie far in the past.
 const LONGEST_TTL_S: u64 = 29 * 24 * 3600;
 
-/// The options of a lock.
+/// Options for acquiring a lock.
 #[derive(Clone, Debug)]
 pub struct LockOptions {
-    /// The lock expires this long after its holder has died. Whole seconds, from 1 s to 29 days.
+    /// How long the lock survives after its holder dies. The value is rounded down to whole seconds
+    /// and clamped to between 1 second and 29 days.
     pub ttl: Duration,
-    /// Longest time to wait for the lock. Zero does not wait, `None` waits for ever.
+    /// The maximum time to wait for the lock. Zero does not wait, and `None` waits forever.
     pub wait: Option<Duration>,
-    /// A description of this client for people. It is in the item, and in the error of clients that
-    /// wait in vain.
+    /// A human-readable description of this client. It is stored in the lock's item and appears in
+    /// the errors of other clients that fail to get the lock.
     pub holder: String,
 }
 
@@ -76,18 +84,19 @@ impl Default for LockOptions {
     }
 }
 
-/// A held lock. If it is dropped without [`release`](Lock::release), it expires after its time
-/// limit.
+/// A held lock, which is renewed in the background. If it is dropped without calling
+/// [`release`](Lock::release), the lock expires after its TTL.
 #[derive(Debug)]
 pub struct Lock {
     item: Arc<Item>,
     token: u64,
-    /// The time until which it is certainly held. The sender is dropped when the lock is lost.
+    /// The time until which the lock is guaranteed to be held. The sender is dropped when the lock
+    /// is lost.
     held_until: watch::Receiver<Instant>,
     renewal: JoinHandle<()>,
 }
 
-/// The item of a lock.
+/// The item that represents a lock in the store.
 #[derive(Debug)]
 struct Item {
     cluster: Cluster,
@@ -102,9 +111,9 @@ impl Lock {
     /// Waits until this client holds the lock `name`.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another client still held it at the end of the waiting time. Otherwise
-    /// those of any request. Once the store has answered, this also waits while the store cannot be
-    /// reached.
+    /// Returns [`Error::Locked`] if another client still holds the lock when the wait ends. It can
+    /// also fail like any other request. Once the store has replied at least once, an unreachable
+    /// store is no longer an error, and the client keeps waiting.
     pub async fn acquire(
         cluster: &Cluster,
         name: &str,
@@ -114,8 +123,11 @@ impl Lock {
         Self::acquire_until(cluster, name, options, never).await
     }
 
-    /// Like [`acquire`](Self::acquire), but stops waiting when `stop` ends. It then leaves the
-    /// queue. If the future is dropped instead, the other clients skip this one after a second.
+    /// Like [`acquire`](Self::acquire), but stops waiting and leaves the queue when `stop`
+    /// completes.
+    ///
+    /// If the future is dropped instead, this client stays in the queue, and the other clients skip
+    /// it after a second.
     pub async fn acquire_until(
         cluster: &Cluster,
         name: &str,
@@ -157,35 +169,37 @@ impl Lock {
         won
     }
 
-    /// A number that is larger than the token of every earlier holder.
+    /// Returns the fencing token, which is larger than the token of every earlier holder.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// The time until which this client certainly holds the lock, unless it is renewed.
+    /// Returns the time until which this client is guaranteed to hold the lock. Each renewal
+    /// extends this time.
     pub fn held_until(&self) -> Instant {
         *self.held_until.borrow()
     }
 
-    /// Waits for the next renewal. Returns false if the lock is [lost](Self::lost) instead.
+    /// Waits for the next renewal. Returns `false` if the lock is [lost](Self::lost) instead.
     #[doc(hidden)]
     pub async fn renewed(&mut self) -> bool {
         self.held_until.changed().await.is_ok()
     }
 
-    /// Ends when the lock is lost, or could not be renewed for two thirds of its time limit. The
-    /// last third is for ending the work that needs the lock.
+    /// Completes when the lock is lost or could not be renewed for two thirds of its TTL. The
+    /// remaining third gives the caller time to stop the work that needs the lock.
     pub async fn lost(&mut self) {
         while self.renewed().await {}
     }
 
-    /// Releases the lock. Returns false if it was lost before, and another client may have held it.
+    /// Releases the lock. Returns `false` if the lock had already been lost, in which case another
+    /// client may have held it.
     ///
     /// # Errors
-    /// Those of any request. The lock then expires after its time limit.
+    /// Fails like any other request. The lock then expires after its TTL.
     pub async fn release(mut self) -> Result<bool, Error> {
         self.renewal.abort();
-        // Waits until the last renewal is answered, or never will be.
+        // Wait until the renewal task has stopped, so that it cannot start another renewal.
         let _ = (&mut self.renewal).await;
         self.item.put(-1).await
     }
@@ -198,8 +212,8 @@ impl Drop for Lock {
 }
 
 impl Item {
-    /// Stores the item again with expiry `exptime`, if it still belongs to this holder. Returns
-    /// whether it does.
+    /// Rewrites the item with the expiry `exptime` if it still belongs to this holder, and returns
+    /// whether it did belong to this holder.
     async fn put(&self, exptime: i64) -> Result<bool, Error> {
         loop {
             let found = self.cluster.gets(&[&self.key]).await?;
@@ -207,14 +221,14 @@ impl Item {
             let verb = StoreVerb::Cas(token);
             match self.cluster.store(verb, self.key.as_bytes(), 0, exptime, &self.value).await? {
                 Outcome::Stored => return Ok(true),
-                // An earlier call has stored it, but its answer was lost.
+                // An earlier write whose reply was lost has changed the token, so read it again.
                 Outcome::Exists => {}
                 Outcome::NotFound | Outcome::NotStored => return Ok(false),
             }
         }
     }
 
-    /// The token of the item, if it belongs to this holder.
+    /// Returns the item's cas token if the item belongs to this holder.
     fn token(&self, found: Option<&Value>) -> Option<u64> {
         found.filter(|item| item.value == self.value)?.cas
     }
@@ -223,7 +237,8 @@ impl Item {
         self.ttl.as_secs() as i64 + SPARE_S
     }
 
-    /// Renews the lock until that fails. `since` is the time of the last request for it.
+    /// Renews the lock until a renewal fails. `since` is the time at which the last successful
+    /// write of the item was requested.
     async fn keep(&self, mut since: Instant, held_until: watch::Sender<Instant>) {
         loop {
             sleep_until(since + self.ttl / 3).await;
@@ -245,17 +260,17 @@ impl Item {
     }
 }
 
-/// A client that wants the lock.
+/// A client that is trying to acquire the lock.
 #[derive(Debug)]
 struct Contender {
     item: Arc<Item>,
     queue: Queue,
     lookout: Lookout,
-    /// The holder at the last look.
+    /// The description of the holder seen at the last check.
     holder: String,
-    /// The time of the `add` that may have created the item.
+    /// The time at which the `add` that may have created the item was sent.
     added_at: Option<Instant>,
-    /// It takes the lock before its turn.
+    /// Whether it was not yet this client's turn at the last check.
     is_early: bool,
 }
 
@@ -266,7 +281,7 @@ impl Contender {
             match self.look(is_patient).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => was_reached = true,
-                // The store may only be unreachable for a while.
+                // The outage may be temporary, so keep waiting.
                 Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. }) if was_reached => {}
                 Err(error) => return Err(error),
             }
@@ -274,13 +289,13 @@ impl Contender {
         }
     }
 
-    /// The look at the end of the waiting time.
+    /// Checks the lock one last time when the wait has timed out.
     async fn look_last(&mut self) -> Result<Option<Lock>, Error> {
         self.lookout.stop().await;
         self.look(false).await
     }
 
-    /// Looks at the lock and its queue once, and takes the lock if it is this client's turn.
+    /// Checks the lock and its queue once, and takes the lock if it is this client's turn.
     async fn look(&mut self, is_patient: bool) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
         let keys = [item.key.as_str(), self.queue.key()];
@@ -294,7 +309,8 @@ impl Contender {
         if let Some(held) = held {
             self.holder = holder_of(held);
         }
-        // Whoever waits no longer may take a free lock before its turn. Those in front may be dead.
+        // A client that will not wait any longer may take a free lock out of turn, because the
+        // clients ahead of it may be dead.
         self.is_early = !self.queue.is_my_turn(held.is_none(), queue);
         if !self.is_early || (!is_patient && held.is_none()) {
             let asked = Instant::now();
@@ -318,18 +334,19 @@ impl Contender {
         Ok(None)
     }
 
-    /// Takes over the item, which belongs to this client. `None` if it has just expired.
+    /// Turns an item that belongs to this client into a `Lock` and starts renewing it. Returns
+    /// `None` if the item has just expired.
     async fn hold(&mut self, token: u64) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
         let mut since = self.added_at.unwrap_or_else(Instant::now);
         if since.elapsed() > item.ttl / 3 {
-            // The answer came late.
+            // The reply to the `add` arrived late, so renew the lock immediately.
             since = Instant::now();
             if !item.put(item.exptime()).await? {
                 return Ok(None);
             }
         }
-        // If this fails, the others skip this client.
+        // Failing to leave the queue is harmless, because the other clients will skip this one.
         let _ = self.queue.leave(!self.is_early).await;
         let (sender, held_until) = watch::channel(since + item.ttl);
         let renewal = tokio::spawn({
@@ -354,7 +371,8 @@ impl Contender {
     }
 }
 
-/// Who holds a lock, for a message. The item may also be a user's, with any value.
+/// Describes the holder of a lock for an error message. The item may instead be ordinary user data
+/// with an arbitrary value.
 fn holder_of(held: &Value) -> String {
     let Some(holder) = lock_holder(&held.value) else {
         return format!("the item `{}`, which is no lock", held.key.escape_ascii());

@@ -1,13 +1,13 @@
-//! The clients that wait for a lock, in order.
+//! The queue of clients that are waiting for a lock.
 //!
-//! The queue of the lock `nightly` is the item `nightly.queue`, with a line for each client. A
-//! client appends itself, and tries to take the lock when it is free and the client is first. So
-//! the order is that in which the store has executed the `append`s.
+//! The queue of the lock `nightly` is the item `nightly.queue`, which has one line per client. A
+//! client appends its line and tries to take the lock once the lock is free and its line is first.
+//! Clients therefore get the lock in the order in which the store executed their `append`s.
 //!
-//! The queue only provides the order; `add` alone ensures that there is one holder. If the first
-//! client does not take a free lock within a second, it may be dead. Then the next client takes the
-//! lock, and removes those before it from the queue. If one of them was only slow, it joins again
-//! at the end.
+//! The queue only provides ordering; mutual exclusion depends on `add` alone. If the first client
+//! does not take a free lock within a second, it may be dead. The next client then takes the lock
+//! and removes the clients ahead of it from the queue. A removed client that was merely slow
+//! rejoins at the end.
 
 use std::time::Duration;
 
@@ -23,18 +23,18 @@ use crate::error::Error;
 /// The interval at which the first client in the queue checks the lock.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Each further client waits this much longer between checks, up to a limit.
+/// The time added to the check interval for each position further back in the queue, up to a limit.
 const LOOK_LATER: Duration = Duration::from_millis(10);
 const LOOK_AT_LEAST_EVERY: Duration = Duration::from_millis(500);
 
-/// The first client has this long to take a free lock.
+/// The time that the first client has to take a free lock before others may skip it.
 const FIRST_MAY_TAKE: Duration = Duration::from_secs(1);
 
-/// Each further client has to wait this much longer. It is several checks, so that they keep their
-/// order.
+/// The additional time, per position in the queue, that a client waits before skipping those ahead
+/// of it. It spans several checks so that the clients keep their order.
 const NEXT_MAY_TAKE: Duration = Duration::from_millis(200);
 
-/// An unused queue expires after this time. Clients that still wait join again.
+/// The time after which an unused queue expires. Clients that are still waiting then rejoin.
 const TTL_S: i64 = 7 * 24 * 3600;
 
 /// A client's place in a queue.
@@ -42,12 +42,12 @@ const TTL_S: i64 = 7 * 24 * 3600;
 pub(super) struct Queue {
     cluster: Cluster,
     key: String,
-    /// This client's line.
+    /// The line that represents this client in the queue's item.
     line: String,
     is_in: bool,
-    /// The number of clients before this one at the last check.
+    /// The number of clients ahead of this one at the last check.
     place: usize,
-    /// Since when the lock has been free.
+    /// The time since which this client has seen the lock free.
     free_since: Option<Instant>,
 }
 
@@ -61,7 +61,8 @@ impl Queue {
         &self.key
     }
 
-    /// Whether to take the lock now. Both arguments are from the same moment.
+    /// Returns whether this client should try to take the lock now. Both arguments must come from
+    /// the same snapshot.
     pub(super) fn is_my_turn(&mut self, is_free: bool, queue: Option<&Value>) -> bool {
         let lines = queue.map(lines).unwrap_or_default();
         let place = lines.iter().position(|line| *line == self.line);
@@ -72,25 +73,25 @@ impl Queue {
         }
         let free_for = self.free_since.get_or_insert_with(Instant::now).elapsed();
         match place {
-            // There is no queue.
+            // A client that is not queued may proceed only if nobody else is waiting.
             None => lines.is_empty(),
             Some(0) => true,
             Some(place) => free_for >= FIRST_MAY_TAKE + NEXT_MAY_TAKE * place as u32,
         }
     }
 
-    /// The time until the next check. Clients at the front check often, to take a free lock soon.
-    /// The others check less often, so that many of them cause little load.
+    /// Returns the time until the next check. Clients at the front check often so that they take a
+    /// free lock quickly. The others check less often to keep the load low when many are waiting.
     pub(super) fn next_look(&self) -> Duration {
         (LOOK_EVERY + LOOK_LATER * self.place as u32).min(LOOK_AT_LEAST_EVERY)
     }
 
-    /// Whether this client is in the queue.
+    /// Returns whether `queue` contains this client.
     pub(super) fn is_among(&self, queue: Option<&Value>) -> bool {
         queue.is_some_and(|queue| lines(queue).contains(&self.line))
     }
 
-    /// Joins the queue, unless this client is in it.
+    /// Joins the queue, unless `seen` shows that this client is already in it.
     pub(super) async fn join(&mut self, seen: Option<&Value>) -> Result<(), Error> {
         if self.is_among(seen) {
             return Ok(());
@@ -101,13 +102,13 @@ impl Queue {
             if self.cluster.store(verb, key, 0, TTL_S, line).await? == Outcome::Stored {
                 break;
             }
-            // Otherwise it tries again at the next check.
+            // If neither command stores the line, the client tries again at its next check.
         }
         Ok(())
     }
 
-    /// Leaves the queue. `with_those_in_front` also removes the clients before this one, which has
-    /// taken the lock.
+    /// Leaves the queue. If `with_those_in_front` is set because this client has taken the lock,
+    /// the clients ahead of it are removed as well.
     pub(super) async fn leave(&mut self, with_those_in_front: bool) -> Result<(), Error> {
         if !self.is_in {
             return Ok(());
@@ -139,44 +140,46 @@ fn lines(queue: &Value) -> Vec<String> {
     text.split_inclusive('\n').map(str::to_owned).collect()
 }
 
-/// How long a server may keep a poll. If it hangs, the waiting clients notice that at most so long
-/// after each other. So none of them is passed over: the first one may take a second, too.
+/// The maximum time for which a server may hold a poll. If the server hangs, all waiting clients
+/// notice within this time of each other. None of them is skipped as a result, because the first
+/// client also has a second to take the lock.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// The lock and its queue at one moment.
+/// The state of the lock and its queue at one point in time.
 #[derive(Debug)]
 pub(super) struct QueueSnapshot {
     pub(super) held: Option<Value>,
     pub(super) queue: Option<Value>,
 }
 
-/// Lets a client that waits for a lock sleep until it has something to do.
+/// Lets a client that is waiting for a lock sleep until it has something to do.
 ///
-/// It watches the lock and its queue, and keeps what it knows of both up to date from the events.
-/// While another client holds the lock and this one is in the queue, nothing else is sent. In every
-/// other case the client looks at intervals, as it does without a watch.
+/// The lookout watches the lock and its queue, and applies the events to its copy of both. While
+/// another client holds the lock and this client is queued, it sends no other requests. In every
+/// other case, the client checks at intervals, as it does without a watch.
 ///
-/// A watch only decides when the client looks, so it cannot cause two holders. It begins before the
-/// look that a client sleeps after, so no change is missed. Events from before that look may set
-/// the knowledge back, but only until the later ones arrive.
+/// The watch only decides when the client checks, so it cannot lead to two holders. It starts
+/// before the check after which the client goes to sleep, so no change is missed. Events from
+/// before that check may make the copy stale, but only until the later events arrive.
 #[derive(Debug)]
 pub(super) struct Lookout {
     cluster: Cluster,
     lock_key: String,
-    /// The value of the lock if this client holds it.
+    /// The value that the lock's item has when this client holds the lock.
     own_value: Vec<u8>,
     state: LookoutState,
-    /// `None` if the last look has failed.
+    /// The latest known state, or `None` if the last check failed.
     pub(super) seen: Option<QueueSnapshot>,
 }
 
 #[derive(Debug)]
 enum LookoutState {
-    /// There is no watch so far.
+    /// No watch has been started yet.
     Unused,
-    /// `is_live` says whether the watch has begun, and its last request was answered.
+    /// A watch is running. `is_live` is true if it has been established and its last request got a
+    /// reply.
     Watching { watch: Watch, is_live: bool, _place: OwnedSemaphorePermit },
-    /// The cluster has no watches, or this one has ended.
+    /// The cluster does not support watches, or the watch has ended.
     Without,
 }
 
@@ -185,13 +188,14 @@ impl Lookout {
         Lookout { cluster, lock_key, own_value, state: LookoutState::Unused, seen: None }
     }
 
-    /// Ends the watch, and lets its task return the connection, which has this client's session.
+    /// Stops the watch and yields so that its task can return the connection, which holds this
+    /// client's session, to the pool.
     pub(super) async fn stop(&mut self) {
         self.state = LookoutState::Without;
         tokio::task::yield_now().await;
     }
 
-    /// Waits until it is time for the next look.
+    /// Waits until the next check is due.
     pub(super) async fn wait(&mut self, queue: &mut Queue) {
         if let LookoutState::Unused = self.state
             && let Some(place) = self.cluster.place_to_wait()
@@ -230,7 +234,7 @@ impl Lookout {
         }
     }
 
-    /// Whether another client holds the lock, and this one is in the queue.
+    /// Returns whether another client holds the lock and this client is in the queue.
     fn is_settled(&self, queue: &Queue) -> bool {
         self.seen.as_ref().is_some_and(|seen| {
             let is_taken = seen.held.as_ref().is_some_and(|held| held.value != self.own_value);
@@ -238,7 +242,8 @@ impl Lookout {
         })
     }
 
-    /// Notes the events of a revision. Returns whether it may be this client's turn.
+    /// Applies the events of one revision to the known state. Returns whether it may now be this
+    /// client's turn.
     fn calls_for_look(&mut self, events: Vec<Event>, queue: &mut Queue) -> bool {
         let Some(seen) = &mut self.seen else { return false };
         for event in events {

@@ -14,7 +14,7 @@ fn named(holder: &str) -> LockOptions {
     LockOptions { holder: holder.to_owned(), ..LockOptions::default() }
 }
 
-/// The value of an item, or an empty text.
+/// Returns the value of an item, or an empty string if the item is missing.
 async fn value(cluster: &Cluster, key: &str) -> String {
     let found = cluster.get(&[key]).await.unwrap().pop();
     found.map_or_else(String::new, |found| String::from_utf8(found.value).unwrap())
@@ -87,7 +87,7 @@ async fn a_lock_that_is_taken_away_is_noticed() {
     let mut lock = Lock::acquire(&cluster, "job", options).await.unwrap();
     let began = lock.held_until();
     while lock.held_until() == began {
-        // It was renewed.
+        // Wait for the first renewal.
         sleep(Duration::from_millis(5)).await;
     }
     cluster.set("job.lock", "somebody else").await.unwrap();

@@ -1,4 +1,4 @@
-//! Collects a transaction, encodes its request, and reads its answer.
+//! Builds a transaction, encodes its request and decodes its reply.
 
 use model::commands::Spec;
 use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
@@ -13,29 +13,34 @@ use crate::connection::{Answer, Expect};
 use crate::error::Error;
 use crate::routing::session::Call;
 
-/// Conditions and operations, for [`Cluster::transact`](crate::api::cluster::Cluster::transact). Each method adds
-/// to what is there. Operations run in their order, and see the writes before them.
+/// A set of conditions and operations to run with
+/// [`Cluster::transact`](crate::api::cluster::Cluster::transact).
+///
+/// Each builder method appends to the transaction. Operations run in order, and each one sees the
+/// writes of earlier operations.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[must_use = "it does nothing until `Cluster::transact` runs it"]
 pub struct Transaction {
     db: u8,
     body: Builder,
-    /// For each command, the form of its result. `None` if it has none.
+    /// The result type of each command in the `then` branch, or `None` if the command's reply is
+    /// discarded.
     then: Vec<Option<Form>>,
     otherwise: Vec<Option<Form>>,
-    /// The words of all commands, and one for each condition.
+    /// The number of arguments in all commands, plus one for each condition.
     words: usize,
-    /// The first reason why it cannot be sent.
+    /// The first problem found that prevents the transaction from being sent.
     flaw: Option<String>,
 }
 
 impl Transaction {
-    /// An empty transaction in database 0, which has the items of all other methods.
+    /// Creates an empty transaction in database 0, the database that the client's other methods
+    /// use.
     pub fn new() -> Self {
         Transaction::default()
     }
 
-    /// An empty transaction in one of the databases 0 to 255.
+    /// Creates an empty transaction in database `db`, from 0 to 255.
     pub fn in_database(db: u8) -> Self {
         Transaction { db, ..Transaction::default() }
     }
@@ -56,7 +61,7 @@ impl Transaction {
         operations.into_iter().fold(self, |all, operation| all.with(true, &operation))
     }
 
-    /// Adds operations that run if a condition is not met.
+    /// Adds operations that run if any condition is not met.
     pub fn otherwise(self, operations: impl IntoIterator<Item = Op>) -> Self {
         operations.into_iter().fold(self, |all, operation| all.with(false, &operation))
     }
@@ -77,7 +82,7 @@ impl Transaction {
         self
     }
 
-    /// Refuses what no server accepts.
+    /// Rejects a transaction that no server would accept.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), TransactionError> {
         self.check_within(MAX_TRANSACTION_BYTES)
@@ -95,13 +100,13 @@ impl Transaction {
         self.flaw.clone().or(excess).map_or(Ok(()), |why| Err(TransactionError::Invalid(why)))
     }
 
-    /// The request. Only one that may write has ids.
+    /// Encodes the request. Only a transaction that may write is sent with session ids.
     pub(super) fn call(&self) -> Result<Call, TransactionError> {
         self.check()?;
         let body = self.body.body(Shape::Branch, self.db);
         let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_STRING_BYTES)
             .map_err(|why| TransactionError::Invalid(why.to_string()))?;
-        // A newer server may know a command that this client does not.
+        // Treat an unknown command as a write, because a newer server may support it.
         let has_unknown = checked.parts().commands().any(|words| Spec::of(words).is_none());
         let request = encode_transaction(checked.body());
         Ok(match checked.needs().entry || has_unknown {
@@ -110,7 +115,7 @@ impl Transaction {
         })
     }
 
-    /// Reads the answer to [`call`](Self::call).
+    /// Decodes the reply to the request built by [`call`](Self::call).
     pub(super) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
         if let Some(why) = answer.as_ref().err().and_then(|it| it.missing_database(self.db)) {
             return Err(TransactionError::Invalid(why));

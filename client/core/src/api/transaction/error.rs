@@ -1,4 +1,4 @@
-//! The reasons why a transaction fails.
+//! The error type for transactions.
 
 use model::response::Refusal;
 use model::transaction::{OUT_OF_MEMORY, Reply};
@@ -7,17 +7,19 @@ use protocol::memcached::refusal_of;
 use crate::connection::protocol::UNKNOWN_COMMAND;
 use crate::error::Error;
 
-/// The reason why a transaction failed. Nothing has changed, except perhaps after
-/// `Store(Error::OutcomeUnknown { .. })`.
+/// The reason why a transaction failed.
+///
+/// A failed transaction has changed nothing, unless the error is `Store(Error::OutcomeUnknown { ..
+/// })`, in which case it may have taken effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// An operation has failed, such as an `incr` of a text. The text is the one that Redis has, and
-    /// begins with a code such as `WRONGTYPE`. Control characters are escaped.
+    /// An operation failed, such as an `incr` of a value that is not a number. The message is the
+    /// same as in Redis and begins with a code such as `WRONGTYPE`. Control characters are escaped.
     #[error("an operation has failed, so nothing has changed: {0}")]
     Failed(String),
 
-    /// The memory limit has no room for all writes.
+    /// The transaction's writes would exceed the memory limit.
     #[error(
         "the store is full, so nothing has changed; delete keys, or raise its memory limit (`-m`)"
     )]
@@ -27,23 +29,23 @@ pub enum TransactionError {
     #[error("the transaction cannot be run: {0}")]
     Invalid(String),
 
-    /// The server is a memcached, or of a release without transactions.
+    /// The server is a memcached server, or runs a release that does not support transactions.
     #[error(
         "the server has no transactions, hashes or databases: it is a memcached, or needs an upgrade"
     )]
     Unsupported,
 
-    /// Another server of the cluster is of a release without transactions.
+    /// Another server in the cluster runs a release that does not support transactions.
     #[error("transactions need this release on all servers: finish the upgrade")]
     NotUpgraded,
 
-    /// An error that any request can have.
+    /// An error that is not specific to transactions.
     #[error(transparent)]
     Store(Error),
 }
 
 impl TransactionError {
-    /// The error for the reply of a transaction that has failed.
+    /// Converts the error reply of a failed transaction.
     pub(super) fn of_reply(text: &[u8]) -> Self {
         match OUT_OF_MEMORY {
             Reply::Error(full) if full == text => TransactionError::OutOfMemory,
@@ -51,13 +53,14 @@ impl TransactionError {
         }
     }
 
-    /// The error for a reply that breaks the protocol.
+    /// Returns the error for a reply that violates the protocol.
     #[doc(hidden)]
     pub fn misfit() -> Self {
         Error::OutcomeUnknown { cause: "the reply does not fit the transaction".into() }.into()
     }
 
-    /// The error for a transaction of `bytes` that has no reply.
+    /// Converts the error of a request that produced no transaction reply. `bytes` is the size of
+    /// the transaction.
     pub(super) fn of_request(error: Error, bytes: usize) -> Self {
         match &error {
             Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND) => Self::Unsupported,
@@ -74,7 +77,8 @@ impl TransactionError {
     }
 }
 
-/// The text with its control characters escaped. A script may put any stored value into its error.
+/// Returns `text` with its control characters escaped. This is needed because a script can put any
+/// stored value into its error message.
 pub fn printable(text: &[u8]) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in String::from_utf8_lossy(text).chars() {
@@ -93,7 +97,8 @@ impl From<Error> for TransactionError {
 }
 
 impl From<TransactionError> for Error {
-    /// All that is not [`TransactionError::Store`] becomes a `ClientError` with the same text.
+    /// Converts every variant other than [`TransactionError::Store`] to a `ClientError` with the
+    /// same message.
     fn from(error: TransactionError) -> Self {
         match error {
             TransactionError::Store(error) => error,

@@ -1,9 +1,14 @@
-//! Transactions: conditions on several keys, then reads and writes, else others.
+//! Multi-key transactions.
 //!
-//! A transaction is one step. No client sees a part of it, and if one of its operations fails,
-//! nothing has changed. It takes effect once and returns its results, also if the leader changes.
+//! A transaction checks conditions on any number of keys, and runs one list of reads and writes if
+//! all conditions hold and another list otherwise.
 //!
-//! This transfers an amount between two accounts, unless the first one has too little:
+//! Transactions are atomic. No client sees a partial result, and if one operation fails, nothing
+//! changes. A transaction takes effect only once and returns its results even if the leader
+//! changes.
+//!
+//! This example transfers an amount between two accounts, unless the first account's balance is too
+//! low:
 //!
 //! ```no_run
 //! use store_client::Cluster;
@@ -33,7 +38,8 @@
 //! }
 //! ```
 //!
-//! Keys are any bytes, up to 64 KiB. `docs/reference/limits.md` has the other limits.
+//! Keys may contain any bytes and be up to 64 KiB long. `docs/reference/limits.md` lists the other
+//! limits.
 
 mod builder;
 mod error;
@@ -55,18 +61,19 @@ pub use output::{Content, Done, Found, Output, Reply};
 pub use operation::flaw_of_key;
 
 impl Cluster {
-    /// Runs a transaction. Conditions that are not met are no error: see [`Done::is_met`].
+    /// Runs a transaction. An unmet condition is not an error; check [`Done::is_met`] to see which
+    /// branch ran.
     ///
     /// # Errors
-    /// See [`TransactionError`]. Nothing has changed, unless the error says that the outcome is
+    /// See [`TransactionError`]. Nothing has changed unless the error reports that the outcome is
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
         let call = transaction.call()?;
         transaction.done(self.run(call).await)
     }
 
-    /// Runs one Redis command in database 0. It is a transaction, so it takes effect once, even if
-    /// it must be sent again.
+    /// Runs one Redis command in database 0. The command runs as a transaction, so it takes effect
+    /// only once even if it has to be retried.
     ///
     /// ```no_run
     /// # use store_client::transaction::{Reply, TransactionError};
@@ -80,8 +87,9 @@ impl Cluster {
     /// ```
     ///
     /// # Errors
-    /// Those of [`transact`](Self::transact). [`TransactionError::Failed`] has Redis's error. The
-    /// commands of a connection, such as `MULTI` and `AUTH`, are unknown here.
+    /// Fails for the same reasons as [`transact`](Self::transact). A Redis error reply is returned
+    /// as [`TransactionError::Failed`]. Connection-level commands such as `MULTI` and `AUTH` are
+    /// rejected as unknown.
     pub async fn command(
         &self,
         words: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -89,10 +97,10 @@ impl Cluster {
         self.command_in_database(0, words).await
     }
 
-    /// As [`command`](Self::command), in one of the databases 0 to 255.
+    /// Like [`command`](Self::command), but runs in database `db`, from 0 to 255.
     ///
     /// # Errors
-    /// Those of [`command`](Self::command).
+    /// Fails for the same reasons as [`command`](Self::command).
     pub async fn command_in_database(
         &self,
         db: u8,

@@ -1,4 +1,4 @@
-//! The reads and writes of a transaction, and the commands that they become.
+//! The operations and conditions of a transaction, and their translation into commands.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,36 +12,37 @@ use super::output::Form;
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum Expiry {
-    /// It does not expire.
+    /// The item never expires.
     #[default]
     Never,
-    /// This long after the transaction.
+    /// The item expires this long after the transaction runs.
     In(Duration),
-    /// At this time, by the cluster's clock.
+    /// The item expires at this time, according to the cluster's clock.
     At(SystemTime),
 }
 
-/// A read or a write. Each constructor names the [`Output`](super::Output) that it has.
+/// A read or write in a transaction. The documentation of each constructor names the
+/// [`Output`](super::Output) variant that the operation produces.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Op {
-    /// The reply to the first command is the result.
+    /// The commands that implement the operation. The reply to the first command is the result.
     pub(super) commands: Vec<Vec<Vec<u8>>>,
     pub(super) form: Form,
 }
 
 impl Op {
-    /// Reads an item of any type, with its token, flags and expiry: `Item`. Of most collections, it
-    /// reads only the type: see [`Content`](super::Content).
+    /// Reads an item of any type with its token, flags and expiry, producing `Output::Item`. For
+    /// most collections, only the type is read; see [`Content`](super::Content).
     pub fn get(key: impl AsRef<[u8]>) -> Self {
         Op::of(Form::Item, &[b"item.get", key.as_ref()])
     }
 
-    /// Stores a string without flags that does not expire: `Stored`.
+    /// Stores a string with no flags and no expiry, producing `Output::Stored`.
     pub fn set(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         Op::set_with(key, value, 0, Expiry::Never)
     }
 
-    /// Stores a string with flags and an expiry: `Stored`.
+    /// Stores a string with flags and an expiry, producing `Output::Stored`.
     pub fn set_with(
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
@@ -51,25 +52,28 @@ impl Op {
         Op::put(key.as_ref(), ItemType::String, value.as_ref(), flags, expiry)
     }
 
-    /// Deletes an item: `Existed`.
+    /// Deletes an item, producing `Output::Existed`.
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
         Op::of(Form::Existed, &[b"del", key.as_ref()])
     }
 
-    /// Adds `delta`, which may be negative, to a signed number of 64 bits: `Number`. A missing item
-    /// counts as 0. It fails if the value is no such number, or if the sum overflows.
+    /// Adds `delta`, which may be negative, to a signed 64-bit integer, producing `Output::Number`.
+    ///
+    /// A missing item counts as 0. The operation fails if the value is not such an integer or if
+    /// the sum overflows.
     pub fn incr(key: impl AsRef<[u8]>, delta: i64) -> Self {
         Op::of(Form::Number, &[b"incrby", key.as_ref(), delta.to_string().as_bytes()])
     }
 
-    /// Changes when an item expires: `Existed`. Its token stays.
+    /// Changes an item's expiry, producing `Output::Existed`. The item keeps its token.
     pub fn touch(key: impl AsRef<[u8]>, expiry: Expiry) -> Self {
         let key = key.as_ref();
         match expiry {
             Expiry::In(time) => Op::of(Form::Existed, &[b"pexpire", key, ms(time).as_bytes()]),
             Expiry::At(at) => Op::of(Form::Existed, &[b"pexpireat", key, unix_ms(at).as_bytes()]),
             Expiry::Never => {
-                // The reply to PERSIST says only whether the item had an expiry.
+                // `PERSIST` only reports whether the item had an expiry, so take the result from
+                // `EXISTS`.
                 let mut touch = Op::of(Form::Existed, &[b"exists", key]);
                 touch.commands.push(vec![b"persist".to_vec(), key.to_vec()]);
                 touch
@@ -77,12 +81,13 @@ impl Op {
         }
     }
 
-    /// Reads a field of a hash: `Value`.
+    /// Reads a field of a hash, producing `Output::Value`.
     pub fn hash_get(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>) -> Self {
         Op::of(Form::Value, &[b"hget", key.as_ref(), field.as_ref()])
     }
 
-    /// Sets a field of a hash, which need not exist: `Existed`, of the field.
+    /// Sets a field of a hash, creating the hash if necessary. Produces `Output::Existed`, which
+    /// reports whether the field already existed.
     pub fn hash_set(
         key: impl AsRef<[u8]>,
         field: impl AsRef<[u8]>,
@@ -91,25 +96,26 @@ impl Op {
         Op::of(Form::Added, &[b"hset", key.as_ref(), field.as_ref(), value.as_ref()])
     }
 
-    /// Deletes a field of a hash, and the hash with its last field: `Existed`, of the field.
+    /// Deletes a field of a hash, and the hash itself if that was its last field. Produces
+    /// `Output::Existed`, which reports whether the field existed.
     pub fn hash_delete(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>) -> Self {
         Op::of(Form::Existed, &[b"hdel", key.as_ref(), field.as_ref()])
     }
 
-    /// As [`Op::incr`], for a field of a hash: `Number`.
+    /// Like [`Op::incr`], but for a field of a hash. Produces `Output::Number`.
     pub fn hash_incr(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>, delta: i64) -> Self {
         let delta = delta.to_string();
         Op::of(Form::Number, &[b"hincrby", key.as_ref(), field.as_ref(), delta.as_bytes()])
     }
 
-    /// Runs a Redis command, such as `["APPEND", "log", "x"]`: `Reply`. `SELECT` changes the
-    /// database of the operations after it.
+    /// Runs a Redis command such as `["APPEND", "log", "x"]`, producing `Output::Reply`. `SELECT`
+    /// changes the database for the operations that follow it.
     pub fn command(words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let words = words.into_iter().map(|word| word.as_ref().to_vec()).collect();
         Op { commands: vec![words], form: Form::Reply }
     }
 
-    /// Stores an item of any type. `value` is in the form that the keystore has.
+    /// Stores an item of any type. `value` must be in the keystore's internal encoding.
     #[doc(hidden)]
     pub fn put(key: &[u8], item_type: ItemType, value: &[u8], flags: u32, expiry: Expiry) -> Self {
         let expires = match expiry {
@@ -125,7 +131,8 @@ impl Op {
         Op { form, ..Op::command(words) }
     }
 
-    /// Why it cannot be sent. The server checks the keys of a Redis command.
+    /// Returns the reason why the operation cannot be sent, if any. The keys of a raw Redis command
+    /// are left for the server to check.
     pub(super) fn flaw(&self) -> Option<String> {
         match &self.commands[0][..] {
             [] => Some("a command has no name".to_owned()),
@@ -135,7 +142,7 @@ impl Op {
     }
 }
 
-/// Why no item can have this key.
+/// Returns the reason why `key` is not a valid key, if any.
 pub fn flaw_of_key(key: &[u8]) -> Option<String> {
     let bytes = key.len();
     (bytes > MAX_LONG_KEY_BYTES)
@@ -150,7 +157,7 @@ fn unix_ms(at: SystemTime) -> String {
     ms(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
-/// What must be true of a key.
+/// A condition on a key that a transaction checks before it runs its operations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Condition {
     key: Vec<u8>,
@@ -166,22 +173,23 @@ enum Wanted {
 }
 
 impl Condition {
-    /// The key has an item, of any type.
+    /// Requires that the key exists, with a value of any type.
     pub fn exists(key: impl AsRef<[u8]>) -> Self {
         Condition { key: key.as_ref().to_vec(), wanted: Wanted::Exists }
     }
 
-    /// The key has no item.
+    /// Requires that the key does not exist.
     pub fn missing(key: impl AsRef<[u8]>) -> Self {
         Condition { key: key.as_ref().to_vec(), wanted: Wanted::Missing }
     }
 
-    /// The item has this cas token, so its value has not changed since a read returned the token.
+    /// Requires that the item has this cas token, which means that its value has not changed since
+    /// a read returned the token.
     pub fn token(key: impl AsRef<[u8]>, token: u64) -> Self {
         Condition { key: key.as_ref().to_vec(), wanted: Wanted::Token(token) }
     }
 
-    /// The item is a string with this value.
+    /// Requires that the item is a string with this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         Condition { key: key.as_ref().to_vec(), wanted: Wanted::Value(value.as_ref().to_vec()) }
     }

@@ -6,13 +6,14 @@ use model::collections::Entries;
 use model::operation::ItemType;
 use model::transaction::Reply as Raw;
 
-/// A transaction that has run.
+/// The result of a transaction that has run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Done {
     /// Whether all conditions were met.
     pub is_met: bool,
-    /// One result for each operation of `then`, or else of `otherwise`, in their order.
+    /// One result per operation, in order. These are the `then` operations if all conditions were
+    /// met, and the `otherwise` operations if not.
     pub results: Vec<Output>,
 }
 
@@ -20,18 +21,18 @@ pub struct Done {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Output {
-    /// The item, if there is one.
+    /// The item that was read, or `None` if the key does not exist.
     Item(Option<Found>),
-    /// The value is stored.
+    /// The value was stored.
     Stored {
         /// The item's new cas token.
         token: u64,
     },
-    /// Whether the item or the field existed before.
+    /// Whether the item or field existed before the operation.
     Existed(bool),
-    /// The new number.
+    /// The number after an increment.
     Number(i64),
-    /// The value of the field, if there is one.
+    /// The value of a hash field, or `None` if the field does not exist.
     Value(Option<Vec<u8>>),
     /// The reply to a Redis command.
     Reply(Reply),
@@ -41,74 +42,79 @@ pub enum Output {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Found {
-    /// Its value.
+    /// The item's value, or only its type if the value was not read.
     pub content: Content,
-    /// The flags from the `set`, which mean nothing to the store.
+    /// The flags that were stored with the item. The store does not interpret them.
     pub flags: u32,
-    /// Its cas token.
+    /// The item's cas token, for use with `Condition::token`.
     pub token: u64,
-    /// When it expires, by the cluster's clock; `None` for never.
+    /// The item's expiry time according to the cluster's clock, or `None` if it never expires.
     pub expires: Option<SystemTime>,
 }
 
 impl Found {
-    /// A string that `get` or `gets` has read. Their replies have no expiry time.
+    /// Wraps a string read by `get` or `gets`, whose replies do not include an expiry time.
     #[doc(hidden)]
     pub fn of_string(value: Vec<u8>, flags: u32, token: u64) -> Self {
         Found { content: Content::String(value), flags, token, expires: None }
     }
 }
 
-/// The value of an item, by its type. A collection may have millions of elements, so only a hash
-/// within the item size comes with them. Read the others with [`Op::command`](super::Op::command).
+/// The value of an item, by type.
+///
+/// A collection may have millions of elements, so the elements are included only for a hash that is
+/// within the item size limit. Use [`Op::command`](super::Op::command) to read other collections.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Content {
-    /// Any bytes.
+    /// A string of arbitrary bytes.
     String(Vec<u8>),
-    /// Fields with their values. Those of a small hash are in the order in which they were added.
+    /// A hash's fields and their values. The fields of a small hash are in insertion order.
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
-    /// A hash above the item size. In a transaction, also one with fields that expire.
+    /// A hash whose fields were omitted because it exceeds the item size limit or, in a
+    /// transaction, because it has fields that expire.
     LargeHash,
-    /// A list.
+    /// A list, without its elements.
     List,
-    /// A set.
+    /// A set, without its members.
     Set,
-    /// A sorted set.
+    /// A sorted set, without its members.
     SortedSet,
-    /// A stream.
+    /// A stream, without its entries.
     Stream,
-    /// In a watch, a string above the item size. [`Op::get`](super::Op::get) reads its value.
+    /// A string that exceeds the item size limit, as reported by a watch. Use
+    /// [`Op::get`](super::Op::get) to read its value.
     LargeString,
 }
 
-/// The reply to a Redis command. Booleans and doubles of scripts have the forms of RESP2.
+/// The reply to a Redis command. Booleans and doubles returned by scripts are represented as in
+/// RESP2.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Reply {
-    /// No value.
+    /// A null reply.
     Nil,
-    /// A word such as `OK`.
+    /// A simple string such as `OK`.
     Status(String),
-    /// An error within the array that a script has returned.
+    /// An error nested in an array returned by a script.
     Error(String),
-    /// A number.
+    /// An integer reply.
     Integer(i64),
-    /// A value.
+    /// A bulk string.
     Bytes(Vec<u8>),
-    /// Several replies.
+    /// An array of replies.
     Array(Vec<Reply>),
-    /// Names with their values.
+    /// A map, as a list of key-value pairs.
     Map(Vec<(Reply, Reply)>),
 }
 
-/// The kind of result that an operation has.
+/// The kind of result that an operation produces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
     Item,
     Stored,
     Existed,
-    /// The reply counts what did not exist.
+    /// The reply is the number of fields that did not exist before.
     Added,
     Number,
     Value,
@@ -116,12 +122,12 @@ pub(super) enum Form {
 }
 
 impl Output {
-    /// The item that a `get` has found.
+    /// Returns the item found by a `get`, if any.
     pub fn item(&self) -> Option<&Found> {
         if let Output::Item(found) = self { found.as_ref() } else { None }
     }
 
-    /// The string that a `get`, a `hash_get` or a Redis command has returned.
+    /// Returns the string produced by a `get`, a `hash_get` or a Redis command, if any.
     pub fn value(&self) -> Option<&[u8]> {
         match self {
             Output::Value(Some(value)) | Output::Reply(Reply::Bytes(value)) => Some(value),
@@ -129,7 +135,7 @@ impl Output {
         }
     }
 
-    /// The number that an `incr`, a `hash_incr` or a Redis command has returned.
+    /// Returns the integer produced by an `incr`, a `hash_incr` or a Redis command, if any.
     pub fn number(&self) -> Option<i64> {
         match self {
             Output::Number(number) | Output::Reply(Reply::Integer(number)) => Some(*number),
@@ -137,7 +143,7 @@ impl Output {
         }
     }
 
-    /// `None` if the reply does not have this form.
+    /// Converts a raw reply. Returns `None` if the reply does not match `form`.
     pub(super) fn of(form: Form, reply: Raw) -> Option<Self> {
         Some(match (form, reply) {
             (Form::Item, Raw::Nil) => Output::Item(None),
@@ -155,7 +161,8 @@ impl Output {
 }
 
 impl Content {
-    /// The type, as Redis's `TYPE` names it: `string`, `hash`, `list`, `set`, `zset` or `stream`.
+    /// Returns the type's name as reported by Redis's `TYPE`: `string`, `hash`, `list`, `set`,
+    /// `zset` or `stream`.
     pub fn type_name(&self) -> &'static str {
         self.item_type().name()
     }
@@ -172,11 +179,11 @@ impl Content {
         }
     }
 
-    /// Reads the value in an event, or in the reply to `item.get`.
+    /// Decodes the value in an event or in a reply to `item.get`.
     pub(crate) fn of(item_type: ItemType, value: &[u8]) -> Self {
         match item_type {
             ItemType::String => Content::String(value.to_vec()),
-            // No hash is empty, so its fields were left out.
+            // A hash is never empty, so an empty value means that its fields were omitted.
             ItemType::Hash if value.is_empty() => Content::LargeHash,
             ItemType::Hash => {
                 let fields = Entries(value).pairs();
@@ -191,17 +198,17 @@ impl Content {
 }
 
 impl Found {
-    /// The value, if the item is a string.
+    /// Returns the value if the item is a string.
     pub fn value(&self) -> Option<&[u8]> {
         if let Content::String(value) = &self.content { Some(value) } else { None }
     }
 
-    /// The value, if it is a decimal number.
+    /// Returns the value if it is a decimal integer.
     pub fn number(&self) -> Option<i64> {
         str::from_utf8(self.value()?).ok()?.parse().ok()
     }
 
-    /// Reads the reply to `item.get`.
+    /// Decodes a reply to `item.get`.
     fn of(parts: &[Raw]) -> Option<Self> {
         let [
             Raw::Status(name) | Raw::Bulk(name),
@@ -216,7 +223,7 @@ impl Found {
         let item_type = ItemType::ALL.into_iter().find(|known| name == known.name())?;
         let content = match value {
             Raw::Bulk(value) => Content::of(item_type, value),
-            // The number of elements stands in place of the value.
+            // The reply has the number of elements instead of the value.
             Raw::Integer(_) if item_type != ItemType::String => Content::of(item_type, b""),
             _ => return None,
         };

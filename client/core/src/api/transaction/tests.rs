@@ -17,7 +17,7 @@ fn patient(server: &Fake) -> Cluster {
     cluster(&[server], Duration::from_secs(30))
 }
 
-/// A server that answers the transactions with commands by `acts`, one after another.
+/// Starts a server that responds to each non-empty transaction with the next of `acts`.
 fn scripted(acts: impl IntoIterator<Item = Act, IntoIter: Send + 'static>) -> Fake {
     let mut acts = acts.into_iter();
     Fake::with_sessions(move |line, body| match line.starts_with("session ") {
@@ -27,7 +27,7 @@ fn scripted(acts: impl IntoIterator<Item = Act, IntoIter: Send + 'static>) -> Fa
     })
 }
 
-/// The ids of the transactions that a server has got, without their session.
+/// Returns the write ids of the transactions that a server received, without the session id.
 fn ids(server: &Fake) -> Vec<String> {
     let lines = server.log().into_iter().filter(|line| line.starts_with("txn ") && line != "txn 4");
     lines.map(|line| line.split_once('.').map_or("none", |(_, ids)| ids).to_owned()).collect()
@@ -150,7 +150,7 @@ async fn what_exceeds_a_limit_is_not_sent() {
         assert!(matches!(&error, TransactionError::Invalid(it) if it.contains(why)), "{error}");
     }
     assert!(server.log().is_empty());
-    // The real limit would take gigabytes.
+    // Use a small limit, because reaching the real one would take gigabytes.
     let error = new().then([Op::set("k", long)]).check_within(long.len()).unwrap_err();
     assert!(error.to_string().contains("65537 bytes; split it"), "{error}");
 }
@@ -163,7 +163,7 @@ async fn a_command_that_writes_is_repeated_under_its_id() {
     let store = patient(&server);
     assert_eq!(store.command(["LPOP", "jobs"]).await, Ok(Reply::Bytes("job".into())));
     assert_eq!(store.command_in_database(3, ["LLEN", "jobs"]).await, Ok(Reply::Integer(0)));
-    // A command of a later release may write.
+    // An unknown command may be a write in a later release, so it gets ids.
     assert_eq!(store.command(["UNHEARD", "jobs"]).await, Ok(Reply::Status("OK".into())));
     assert_eq!(ids(&server), ["1.1", "1.1!", "none", "2.2"]);
     let failed = TransactionError::Failed("WRONGTYPE no".into());

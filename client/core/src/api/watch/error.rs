@@ -1,4 +1,4 @@
-//! The reasons why a watch ends.
+//! The error type for watches.
 
 use model::request::poll::TooOld;
 use model::response::Refusal;
@@ -10,53 +10,53 @@ use crate::api::transaction::printable;
 use crate::connection::protocol::UNKNOWN_COMMAND;
 use crate::error::{Error, is_about_access};
 
-/// The reason why a watch cannot begin or go on.
+/// The reason why a watch cannot start or continue.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WatchError {
-    /// The history no longer has all events that the watch has missed.
+    /// The cluster's event history no longer contains all the events that the watch has missed.
     #[error(
         "the watch is too old: the history has only the events after {oldest}; list the items \
          again, or raise the setting history-size"
     )]
     #[non_exhaustive]
     TooOld {
-        /// The oldest place that a watch can resume after.
+        /// The oldest position after which a watch can still resume.
         oldest: EventId,
     },
 
-    /// Another cluster answers now, such as a restored one. Its revisions have nothing to do with
-    /// those of the watch.
+    /// The reply came from a different cluster, such as one restored from a backup. That cluster's
+    /// revisions are unrelated to the ones that the watch has seen.
     #[error(
         "another cluster answers than the one that was watched, as after a restore; list the items \
          again"
     )]
     OtherCluster,
 
-    /// The setting `history-size` is 0.
+    /// The cluster keeps no event history, because its `history-size` setting is 0.
     #[error("this cluster keeps no history for watches: raise the setting history-size")]
     NoHistory,
 
-    /// The server is a memcached, or of a release without watches.
+    /// The server is a memcached server, or runs a release that does not support watches.
     #[error("the server has no watches: it is a memcached, or needs an upgrade")]
     Unsupported,
 
-    /// Another server of the cluster is of an earlier release.
+    /// Another server in the cluster runs an earlier release.
     #[error("watches need this release on all servers: finish the upgrade")]
     NotUpgraded,
 
-    /// The prefix or the database is invalid, or the user may not read them. Control characters are
-    /// escaped.
+    /// The prefix or database is invalid, or the user is not permitted to read it. Control
+    /// characters in the message are escaped.
     #[error("the watch is refused: {0}")]
     Refused(String),
 
-    /// An error that any request can have.
+    /// An error that is not specific to watches.
     #[error(transparent)]
     Store(#[from] Error),
 }
 
 impl WatchError {
-    /// The error for a request in `db` that has no reply.
+    /// Converts the error of a request in database `db` that produced no reply.
     pub(super) fn of_request(error: Error, db: u8) -> Self {
         if let Some(why) = error.missing_database(db) {
             return Self::Refused(why);
@@ -72,7 +72,7 @@ impl WatchError {
         }
     }
 
-    /// The error for a reply that is not the wanted one.
+    /// Converts an error reply or an otherwise unexpected reply.
     pub(super) fn of_reply(reply: &Reply) -> Self {
         match (reply, TooOld::of(reply)) {
             (_, Some(TooOld { oldest })) => Self::TooOld { oldest: EventId(oldest) },
@@ -87,12 +87,12 @@ impl WatchError {
         }
     }
 
-    /// The error for a reply that breaks the protocol.
+    /// Returns the error for a reply that violates the protocol.
     pub(super) fn misfit() -> Self {
         Error::ServerError("a reply that does not fit the watch".into()).into()
     }
 
-    /// The error, if the same request may succeed later.
+    /// Returns the underlying error if it is temporary, so that the same request may succeed later.
     pub(super) fn as_outage(&self) -> Option<&Error> {
         let Self::Store(error) = self else { return None };
         let is_outage = match error {
@@ -106,7 +106,8 @@ impl WatchError {
 }
 
 impl From<WatchError> for Error {
-    /// All that is not [`WatchError::Store`] becomes a `ClientError` with the same text.
+    /// Converts every variant other than [`WatchError::Store`] to a `ClientError` with the same
+    /// message.
     fn from(error: WatchError) -> Self {
         match error {
             WatchError::Store(error) => error,

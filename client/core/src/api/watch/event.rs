@@ -8,18 +8,19 @@ use model::operation as raw;
 
 use crate::api::transaction::{Content, Found};
 
-/// A place in the sequence of all events of a cluster. As text it is `REVISION-NUMBER` for an event,
-/// and `REVISION` for the end of a revision.
+/// A position in a cluster's sequence of events.
+///
+/// The text form is `REVISION-NUMBER` for an event and `REVISION` for the end of a revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId(pub(super) raw::EventId);
 
 impl EventId {
-    /// The place after all events of a revision.
+    /// Returns the position after all events of `revision`.
     pub const fn end_of(revision: u64) -> Self {
         EventId(raw::EventId::end_of(revision))
     }
 
-    /// The revision. All events of a transaction have the same one.
+    /// Returns the revision. All events of a transaction share one revision.
     pub const fn revision(self) -> u64 {
         self.0.revision
     }
@@ -41,7 +42,7 @@ impl fmt::Debug for EventId {
     }
 }
 
-/// A text is no [`EventId`].
+/// The error returned when a string is not a valid [`EventId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("it must be a revision such as 41, or the id of an event such as 41-0")]
 #[non_exhaustive]
@@ -55,24 +56,27 @@ impl FromStr for EventId {
     }
 }
 
-/// What has happened. As text it is `set`, `deadline`, `delete`, `expire`, `evict`, `flush` or
-/// `delete-prefix`.
+/// The kind of change that an event describes.
+///
+/// The text form is `set`, `deadline`, `delete`, `expire`, `evict`, `flush` or `delete-prefix`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The key has [`Event::item`] now, whatever command has stored or changed it.
+    /// A command stored or modified the item. [`Event::item`] holds its new state.
     Set,
-    /// The item has another deadline, [`Event::expires`], and keeps its value.
+    /// The item's expiry time changed to [`Event::expires`]. Its value is unchanged.
     Deadline,
-    /// A client has removed the item.
+    /// A client deleted the item.
     Delete,
-    /// The deadline of the item has come.
+    /// The item expired.
     Expire,
-    /// The item has made room for others.
+    /// The item was evicted to free space for others.
     Evict,
-    /// All items of the database are gone. Each lock that stays has a `Set` in the same revision.
+    /// All items in the database were deleted. Each lock that survives gets a `Set` event in the
+    /// same revision.
     Flush,
-    /// All items whose keys begin with [`Event::key`] are gone. Locks stay as after a `Flush`.
+    /// All items whose keys begin with [`Event::key`] were deleted. Locks survive, as they do after
+    /// a `Flush`.
     DeletePrefix,
 }
 
@@ -91,24 +95,26 @@ impl fmt::Display for EventKind {
     }
 }
 
-/// One change.
+/// A single change to the watched keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Event {
-    /// Its place. Another watch can resume after it.
+    /// The event's position. Another watch can resume after it.
     pub id: EventId,
-    /// What has happened.
+    /// The kind of change.
     pub kind: EventKind,
-    /// The key. Of `Flush` and `DeletePrefix`: the part of the watched prefix that is gone.
+    /// The affected key. For `Flush` and `DeletePrefix`, this is the prefix of the watched keys
+    /// that were deleted.
     pub key: Vec<u8>,
-    /// Of `Set`: the new item. Of most collections, it has only the type: see [`Content`].
+    /// For `Set`, the new item. For most collections, only the type is included; see [`Content`].
     pub item: Option<Found>,
-    /// Of `Set` and `Deadline`: when the item expires, by the cluster's clock; `None` for never.
+    /// For `Set` and `Deadline`, the item's expiry time according to the cluster's clock, or `None`
+    /// if it never expires.
     pub expires: Option<SystemTime>,
 }
 
 impl Event {
-    /// The new value, if a string within the item size was stored.
+    /// Returns the new value if the event stored a string that is within the item size limit.
     pub fn value(&self) -> Option<&[u8]> {
         self.item.as_ref()?.value()
     }

@@ -1,10 +1,11 @@
-//! The progress of a watch. Each step sends requests, and turns their answers into updates.
+//! The state machine behind a watch. Each step sends requests and turns the replies into updates.
 //!
-//! **A step that fails changes nothing that the next one cannot go on from.** So an outage causes
-//! neither a gap nor a repeat.
+//! **A failed step always leaves a state from which the next step can continue**, so an outage
+//! neither skips nor repeats events.
 //!
-//! The pages of a listing are of different revisions. After each page, the events up to its revision
-//! are applied to all items so far. So after the last one, all items are of one revision.
+//! The pages of an initial listing are read at different revisions. After each page, the events up
+//! to that page's revision are applied to all items listed so far. After the last page, all items
+//! therefore reflect a single revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,34 +28,35 @@ use crate::connection::protocol::encode_transaction;
 use crate::connection::{Answer, Expect};
 use crate::routing::session::Call;
 
-/// See the top of this file.
+/// Tracks a watch's position and fetches its next updates.
 #[derive(Debug)]
 pub(super) struct Follower {
     source: Source,
-    /// How long a server may keep a poll.
+    /// The maximum time for which a server may hold a poll.
     wait: Duration,
     cluster_id: Bytes,
-    /// The next poll asks for the events after this place.
+    /// The position after which the next poll asks for events.
     place: EventId,
-    /// Whether the last poll has reached the end of the history. Only then does the next one wait.
+    /// Whether the last poll reached the end of the history. Only then does the next poll wait for
+    /// new events.
     is_current: bool,
-    /// The first events of a revision whose end has not come yet.
+    /// The buffered events of a revision that has not yet been received completely.
     begun: Vec<Event>,
-    /// Until the items are delivered.
+    /// The initial listing, present until its items have been delivered.
     listing: Option<Listing>,
 }
 
 #[derive(Default, Debug)]
 struct Listing {
     items: Items,
-    /// The last key so far, if another page follows.
+    /// The last key listed so far, if another page follows.
     after: Option<Bytes>,
-    /// The end of the newest page's revision, and when that page was asked for.
+    /// The end of the latest page's revision, and the time at which that page was requested.
     newest: Option<(EventId, Instant)>,
 }
 
 impl Follower {
-    /// Also returns the bookmark of the present.
+    /// Starts following `source`. Also returns a bookmark for the cluster's current position.
     pub(super) async fn begin(
         source: Source,
         start: Start,
@@ -79,7 +81,7 @@ impl Follower {
         String::from_utf8_lossy(&self.cluster_id).into_owned()
     }
 
-    /// The next updates, of which there may be none.
+    /// Fetches the next updates. The result may be empty.
     pub(super) async fn step(&mut self) -> Result<Vec<Update>, WatchError> {
         let Some(mut listing) = self.listing.take() else { return self.follow().await };
         match self.list(&mut listing).await {
@@ -113,7 +115,8 @@ impl Follower {
         Ok(updates)
     }
 
-    /// Goes on until the items are complete as of `self.place`. Returns when they were current.
+    /// Continues the listing until the items are complete as of `self.place`. Returns the time at
+    /// which they were known to be current.
     async fn list(&mut self, listing: &mut Listing) -> Result<Instant, WatchError> {
         loop {
             match listing.newest {
@@ -140,18 +143,18 @@ impl Follower {
         Ok(())
     }
 
-    /// Asks for the next events, and moves on behind them.
+    /// Fetches the next events and advances the position past them.
     async fn poll(&mut self) -> Result<(EventsAnswer, Bookmark), WatchError> {
         let wait = if std::mem::take(&mut self.is_current) { self.wait } else { Duration::ZERO };
         let mut asked = Instant::now();
         let mut answer = self.source.poll(self.place, 0, wait).await;
-        // The wait has used up the time for other servers.
+        // The long poll used up the time for trying other servers, so retry without waiting.
         if !wait.is_zero() && answer.as_ref().is_err_and(|error| error.as_outage().is_some()) {
             asked = Instant::now();
             answer = self.source.poll(self.place, 0, Duration::ZERO).await;
         }
         if let Err(WatchError::TooOld { .. }) = answer {
-            // The oldest place of another cluster would mislead.
+            // Check for a different cluster first, because its oldest position would be misleading.
             self.check_cluster(&self.source.now().await?)?;
         }
         let polled = answer?;
@@ -174,12 +177,12 @@ fn bookmark(polled: &EventsAnswer, asked: Instant) -> Bookmark {
     }
 }
 
-/// What is watched, and by which connections.
+/// The keys being watched and the client used to reach them.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) cluster: Cluster,
     pub(super) db: u8,
-    /// At least one. Only the first is listed.
+    /// The watched prefixes, of which there is at least one. Listings use only the first.
     pub(super) prefixes: Vec<Bytes>,
 }
 
@@ -192,12 +195,13 @@ impl Source {
         Ok(Source { cluster, db, prefixes: vec![Bytes::copy_from_slice(prefix)] })
     }
 
-    /// Asks for the newest revision and the id of the cluster.
+    /// Fetches the latest revision and the cluster's id.
     pub(super) async fn now(&self) -> Result<EventsAnswer, WatchError> {
         self.ask(EventsPoll::default().transaction(), Duration::ZERO, EventsAnswer::of).await
     }
 
-    /// Asks for the events after a place; with a `count` of 0, for as many as an answer has.
+    /// Fetches up to `count` events after a position. A `count` of 0 requests as many as fit in a
+    /// reply.
     pub(super) async fn poll(
         &self,
         EventId(after): EventId,
@@ -221,12 +225,12 @@ impl Source {
         }
     }
 
-    /// Asks for the items after a key.
+    /// Fetches the page of items that follows the key `after`.
     pub(super) async fn page(&self, after: Option<Bytes>) -> Result<Page, WatchError> {
         self.list(ListItems { after, ..ListItems::default() }).await
     }
 
-    /// Asks for such a page of its own prefix.
+    /// Fetches a page of this source's first prefix, taking the other options from `like`.
     pub(super) async fn list(&self, like: ListItems) -> Result<Page, WatchError> {
         let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), ..like };
         let page = self.ask(list.transaction(), LIST_DEADLINE, Page::of).await?;
@@ -237,14 +241,15 @@ impl Source {
         }
     }
 
-    /// The events of an answer, as a watcher of these prefixes sees them.
+    /// Returns the events in a reply as they apply to the watched prefixes.
     pub(super) fn events<'a>(&'a self, polled: &'a EventsAnswer) -> impl Iterator<Item = Event> {
         polled.events().filter_map(|event| {
             self.prefixes.iter().find_map(|prefix| event.for_prefix(self.db, prefix)).map(Event::of)
         })
     }
 
-    /// Sends a request whose answer may take `wait` longer than others.
+    /// Sends a request whose reply may take `wait` longer than usual, and decodes the reply with
+    /// `read`.
     async fn ask<T>(
         &self,
         transaction: Result<Transaction, Reply>,

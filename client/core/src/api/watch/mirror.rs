@@ -1,4 +1,4 @@
-//! A local copy of a prefix, which a task keeps up to date.
+//! A local copy of the items under a prefix, kept up to date by a background task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,27 +17,28 @@ use super::update::Update;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::Found;
 
-/// The least time from one listing to the next. Each makes a server look at all its items.
+/// The minimum time between listings, each of which makes a server scan all of its items.
 const LIST_EVERY: Duration = Duration::from_secs(1);
 
-/// A local copy of the items with a prefix: see [`Cluster::mirror`].
+/// A local copy of the items under a prefix, created by [`Cluster::mirror`].
 ///
-/// The copy is always that of one revision, so it never shows a part of a transaction. While the
-/// cluster cannot be reached, it stays as it is, and its keys do not expire. If its watch is too
-/// old, or the cluster was restored, it lists the items again. Only a restore sets its revision back.
+/// The copy always reflects a single revision, so it never shows part of a transaction. While the
+/// cluster is unreachable, the copy does not change and its keys do not expire. If the underlying
+/// watch falls too far behind or the cluster is restored, the mirror lists the items again. Its
+/// revision goes backward only after a restore.
 ///
-/// Clones share the copy. Its task ends when the last one is dropped.
+/// Clones share the same copy. The background task stops when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Mirror {
     shared: Arc<Shared>,
     state: Receiver<MirrorState>,
-    /// [`MirrorState::changes`] at the last call of [`Mirror::changed`].
+    /// The value of [`MirrorState::changes`] when [`Mirror::changed`] last returned.
     seen: u64,
 }
 
 #[derive(Debug)]
 struct Shared {
-    /// It has the caller's connections, for requests that do not wait.
+    /// Uses the caller's connection pool, for requests that do not wait for events.
     source: Source,
     state: Sender<MirrorState>,
     _task: AbortOnDropHandle<()>,
@@ -47,7 +48,7 @@ struct Shared {
 struct MirrorState {
     snapshot: Snapshot,
     cluster_id: String,
-    /// Counts the changes of the items.
+    /// The number of times that the items have changed.
     changes: u64,
     error: Option<WatchError>,
 }
@@ -71,24 +72,30 @@ impl Mirror {
         })
     }
 
-    /// The item under a key, which includes the prefix.
+    /// Returns the item stored under `key`, which must include the prefix.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Found> {
         self.state.borrow().snapshot.get(key).cloned()
     }
 
-    /// All items, with their revision and how current they are. It copies nothing. But if it is still
-    /// held at the next change, the mirror copies all items once.
+    /// Returns all items, along with their revision and the time at which they were last known to
+    /// be current.
+    ///
+    /// Taking a snapshot copies nothing. However, if the snapshot is still alive at the next
+    /// change, the mirror has to copy all items once.
     pub fn snapshot(&self) -> Snapshot {
         self.state.borrow().snapshot.clone()
     }
 
-    /// Why the copy is not kept up to date at the moment. The mirror keeps trying.
+    /// Returns the error that currently prevents the copy from being updated, if any. The mirror
+    /// keeps retrying.
     pub fn error(&self) -> Option<WatchError> {
         self.state.borrow().error.clone()
     }
 
-    /// Waits until the items have changed since the last call, or since the mirror began. Several
-    /// changes may count as one. It is cancel-safe.
+    /// Waits until the items have changed since the last call, or since the mirror was created.
+    /// Several changes may be reported as one.
+    ///
+    /// This method is cancel safe.
     pub async fn changed(&mut self) -> Snapshot {
         let seen = self.seen;
         let state = self.state.wait_for(|state| state.changes != seen).await;
@@ -97,11 +104,12 @@ impl Mirror {
         state.snapshot.clone()
     }
 
-    /// Waits until the copy has all writes that were acknowledged before this call. So a read of the
-    /// result is linearizable. If nothing has changed, it takes one request.
+    /// Waits until the copy includes every write that was acknowledged before this call, which
+    /// makes reads from the returned snapshot linearizable. If nothing has changed, this takes one
+    /// request.
     ///
     /// # Errors
-    /// The cluster cannot be asked, or the copy cannot be brought up to date at the moment.
+    /// Fails if the cluster cannot be queried or the copy cannot currently be brought up to date.
     pub async fn sync(&self) -> Result<Snapshot, WatchError> {
         let (asked, mut states) = (Instant::now(), self.state.clone());
         let mut may_list = true;
@@ -113,7 +121,8 @@ impl Mirror {
                 }
                 (state.snapshot.end(), state.cluster_id.clone())
             };
-            // Without an event, the task's poll is answered only after seconds.
+            // If there are no events, the background task's poll returns only after several
+            // seconds, so ask the cluster directly.
             if self.is_quiet_after(place, &cluster_id).await? {
                 self.shared.state.send_modify(|state| state.note_current(Some(asked)));
                 continue;
@@ -128,7 +137,8 @@ impl Mirror {
         }
     }
 
-    /// Whether the prefix has no event after this place in that cluster.
+    /// Returns whether the cluster is still `cluster_id` and has no event for the prefix after
+    /// `place`.
     async fn is_quiet_after(
         &self,
         mut place: EventId,
@@ -179,12 +189,13 @@ impl MirrorState {
     }
 }
 
-/// Whether the error only ends a watch, and a new one may work at once.
+/// Returns whether the error only ended the current watch, so that a new watch may succeed
+/// immediately.
 fn calls_for_listing(error: &WatchError) -> bool {
     matches!(error, WatchError::TooOld { .. } | WatchError::OtherCluster)
 }
 
-/// Begins a watch, and takes its items.
+/// Starts a watch and waits for its initial listing.
 async fn list(source: &Source) -> Result<(Watch, Snapshot), WatchError> {
     let options = WatchOptions::list().in_database(source.db);
     let mut watch = Watch::begin(&source.cluster, &source.prefixes[0], options).await?;
@@ -195,7 +206,7 @@ async fn list(source: &Source) -> Result<(Watch, Snapshot), WatchError> {
     }
 }
 
-/// Applies the updates of a watch, and replaces it when it ends.
+/// Applies a watch's updates to `state`, and starts a new watch whenever the current one ends.
 async fn keep(source: Source, mut watch: Watch, state: Sender<MirrorState>) {
     let mut listed_at = Instant::now();
     loop {

@@ -1,6 +1,8 @@
-//! Watches: the changes of the keys with a prefix, in order, once and without a gap.
+//! Watches, which deliver the changes to the keys under a prefix in order, exactly once and without
+//! gaps.
 //!
-//! A [`Watch`] is a stream of them. It goes on when a connection or the leader is lost.
+//! A [`Watch`] is a stream of these changes. It continues across lost connections and leader
+//! changes.
 //!
 //! ```no_run
 //! use store_client::Cluster;
@@ -24,7 +26,7 @@
 //! }
 //! ```
 //!
-//! A [`Mirror`] applies them to a local copy, in the background.
+//! A [`Mirror`] applies the changes to a local copy in the background.
 //!
 //! ```no_run
 //! # async fn example(store: store_client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
@@ -36,7 +38,8 @@
 //! # }
 //! ```
 //!
-//! A watch may lag behind the cluster, so it is no linearizable read. [`Mirror::sync`] is one.
+//! A watch may lag behind the cluster, so it does not provide linearizable reads. Use
+//! [`Mirror::sync`] if you need them.
 
 mod error;
 mod event;
@@ -64,13 +67,16 @@ pub use stream::Watch;
 pub use update::{Bookmark, Update};
 
 impl Cluster {
-    /// Begins to watch the keys with a prefix, which may be empty. The watch has a connection of its
-    /// own, so it delays no other request.
+    /// Starts watching the keys that begin with `prefix`, which may be empty. The watch uses its
+    /// own connection, so it does not delay other requests.
     ///
-    /// [`WatchOptions::now`] is a moment during this call: the watch sees all later writes.
+    /// With [`WatchOptions::now`], the watch starts at some point during this call and sees all
+    /// later writes.
     ///
     /// # Errors
-    /// The cluster cannot be reached, or has no watches. All other errors come from the stream.
+    /// Fails if the cluster is unreachable, does not support watches, or is not the cluster named
+    /// by `WatchOptions::of_cluster`, or if the prefix is too long. Later errors are delivered
+    /// through the stream.
     pub async fn watch(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -79,18 +85,19 @@ impl Cluster {
         Watch::begin(self, prefix.as_ref(), options).await
     }
 
-    /// Copies the items with a prefix, and keeps the copy up to date in a task of its own.
+    /// Copies the items whose keys begin with `prefix`, and keeps the copy up to date in a
+    /// background task.
     ///
     /// # Errors
-    /// The items could not be listed.
+    /// Fails if the items cannot be listed.
     pub async fn mirror(&self, prefix: impl AsRef<[u8]>) -> Result<Mirror, WatchError> {
         self.mirror_in_database(0, prefix).await
     }
 
-    /// As [`mirror`](Self::mirror), in one of the databases 0 to 255.
+    /// Like [`mirror`](Self::mirror), but for database `db`, from 0 to 255.
     ///
     /// # Errors
-    /// The items could not be listed.
+    /// Fails if the items cannot be listed.
     pub async fn mirror_in_database(
         &self,
         db: u8,
@@ -99,7 +106,8 @@ impl Cluster {
         Mirror::begin(self, db, prefix.as_ref()).await
     }
 
-    /// A page of the keys of all types that have a prefix and follow a key, in byte order.
+    /// Returns a page of the keys, of any type, that begin with `prefix` and sort after `after`, in
+    /// byte order.
     #[doc(hidden)]
     pub async fn keys_after(
         &self,

@@ -1,4 +1,4 @@
-//! The items of a prefix as of one revision, and how events change them.
+//! Snapshots of the items under a prefix, and the logic that applies events to them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -11,7 +11,7 @@ use crate::api::transaction::Found;
 
 pub(super) type Items = BTreeMap<Vec<u8>, Found>;
 
-/// The items of a prefix as of one revision. Clones share them.
+/// The items under a prefix at one revision. Clones share the items.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(super) items: Arc<Items>,
@@ -20,27 +20,30 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The item under a key, which includes the prefix.
+    /// Returns the item stored under `key`, which must include the prefix.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Found> {
         self.items.get(key.as_ref())
     }
 
-    /// All items, in the order of their keys.
+    /// Returns all items, ordered by key.
     pub fn items(&self) -> &BTreeMap<Vec<u8>, Found> {
         &self.items
     }
 
-    /// As [`items`](Self::items). They are copied only if a clone exists.
+    /// Like [`items`](Self::items), but consumes the snapshot. The items are copied only if they
+    /// are still shared.
     pub fn into_items(self) -> BTreeMap<Vec<u8>, Found> {
         Arc::unwrap_or_clone(self.items)
     }
 
-    /// It has the effects of all entries of the log up to this one, and of no later one.
+    /// Returns the snapshot's revision. The snapshot reflects all log entries up to this one and
+    /// none after it.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// It has all writes that were acknowledged to any client before this time.
+    /// Returns a time such that the snapshot includes every write acknowledged to any client before
+    /// it.
     pub fn current_at(&self) -> Instant {
         self.current_at
     }
@@ -50,8 +53,8 @@ impl Snapshot {
     }
 }
 
-/// Applies an event. A run of events may be applied to items that have some of its effects already:
-/// the last event of each key decides.
+/// Applies an event to `items`. It is safe to apply a sequence of events to items that already
+/// reflect some of them, because the last event for each key determines the result.
 pub(super) fn apply(Event { kind, key, item, expires, .. }: Event, items: &mut Items) {
     match kind {
         EventKind::Set => items.extend(item.map(|item| (key, item))),

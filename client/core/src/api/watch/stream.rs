@@ -1,4 +1,4 @@
-//! A watch as a stream.
+//! The `Watch` stream.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -23,27 +23,29 @@ use crate::api::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::router::Options;
 
-/// How long a server may keep a poll. A server that hangs is noticed after this time and
-/// [`Options::attempt_timeout`].
+/// The maximum time for which a server may hold a poll. A hung server is detected after this time
+/// plus [`Options::attempt_timeout`].
 const WAIT: Duration = Duration::from_secs(3);
 
-/// The pause after [`Update::Stalled`].
+/// The delay before retrying after [`Update::Stalled`].
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The follower after a step, and the updates of that step.
+/// The result of a step: the follower and the updates that the step produced.
 type Stepped = Result<(Follower, Vec<Update>), WatchError>;
 
-/// It owns the follower while it runs, so nothing is lost if a caller stops waiting.
+/// A step in progress. It owns the follower, so nothing is lost if the caller stops waiting.
 type Step = Pin<Box<dyn Future<Output = Stepped> + Send + Sync>>;
 
-/// The changes of a prefix: see [`Cluster::watch`]. The stream ends only after an error.
+/// A stream of the changes under a prefix, created by [`Cluster::watch`]. The stream ends only
+/// after an error.
 ///
-/// It asks a server for more only while it is polled, so a slow reader costs no memory. A reader
-/// that falls behind by the whole history gets [`WatchError::TooOld`].
+/// The watch requests more events only while it is polled, so a slow reader does not cause events
+/// to pile up in memory. A reader that falls behind by more than the cluster's event history gets
+/// [`WatchError::TooOld`].
 #[must_use = "it does nothing unless it is polled"]
 pub struct Watch {
     ready: VecDeque<Update>,
-    /// `None` after an error.
+    /// The next step, or `None` after an error.
     step: Option<Step>,
     cluster_id: String,
     began_at: EventId,
@@ -66,8 +68,10 @@ impl Watch {
         Ok(Watch { ready: VecDeque::new(), step, cluster_id, began_at: present.id })
     }
 
-    /// A watch of several prefixes in database 0, by the connections of `cluster`. It begins when it
-    /// is polled, with a bookmark. A removal of several prefixes names only the first.
+    /// Creates a watch on several prefixes in database 0 that uses the connections of `cluster`.
+    ///
+    /// The watch starts when it is first polled and begins by delivering a bookmark. An event that
+    /// deletes several of the prefixes names only the first.
     pub(crate) fn of_keys(cluster: Cluster, keys: &[&str], wait: Duration) -> Self {
         let prefixes = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
         let step = in_task(async move {
@@ -79,27 +83,30 @@ impl Watch {
         Watch { ready: VecDeque::new(), step: Some(step), cluster_id, began_at }
     }
 
-    /// Waits for the next update. `None` after an error.
+    /// Waits for the next update. Returns `None` once the stream has yielded an error.
     ///
-    /// It is cancel-safe: if the future is dropped, the next call gets that update.
+    /// This method is cancel safe. If the future is dropped, the next call returns the update
+    /// instead.
     pub async fn next(&mut self) -> Option<Result<Update, WatchError>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    /// The end of the cluster's newest revision when the watch began. With [`WatchOptions::now`],
-    /// the events are those after it.
+    /// Returns the end of the cluster's latest revision at the time when the watch started. With
+    /// [`WatchOptions::now`], the watch delivers the events after this position.
     pub fn began_at(&self) -> EventId {
         self.began_at
     }
 
-    /// The id of the cluster that the ids of the events belong to. A restored cluster has another one.
+    /// Returns the id of the cluster that the event ids belong to. A restored cluster has a
+    /// different id.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 }
 
-/// A step that begins when it is first polled, and then runs to its end. If it stood still with its
-/// caller, it could keep the turn to look up servers, which all requests of the client share.
+/// Wraps a step so that it is spawned when first polled and then runs to completion. If the step
+/// only advanced when the caller polled it, it could stall while holding the server discovery lock
+/// that all of the client's requests share.
 fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step {
     Box::pin(async move {
         match AbortOnDropHandle::new(tokio::spawn(step)).await.map_err(JoinError::try_into_panic) {

@@ -1,4 +1,4 @@
-//! What a watch delivers.
+//! The updates that a watch delivers.
 
 use tokio::time::Instant;
 
@@ -6,32 +6,35 @@ use super::event::{Event, EventId};
 use super::snapshot::Snapshot;
 use crate::error::Error;
 
-/// An element of a [`Watch`](super::Watch).
+/// An item yielded by a [`Watch`](super::Watch).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Update {
-    /// With [`WatchOptions::list`](super::WatchOptions::list): the items, once, before all events.
+    /// The initial items. With [`WatchOptions::list`](super::WatchOptions::list), this is delivered
+    /// once, before any events.
     Items(Snapshot),
-    /// The events of one revision, in order. So those of a transaction come together. There is at
-    /// least one.
+    /// The events of one revision, in order, so the events of a transaction arrive together. The
+    /// list is never empty.
     Events(Vec<Event>),
-    /// How far the watch has come. One follows each answer of a server, so every few seconds at least.
+    /// The watch's progress. A bookmark follows each server reply that does not end in the middle
+    /// of a revision, so one arrives at least every few seconds.
     Bookmark(Bookmark),
-    /// No server has answered within [`Options::deadline`](crate::routing::router::Options::deadline). The watch
-    /// tries again when it is asked for the next update, and has lost nothing.
+    /// No server replied within [`Options::deadline`](crate::routing::router::Options::deadline).
+    /// No events have been lost, and the watch retries when it is asked for the next update.
     Stalled(Error),
 }
 
-/// Says that all events up to a place were delivered.
+/// A marker indicating that all events up to a position have been delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Bookmark {
-    /// That place. Resume after it rather than after the last event, which becomes too old sooner.
+    /// The position reached. Prefer resuming after this position to resuming after the last event,
+    /// which drops out of the history sooner.
     pub id: EventId,
-    /// The events include all writes that were acknowledged before this time. `None` while the watch
-    /// catches up.
+    /// A time such that the delivered events include every write acknowledged before it, or `None`
+    /// while the watch is catching up.
     pub current_at: Option<Instant>,
-    /// Places before this one will be too old soon.
+    /// Positions before this one will soon drop out of the history.
     #[doc(hidden)]
     pub at_risk_before: EventId,
 }

@@ -25,7 +25,7 @@ async fn it_never_shows_a_part_of_a_transaction() {
     assert_eq!(shown(&first), "10: ka=1 kb=1");
     assert_eq!((mirror.get("ka").unwrap().value(), mirror.get("kb")), (Some(&b"2"[..]), None));
 
-    // A bookmark is no change.
+    // A bookmark does not count as a change.
     let before = Instant::now();
     script.answer([polled(&[], "15")]);
     until(|| mirror.snapshot().revision() == 15 && mirror.snapshot().current_at() > before).await;

@@ -1,4 +1,4 @@
-//! Watches and mirrors against a scripted server.
+//! Tests of watches and mirrors against a scripted server.
 
 mod mirror;
 mod stream;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use super::*;
 use crate::error::Error;
 
-/// The next updates, as texts.
+/// Returns the next `count` updates, formatted as strings.
 async fn next(watch: &mut Watch, count: usize) -> Vec<String> {
     let mut texts = Vec::new();
     for _ in 0..count {
@@ -95,9 +95,9 @@ async fn an_outage_is_reported_and_loses_nothing() {
     let options = Options { deadline: Duration::from_secs(1), ..patient() };
     let cluster = Cluster::with_servers(vec![script.fake.address], options);
     let mut watch = cluster.watch("k", WatchOptions::now()).await.unwrap();
-    // The pauses between so many attempts exceed the deadline.
+    // The backoff between this many attempts exceeds the deadline.
     script.answer((0..16).map(|_| Act::Close));
-    // An answer may come just after a deadline.
+    // Queue the reply several times, because one may arrive just after a deadline.
     script.answer((0..16).map(|_| polled(&[set("11-1", "kb", "1")], "11")));
     let mut update = next(&mut watch, 1).await;
     assert_eq!(update, ["stalled"]);
