@@ -1,25 +1,27 @@
-//! A client for the store: a library, a command line and a load generator.
+//! The store's client library, command-line client and load generator.
 //!
-//! - [`Cluster`] finds the leader through load balancers or known servers, and repeats a request
-//!   until its deadline. Writes have ids, so they take effect once, however often they are sent. At
-//!   a server without ids, such as another memcached, a write is repeated only if it was certainly
-//!   not executed.
-//! - [`transaction`] reads and changes several keys in one step, in any database.
+//! - [`Cluster`] finds the leader through load balancers or known servers, and retries each request
+//!   until its deadline. Writes carry ids, so they take effect only once however often they are
+//!   retried. With a server that does not support ids, such as memcached, a write is retried only
+//!   if it was definitely not executed.
+//! - [`transaction`] reads and changes several keys atomically, in any database.
 //!   [`Cluster::command`] runs any Redis command.
-//! - [`watch`] follows the changes of a prefix, or keeps a local copy of it.
-//! - [`Lock`] is held by one client at a time.
-//! - [`status`] asks a load balancer or a server for the state of its cluster.
+//! - [`watch`] follows the changes to the keys under a prefix, or maintains a local copy of them.
+//! - [`Lock`] is a distributed lock that one client holds at a time.
+//! - [`status`] asks a load balancer or server for the state of its cluster.
 //!
-//! The rest needs the default feature `cli`. Without it, the crate builds without clap, rustyline
-//! and indicatif.
+//! The remaining items require the `cli` feature, which is enabled by default. Without it, the
+//! crate does not depend on clap, rustyline or indicatif.
 //!
-//! - [`run`] is the command `client`, from arguments to exit code.
+//! - [`run`] runs the `client` command and returns its exit code.
 //! - [`transfer`] copies items from one store to another.
-//! - [`migration`] moves the clients of a running memcached to the cluster.
-//! - [`mod@bench`] measures a server.
-//! - [`lbs`], [`values`] and [`output`] are shared with the command `store`: they parse addresses
-//!   and times, and end commands whose output pipe is closed.
-//! - [`v0`] is this crate as it was in release b67f1a9.
+//! - [`migration`] moves the clients of a running memcached server to the cluster.
+//! - [`mod@bench`] benchmarks a server.
+//! - [`lbs`], [`values`] and [`output`] are shared with the `store` command. They parse addresses
+//!   and durations, and end a command when its output pipe is closed.
+//! - [`v0`] provides this crate's API as it was in release b67f1a9.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use store_client::{AccessArgs, Cluster, Error, MetaGet, Options, StoreVerb};

@@ -1,5 +1,5 @@
-//! Prints a collection for `get`: its type and size, then its elements. Only one page of them is in
-//! memory at a time.
+//! Prints a collection for `get`: first its type and size, then its elements. Only one page of
+//! elements is held in memory at a time.
 //!
 //! ```text
 //! scores (zset, 2 members)
@@ -7,7 +7,8 @@
 //!   bob=2
 //! ```
 //!
-//! In JSON, each page is a line with the members of a dump. Several are numbered by `part`.
+//! In JSON, each page is one line in the dump format. If there are several pages, they are numbered
+//! by `part`.
 
 use std::io::{self, Write};
 
@@ -21,7 +22,8 @@ use super::text::{ItemLine, shown};
 use crate::transfer::lines::Line;
 use crate::transfer::{Contents, DumpedElement, PART_BYTES, Page};
 
-/// The command that counts the elements of a type, and the words for one of them and for several.
+/// Returns the command that counts a type's elements, and the singular and plural noun for those
+/// elements.
 fn names(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
     match item_type {
         ItemType::String => ("strlen", "byte", "bytes"),
@@ -33,7 +35,7 @@ fn names(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
     }
 }
 
-/// How `get` prints collections.
+/// Prints collections for `get`.
 pub(super) struct Printer<'a, 'c> {
     pub(super) json: bool,
     pub(super) with_tokens: bool,
@@ -41,7 +43,7 @@ pub(super) struct Printer<'a, 'c> {
 }
 
 impl Printer<'_, '_> {
-    /// Prints the item that was found under `key`, and reads its elements unless it has them.
+    /// Prints the item found under `key`, fetching its elements if `found` does not include them.
     pub(super) async fn collection(
         mut self,
         database: &Database,
@@ -89,7 +91,7 @@ impl Printer<'_, '_> {
                 return Err(refusal(format!("`{}` was removed while it was read", shown(key))));
             };
             has_changed = *first_token.get_or_insert(token) != token;
-            // The consumer groups of a stream follow its entries.
+            // A stream's consumer groups follow its entries and are not printed.
             if let Some(end) = elements
                 .iter()
                 .position(|it| matches!(it, DumpedElement::Group(_) | DumpedElement::Past(_)))
@@ -130,13 +132,15 @@ impl Printer<'_, '_> {
 
 fn print_element(parts: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<()> {
     let parts: Vec<_> = parts.iter().map(|part| shown(part.as_ref())).collect();
-    // A value or an id stands alone. All other parts are pairs.
+    // With an odd number of parts, the first is a standalone value or id. The remaining parts form
+    // pairs.
     let (single, pairs) = parts.split_at(parts.len() % 2);
     let words = single.iter().cloned().chain(pairs.chunks(2).map(|pair| pair.join("=")));
     writeln!(out, "  {}", words.collect::<Vec<_>>().join(" "))
 }
 
-/// A value or a member. Or a field, a member or an id, followed by what belongs to it.
+/// Returns the parts of an element: either a single value or member, or a field, member or id
+/// followed by its data.
 fn words(element: &DumpedElement) -> Vec<&[u8]> {
     let mut words = Vec::from_iter(element.texts().into_iter().map(|text| &text[..]));
     match element {

@@ -1,4 +1,4 @@
-//! Executes the commands that send one request, and prints the results.
+//! Executes the single-request commands and prints their results.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -28,9 +28,9 @@ use crate::transfer::lines;
 pub(super) struct Executor<'a, 'b> {
     pub(super) database: Database,
     pub(super) console: &'a mut Console<'b>,
-    /// Print results as JSON objects, one per line.
+    /// Whether to print results as JSON objects, one per line.
     pub(super) json: bool,
-    /// Standard input has commands, so `-` is an ordinary value.
+    /// Whether standard input carries commands, in which case `-` is an ordinary value.
     pub(super) is_shell: bool,
 }
 
@@ -38,7 +38,8 @@ impl Executor<'_, '_> {
     pub(super) async fn run(&mut self, request: &Request) -> Result<u8, Stop> {
         match self.execute(request).await {
             Err(Stop::Store(Error::TooLarge { bytes, .. })) => {
-                // An appended value may be too large only together with the old one.
+                // An appended value may be too large only in combination with the existing value,
+                // so name the limit only if the value alone exceeds it.
                 let limit = self.value_limit().await.filter(|limit| bytes > *limit);
                 Err(Error::TooLarge { bytes, limit }.into())
             }
@@ -46,13 +47,15 @@ impl Executor<'_, '_> {
         }
     }
 
-    /// The store's limit for values, if it tells. This client's own is only the highest possible one.
+    /// Returns the store's value size limit, if the store reports it. The client's own limit is
+    /// only an upper bound.
     async fn value_limit(&self) -> Option<usize> {
         let settings = self.database.cluster.stats("settings").await.ok()?;
         settings.iter().find(|(name, _)| name == "item_size_max")?.1.parse().ok()
     }
 
-    /// Reads a key. A user with a prefix may not read the default one, but may count all keys.
+    /// Checks the store by reading a key. A user restricted to a prefix may not read the default
+    /// key, so this falls back to `DBSIZE`, which such a user may run.
     async fn ping(&self, key: Option<&OsString>) -> Result<(SocketAddr, Duration), Stop> {
         let cluster = &self.database.cluster;
         match cluster.ping(key.map_or_else(|| b"ping".to_vec(), bytes)).await {
@@ -132,7 +135,8 @@ impl Executor<'_, '_> {
         }
     }
 
-    /// The expiry time for the protocol. It prints what the user may not expect of it.
+    /// Returns the expiry time in protocol form, printing a warning if its meaning may surprise the
+    /// user.
     pub(super) fn exptime(&mut self, expiry: Expiry) -> io::Result<i64> {
         self.console.warn(expiry.warning)?;
         Ok(expiry.exptime)
@@ -142,7 +146,7 @@ impl Executor<'_, '_> {
         let Some(ttl) = self.database.ttl(key).await? else {
             return self.say_found(key, false, "", "");
         };
-        // As an expiry time, 0 would be never.
+        // Print at least 1, because 0 would mean "never" if it were reused as an expiry time.
         let seconds = ttl.map(|ttl| ttl.as_secs().max(1));
         let text = seconds.map_or_else(|| "never".to_owned(), |seconds| seconds.to_string());
         self.print(text, || [lines::name(key), ("ttl", seconds.into())])
@@ -166,7 +170,8 @@ impl Executor<'_, '_> {
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
             return Ok(SAID_NO);
         };
-        // These commands have the item size in every database, although a transaction could store more.
+        // Apply the item size limit in every database, even though a transaction could store a
+        // larger value.
         if self.database.chosen.is_some_and(|db| db != 0)
             && value.len() > DEFAULT_MAX_VALUE_BYTES
             && let Some(limit) = self.value_limit().await.filter(|limit| value.len() > *limit)
@@ -175,7 +180,7 @@ impl Executor<'_, '_> {
         }
         let exptime = self.exptime(with.exptime)?;
         let outcome = match self.database.store(verb, key, with.flags, exptime, &value).await {
-            // Outside database 0, it is a transaction that was refused.
+            // Outside database 0, an oversized value shows up as a rejected transaction.
             Err(Stop::Store(Error::ClientError(why))) => {
                 return Err(Stop::Store(match self.value_limit().await {
                     Some(limit) if value.len() > limit => {
@@ -205,8 +210,8 @@ impl Executor<'_, '_> {
         }
     }
 
-    /// The value from the command line, a file, or standard input. `None` if a stream is too long:
-    /// its size is not known, as it may never end.
+    /// Reads the value from the command line, a file or standard input. Returns `None` if a stream
+    /// exceeds the limit; its size is then unknown, because it may never end.
     pub(super) fn read_value(
         &mut self,
         typed: Option<&OsString>,
@@ -230,7 +235,7 @@ impl Executor<'_, '_> {
         Ok((value.len() <= limit).then_some(value))
     }
 
-    /// Prints one result: the text, or with `--json` an object with these members.
+    /// Prints one result as `text`, or with `--json` as an object with these members.
     pub(super) fn print<const N: usize>(
         &mut self,
         text: impl Display,
@@ -247,7 +252,7 @@ impl Executor<'_, '_> {
         Ok(DONE)
     }
 
-    /// Prints the outcome for `key`. Without `--json`, refusals go to standard error.
+    /// Prints the outcome for `key`. Without `--json`, negative outcomes go to standard error.
     fn say(
         &mut self,
         key: &[u8],

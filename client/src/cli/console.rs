@@ -2,22 +2,23 @@
 
 use std::io::{self, BufRead, Write};
 
-/// The input and output of the command.
+/// The standard streams that the `client` command uses.
 pub struct Console<'a> {
-    /// Standard input: values given as `-`, and the lines of the shell.
+    /// Standard input, which supplies values given as `-` and the shell's lines.
     pub stdin: &'a mut dyn BufRead,
-    /// Results.
+    /// Standard output, which receives results.
     pub stdout: &'a mut dyn Write,
-    /// Messages and errors.
+    /// Standard error, which receives messages and errors.
     pub stderr: &'a mut dyn Write,
-    /// Whether standard input is a terminal. Only then does the shell show a prompt.
+    /// Whether standard input is a terminal. The shell shows a prompt only if it is.
     pub interactive: bool,
-    /// Whether the command has its own process. It then handles signals, may end when its
-    /// output pipe is closed, and escapes control characters if its output is a terminal.
+    /// Whether the command runs as its own process. If so, it handles signals, may exit when its
+    /// output pipe is closed, and escapes control characters when writing to a terminal.
     pub is_process: bool,
 }
 
-/// Standard error. A message that cannot be written is dropped, so it never decides a result.
+/// A wrapper for standard error that ignores write errors, so that a failed message never changes a
+/// command's result.
 pub(super) struct Messages<'a>(pub(super) &'a mut dyn Write);
 
 impl Write for Messages<'_> {
@@ -33,7 +34,7 @@ impl Write for Messages<'_> {
 }
 
 impl Console<'_> {
-    /// Prints what the user may not expect of the input.
+    /// Prints a warning about input that may not mean what the user expects.
     pub(super) fn warn(&mut self, warning: Option<&str>) -> std::io::Result<()> {
         warning.map_or(Ok(()), |warning| writeln!(self.stderr, "Warning: {warning}"))
     }

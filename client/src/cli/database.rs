@@ -1,8 +1,9 @@
-//! The verbs of `client` for items of any type, database and key.
+//! Implements the `client` commands for items of any type, in any database and under any key.
 //!
-//! memcached's commands work at every server, but see only the strings of database 0 whose keys fit
-//! into a line. So a verb tries its memcached command first, if that can name the key. After a
-//! miss, it asks whether the key has a collection. All other items are reached by transactions.
+//! memcached commands work with every server, but they only see strings in database 0 whose keys
+//! fit in a text protocol line. Each command therefore tries its memcached equivalent first if the
+//! key allows it. After a miss, it checks whether the key holds a collection. All other items are
+//! accessed through transactions.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -26,21 +27,22 @@ use tokio::time::{Instant, sleep};
 use super::exit::Stop;
 use super::text::shown;
 
-/// After this time, a store without transactions is asked again. It may have been upgraded.
+/// The time after which a store without transactions is probed again, in case it has been upgraded.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Most reads are answered sooner, and so take one request.
+/// The time after which a pending read triggers a check for oversized strings. Most reads finish
+/// sooner and so take only one request.
 const SUSPECT_LONG_AFTER: Duration = Duration::from_millis(300);
 
 /// A key with its item.
 pub(super) type Hit = (Vec<u8>, Found);
 
-/// The database that the verbs work in.
+/// The database that the commands operate on.
 pub(super) struct Database {
     pub(super) cluster: Cluster,
-    /// `None` unless the user has chosen one.
+    /// The database number, or `None` if the user has not chosen one.
     pub(super) chosen: Option<u8>,
-    /// Whether the store has transactions, and when it said so.
+    /// Whether the store supports transactions, and when that was determined.
     has_transactions: Cell<Option<(bool, Instant)>>,
 }
 
@@ -53,7 +55,7 @@ impl Database {
         self.chosen.unwrap_or(0)
     }
 
-    /// Reads the items that exist, as one snapshot.
+    /// Reads the items that exist, from a single snapshot.
     pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
         if self.is_plain(keys).await? {
             let values = async {
@@ -76,7 +78,7 @@ impl Database {
         Ok(found(keys, done.results))
     }
 
-    /// Reads the items that exist, and sets when they expire.
+    /// Reads the items that exist and sets their expiry time.
     pub(super) async fn gat(&self, keys: &[Vec<u8>], exptime: i64) -> Result<Vec<Hit>, Stop> {
         let mut hits = Vec::new();
         if self.is_plain(keys).await?
@@ -95,8 +97,8 @@ impl Database {
         Ok(hits)
     }
 
-    /// Whether a `get` that gets no answer asks for a string that it cannot carry. A server closes the
-    /// connection then, as it does in an outage.
+    /// Returns whether a slow `get` includes a string that is too large for its reply. The server
+    /// closes the connection in that case, which looks the same as an outage.
     async fn has_long_string(&self, keys: &[Vec<u8>]) -> bool {
         sleep(SUSPECT_LONG_AFTER).await;
         let lengths = keys.iter().map(|key| Op::command([b"item.get", &key[..], b"0"]));
@@ -109,7 +111,8 @@ impl Database {
             .is_ok_and(|done| done.results.iter().any(is_long))
     }
 
-    /// The answer to a read of memcached. `None` if only a transaction can read so much.
+    /// Converts the result of a memcached read. Returns `None` if the reply is so large that only a
+    /// transaction can return it.
     async fn unless_too_long(
         &self,
         values: Result<Vec<Value>, Error>,
@@ -133,12 +136,12 @@ impl Database {
         value: &[u8],
     ) -> Result<Outcome, Stop> {
         if self.chosen.is_none() && matches!(verb, StoreVerb::Set | StoreVerb::Add) {
-            // Such a key is mostly a mistake, and memcached's clients could not read its item.
+            // Such a key is usually a mistake, and memcached clients could not read the item.
             check_key(key).map_err(|error| {
                 Stop::Usage(format!("{error}. With --db 0, or after `select 0`, any key is taken"))
             })?;
         }
-        // memcached's `add` would take a collection for a missing item, and replace it.
+        // memcached's `add` would treat a collection as missing and overwrite it.
         if self.is_plain(&[key]).await?
             && !(verb == StoreVerb::Add && self.has_transactions().await?)
         {
@@ -173,7 +176,7 @@ impl Database {
         })
     }
 
-    /// Counts as memcached does. `None` if the key is missing.
+    /// Increments or decrements with memcached semantics. Returns `None` if the key is missing.
     pub(super) async fn count(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Stop> {
         if self.is_plain(&[key]).await? {
             let number = match delta {
@@ -196,7 +199,7 @@ impl Database {
         Ok(self.rewrite(key, count).await?.and_then(|new| unsigned(&new)))
     }
 
-    /// Returns whether the key existed.
+    /// Deletes `key` and returns whether it existed.
     pub(super) async fn delete(&self, key: &[u8]) -> Result<bool, Stop> {
         if self.is_plain(&[key]).await? {
             let existed = self.cluster.delete(key).await?;
@@ -207,7 +210,7 @@ impl Database {
         Ok(self.one(Op::delete(key)).await? == Output::Existed(true))
     }
 
-    /// Returns whether the key exists.
+    /// Sets the expiry time of `key` and returns whether the key exists.
     pub(super) async fn touch(&self, key: &[u8], exptime: i64) -> Result<bool, Stop> {
         if self.is_plain(&[key]).await? {
             let exists = self.cluster.touch(key, exptime).await?;
@@ -218,7 +221,7 @@ impl Database {
         Ok(self.one(Op::touch(key, expiry(exptime))).await? == Output::Existed(true))
     }
 
-    /// As [`Cluster::ttl`].
+    /// Like [`Cluster::ttl`], but for items of any type.
     pub(super) async fn ttl(&self, key: &[u8]) -> Result<Option<Option<Duration>>, Stop> {
         if self.is_plain(&[key]).await? {
             let ttl = self.cluster.ttl(key).await?;
@@ -226,12 +229,12 @@ impl Database {
                 return Ok(ttl);
             }
         }
-        // -2 stands for a missing key, and -1 for never.
+        // `PTTL` returns -2 for a missing key and -1 for a key that never expires.
         let ms = self.one(Op::command([b"pttl", key])).await?.number().filter(|ms| *ms != -2);
         Ok(ms.map(|ms| ms.try_into().ok().map(Duration::from_millis)))
     }
 
-    /// Whether one of the keys has an item that is no string.
+    /// Returns whether any of the keys holds an item that is not a string.
     pub(super) async fn has_collection(&self, keys: &[impl AsRef<[u8]>]) -> Result<bool, Stop> {
         if keys.is_empty() || !self.has_transactions().await? {
             return Ok(false);
@@ -244,8 +247,9 @@ impl Database {
         Ok(self.run(self.begin().then(types)).await?.results.iter().any(is_collection))
     }
 
-    /// Whether memcached's commands are to be tried for these keys. Where there is nothing else,
-    /// they also refuse the keys that they cannot name.
+    /// Returns whether to try memcached commands for these keys. In database 0 of a store without
+    /// transactions, they are used even for keys that they cannot carry, and then report the
+    /// invalid key.
     pub(super) async fn is_plain(&self, keys: &[impl AsRef<[u8]>]) -> Result<bool, Stop> {
         if let Some(why) = keys.iter().find_map(|key| flaw_of_key(key.as_ref())) {
             return Err(Stop::Usage(why));
@@ -254,7 +258,8 @@ impl Database {
         Ok(self.number() == 0 && (fit || !self.has_transactions().await?))
     }
 
-    /// Without them, a store has only the items that memcached's commands see.
+    /// Returns whether the store supports transactions. If it does not, it holds only items that
+    /// memcached commands can see.
     pub(super) async fn has_transactions(&self) -> Result<bool, Stop> {
         let known = self.has_transactions.get();
         if let Some((has, _)) = known.filter(|(has, at)| *has || at.elapsed() < ASK_AGAIN_AFTER) {
@@ -278,7 +283,7 @@ impl Database {
         Ok(has)
     }
 
-    /// An empty transaction in this database.
+    /// Returns an empty transaction in this database.
     pub(super) fn begin(&self) -> Transaction {
         Transaction::in_database(self.number())
     }
@@ -292,8 +297,8 @@ impl Database {
         Ok(output.ok_or_else(TransactionError::misfit)?)
     }
 
-    /// Gives a string the value that `change` makes of it. Its flags and expiry stay. Returns the
-    /// new value, or `None` if the key is missing.
+    /// Atomically replaces a string with the result of `change`, keeping its flags and expiry.
+    /// Returns the new value, or `None` if the key is missing.
     async fn rewrite(
         &self,
         key: &[u8],
@@ -304,7 +309,8 @@ impl Database {
         while let Some(old) = read.item() {
             let value = change(old.value().ok_or_else(|| no_string(key, &old.content))?)?;
             let write = match old.flags {
-                // A `touch` since the read has kept the token. Only this form sees its expiry.
+                // A `touch` since the read would not have changed the token. Only `KEEPTTL`
+                // preserves the expiry that it set.
                 0 => Op::command([b"set", key, &value, b"keepttl"]),
                 flags => {
                     Op::set_with(key, &value, flags, old.expires.map_or(Expiry::Never, Expiry::At))
@@ -324,7 +330,7 @@ impl Database {
     }
 }
 
-/// What an expiry time of the text protocol means.
+/// Converts an expiry time from the text protocol's format.
 pub(super) fn expiry(exptime: i64) -> Expiry {
     let seconds = Duration::from_secs(exptime.unsigned_abs());
     match exptime {
@@ -335,7 +341,7 @@ pub(super) fn expiry(exptime: i64) -> Expiry {
     }
 }
 
-/// The error for a collection where only a string will do.
+/// Returns the error for finding a collection where a string is required.
 pub(super) fn no_string(key: &[u8], content: &Content) -> Stop {
     refusal(format!("`{}` is a {}, not a string", shown(key), content.type_name()))
 }
@@ -344,13 +350,14 @@ pub(super) fn refusal(why: impl Into<String>) -> Stop {
     Error::ClientError(why.into()).into()
 }
 
-/// The keys without a hit.
+/// Returns the keys that have no hit.
 pub(super) fn missing<'k>(keys: &'k [Vec<u8>], hits: &[Hit]) -> Vec<&'k [u8]> {
     let found: HashSet<_> = hits.iter().map(|(key, _)| key).collect();
     keys.iter().filter(|key| !found.contains(key)).map(Vec::as_slice).collect()
 }
 
-/// A proxy such as twemproxy closes the connection at a command that it does not know.
+/// Returns whether the peer closed the connection, as a proxy such as twemproxy does when it
+/// receives an unknown command.
 fn has_hung_up(tried: &Tried) -> bool {
     tried.said.contains("closed the connection") || tried.said.contains("connection lost")
 }
@@ -362,7 +369,7 @@ fn hits_of(values: Vec<Value>) -> Vec<Hit> {
     values.into_iter().map(hit).collect()
 }
 
-/// The hits among the results of a `get` for each key.
+/// Extracts the hits from the results of one `get` per key.
 fn found(keys: &[impl AsRef<[u8]>], results: Vec<Output>) -> Vec<Hit> {
     let hits = keys.iter().zip(results).filter_map(|(key, output)| match output {
         Output::Item(item) => Some((key.as_ref().to_vec(), item?)),

@@ -1,4 +1,4 @@
-//! How the command ends: its exit codes, and the reasons to end early.
+//! Exit codes, and the errors that end a command early.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -10,26 +10,26 @@ use client_core::error::Error;
 
 use super::console::Console;
 
-/// Done.
+/// The command succeeded.
 pub(crate) const DONE: u8 = 0;
-/// The store has refused: not found, not stored.
+/// The store gave a negative reply, such as "not found" or "not stored".
 pub(crate) const SAID_NO: u8 = 1;
-/// The command line is wrong, or a file that it uses cannot be read or written.
+/// The command line is invalid, or a file that it names cannot be read or written.
 pub(crate) const USAGE: u8 = 2;
 /// The store cannot be reached, or the outcome of a write is unknown.
 pub(crate) const UNREACHABLE: u8 = 3;
-/// Exit codes of shells for a command that cannot be run, or that does not exist.
+/// The exit codes that shells use for a command that cannot be run and for one that does not exist.
 pub(crate) const NOT_RUN: u8 = 126;
 pub(crate) const NOT_THERE: u8 = 127;
 
 /// The reason why a command ends early.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The arguments are wrong.
+    /// The arguments are invalid.
     Usage(String),
-    /// An error of the store.
+    /// A request to the store failed.
     Store(Error),
-    /// An error of standard input, standard output or a file.
+    /// I/O on standard input, standard output or a file failed.
     Io(io::Error),
 }
 
@@ -51,7 +51,7 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// The exit code for an error.
+/// Returns the exit code for an error.
 pub(crate) fn exit_code(error: &Error) -> u8 {
     match error {
         Error::InvalidKey { .. } => USAGE,
@@ -60,18 +60,18 @@ pub(crate) fn exit_code(error: &Error) -> u8 {
     }
 }
 
-/// The exit code of a shell for a process that this signal has ended.
+/// Returns the exit code that a shell reports for a process terminated by this signal.
 pub(super) fn by_signal(number: i32) -> u8 {
     128 + number as u8
 }
 
-/// The exit code that passes on how a command has ended.
+/// Returns the exit code that propagates a child command's exit status.
 pub(super) fn code_of_command(status: ExitStatus) -> u8 {
     let by_signal = status.signal().map(by_signal);
     by_signal.unwrap_or_else(|| status.code().unwrap_or_default() as u8)
 }
 
-/// Prints the help, or what is wrong with the command line. Returns the exit code.
+/// Prints the help text or the usage error, and returns the exit code.
 pub(super) fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
     if error.use_stderr() {
         let _ = write!(console.stderr, "{}", without_passwords(&error.to_string()));

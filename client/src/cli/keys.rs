@@ -1,4 +1,4 @@
-//! Requests for many keys: `list`, `delete --prefix` and `flush`.
+//! Commands that operate on many keys: `list`, `delete --prefix` and `flush`.
 
 use base::input::prefix_warning;
 use bytes::Bytes;
@@ -14,15 +14,16 @@ use super::request::{FlushArgs, ListArgs, bytes};
 use super::text::shown;
 use crate::transfer::lines;
 
-/// Most keys that one transaction deletes. So many of the longest keys fit into it in any release.
+/// The maximum number of keys deleted in one transaction. This many keys of the maximum length fit
+/// in a transaction in every release.
 const DELETED_AT_ONCE: usize = 500;
 
-/// The keys with a prefix, page by page, in byte order.
+/// A paged listing of the keys with a prefix, in byte order.
 struct Keys<'a> {
     prefix: &'a [u8],
-    /// Whether the store has only what memcached's commands see.
+    /// Whether the store holds only items that memcached commands can see.
     is_plain: bool,
-    /// The cursor of `ml`, or else the last key.
+    /// The `ml` cursor if `is_plain` is set, and the last key listed otherwise.
     after: Option<Vec<u8>>,
     has_ended: bool,
 }
@@ -78,7 +79,7 @@ impl Executor<'_, '_> {
         Ok(SAID_NO)
     }
 
-    /// Deletes all keys that begin with `prefix`. Only `mx` does that in one step.
+    /// Deletes all keys that begin with `prefix`. The deletion is atomic only if `mx` can be used.
     pub(super) async fn delete_prefix(&mut self, prefix: &[u8]) -> Result<u8, Stop> {
         self.console.warn(prefix_warning(prefix))?;
         let database = &self.database;
@@ -98,7 +99,7 @@ impl Executor<'_, '_> {
         self.print("Deleted", || [("outcome", "deleted".into())])
     }
 
-    /// Deletes all keys of the database. Asks for confirmation at a terminal.
+    /// Deletes all keys in the database, asking for confirmation if run from a terminal.
     pub(super) async fn flush(&mut self, args: &FlushArgs) -> Result<u8, Stop> {
         let db = self.database.number();
         if self.console.interactive && !args.yes {

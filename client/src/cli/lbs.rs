@@ -1,28 +1,31 @@
-//! How `client` and `store` find out which load balancers to ask.
+//! Determines which load balancers the `client` and `store` commands contact.
 //!
-//! A load balancer is named by its address for clients, `HOST:PORT`, or `HOST` alone if it
-//! serves them at port 5002. The options `--lb` and the variable `STORE_LB` hold one or several,
-//! separated by commas or blanks. Each may be a `redis://` URL.
+//! A load balancer is specified by its client address, `HOST:PORT`, or by `HOST` alone if it uses
+//! port 5002. The `--lb` option and the `STORE_LB` variable hold one or more addresses, separated
+//! by commas or spaces. Each address may also be a `redis://` URL.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use base::input::{self, Address, RedisUrl};
 use clap::Args;
 
-/// Where a load balancer listens for clients, unless told otherwise.
+/// The default port on which a load balancer listens for clients.
 pub const CLIENT_PORT: u16 = 5002;
 
-/// The load balancer to ask if none is named.
+/// The load balancer to use if none is specified.
 pub const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), CLIENT_PORT);
 
-/// The environment variable with the load balancers to ask if the command line names none.
+/// The environment variable that lists the load balancers to use if the command line specifies
+/// none.
 pub const VARIABLE: &str = "STORE_LB";
 
-/// The addresses of a host named `HOST:PORT`, or `HOST`, which stands for `HOST:default_port`.
-/// Of a `redis://` URL, it takes only host and port: see [`read_for`](crate::AccessArgs::read_for).
+/// Resolves `HOST:PORT`, or `HOST` with `default_port`, to socket addresses.
+///
+/// Only the host and port of a `redis://` URL are used. [`read_for`](crate::AccessArgs::read_for)
+/// handles its login and TLS.
 ///
 /// # Errors
-/// The name is malformed, or has no address.
+/// Fails if the name is malformed or does not resolve.
 pub fn resolve(name: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
     let found = Address::for_clients(name).and_then(|address| address.resolve(default_port));
     if RedisUrl::is_meant(name) {
@@ -31,9 +34,10 @@ pub fn resolve(name: &str, default_port: u16) -> Result<Vec<SocketAddr>, String>
     found.map_err(|why| format!("{why}; write it like 192.168.1.10:{default_port}"))
 }
 
-/// The addresses of each host in `lists`, which must name at least one.
+/// Resolves each host in `lists`, which must contain at least one.
 pub(crate) fn resolve_each(lists: &[String], port: u16) -> Result<Vec<Vec<SocketAddr>>, String> {
-    // The command line was split at all commas, also at those of a password.
+    // The command line was split at every comma, including any inside a password, so rejoin it
+    // first.
     let all = lists.join(",");
     let mut names: Vec<_> = input::list(&all).collect();
     if names.is_empty() {
@@ -42,17 +46,17 @@ pub(crate) fn resolve_each(lists: &[String], port: u16) -> Result<Vec<Vec<Socket
     names.into_iter().map(|name| resolve(name, port)).collect()
 }
 
-/// The options that name load balancers.
+/// The command-line options that specify load balancers.
 #[derive(Args, Clone, Default, Debug)]
 pub struct LbNames {
-    /// Load balancers to ask, e.g. `a:5002,b` [default: those of the variable STORE_LB, or
+    /// Load balancers to contact, e.g. `a:5002,b` [default: those of the variable STORE_LB, or
     /// 127.0.0.1:5002]
     #[arg(long, global = true, value_delimiter = ',', value_name = "HOST[:PORT]")]
     lb: Vec<String>,
-    /// Another form of `--lb`, for one load balancer
+    /// Alternative to `--lb` for a single load balancer
     #[arg(long, global = true, hide = true, conflicts_with = "lb")]
     lbip: Option<String>,
-    /// Its port for clients
+    /// Client port of the load balancer given by `--lbip`
     #[arg(long, global = true, hide = true, conflicts_with = "lb")]
     lbport: Option<u16>,
 }
@@ -64,10 +68,10 @@ impl From<SocketAddr> for LbNames {
 }
 
 impl LbNames {
-    /// The load balancers on the command line, or `None`.
+    /// Resolves the load balancers given on the command line. Returns `None` if there are none.
     ///
     /// # Errors
-    /// As [`resolve`], with the option.
+    /// Fails like [`resolve`], with the option's name added to the message.
     pub fn addresses(&self) -> Result<Option<Vec<SocketAddr>>, String> {
         if !self.lb.is_empty() {
             let named = resolve_each(&self.lb, CLIENT_PORT);
@@ -81,7 +85,7 @@ impl LbNames {
         named.map(Some).map_err(|error| format!("--lbip {error}"))
     }
 
-    /// The value of `--lb` that names the same.
+    /// Returns the equivalent value of `--lb`, or `None` if no load balancer was given.
     pub fn typed(&self) -> Option<String> {
         match (&self.lbip, self.lbport) {
             (None, None) if self.lb.is_empty() => None,
@@ -96,24 +100,25 @@ impl LbNames {
     }
 }
 
-/// The load balancers as they were typed: on the command line, or else in the variable `STORE_LB`.
+/// Returns the load balancers as the user entered them, either on the command line or, failing
+/// that, in `STORE_LB`.
 pub fn typed_names(names: &LbNames) -> Vec<String> {
     let typed = names.typed().or_else(|| std::env::var(VARIABLE).ok());
     typed.iter().flat_map(|typed| input::list(typed)).map(str::to_owned).collect()
 }
 
-/// The load balancers in the variable `STORE_LB`. `None` if it is not set or empty.
+/// Resolves the load balancers in `STORE_LB`. Returns `None` if the variable is unset or empty.
 ///
 /// # Errors
-/// As [`resolve`], with the variable's name.
+/// Fails like [`resolve`], with the variable's name added to the message.
 pub fn of_environment() -> Result<Option<Vec<SocketAddr>>, String> {
     Ok(each_of_environment()?.map(|each| each.concat()))
 }
 
-/// Like [`of_environment`], with a list of addresses for each load balancer.
+/// Like [`of_environment`], but returns a separate list of addresses for each load balancer.
 ///
 /// # Errors
-/// As [`of_environment`].
+/// Fails for the same reasons as [`of_environment`].
 pub fn each_of_environment() -> Result<Option<Vec<Vec<SocketAddr>>>, String> {
     let value = std::env::var(VARIABLE).unwrap_or_default();
     if value.trim().is_empty() {
@@ -122,15 +127,17 @@ pub fn each_of_environment() -> Result<Option<Vec<Vec<SocketAddr>>>, String> {
     resolve_each(&[value], CLIENT_PORT).map(Some).map_err(|error| format!("{VARIABLE}: {error}"))
 }
 
-/// The load balancer to ask if none is named: [`DEFAULT`], or in our image the one of the container.
+/// Returns the load balancer to use if none is specified. This is [`DEFAULT`] or, in this project's
+/// container image, the container's own load balancer.
 pub fn local() -> SocketAddr {
     find(false).unwrap_or(DEFAULT)
 }
 
-/// Like [`local`], but a command that `may_guess` also takes the only host that runs on this machine.
+/// Like [`local`], but if `may_guess` is set and exactly one host is running on this machine, uses
+/// that host.
 ///
 /// # Errors
-/// The command must not choose among the running hosts. The error lists them.
+/// Fails if the command is not allowed to choose among the running hosts. The error lists them.
 pub fn find(may_guess: bool) -> Result<SocketAddr, String> {
     #[cfg(target_os = "linux")]
     if let Some(host) = base::os::local_hosts::choose(DEFAULT, may_guess)? {
@@ -139,7 +146,7 @@ pub fn find(may_guess: bool) -> Result<SocketAddr, String> {
     Ok(DEFAULT)
 }
 
-/// Whether `client` asks exactly this load balancer without any option.
+/// Returns whether `client` would use exactly this load balancer if it were run without options.
 pub fn is_asked_anyway(address: SocketAddr) -> bool {
     match of_environment() {
         Ok(named) => named.unwrap_or_else(|| vec![local()]) == [address],

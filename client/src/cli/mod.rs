@@ -1,5 +1,5 @@
-//! The command `client`, from arguments to exit code. It can run within another process, such as a
-//! test.
+//! The `client` command, from argument parsing to the exit code. It can also run inside another
+//! process, such as a test.
 
 mod aliases;
 mod args;
@@ -42,14 +42,16 @@ use values::double_dashes;
 
 pub use console::Console;
 
-/// The commands and options of `client`, for its completions and manual pages.
+/// Returns the clap definition of `client`, for generating shell completions and manual pages.
 #[must_use]
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `client` with `arguments`, of which the first is the name of the command. Returns the exit
-/// code: 0 done, 1 refused, 2 wrong command line, 3 unreachable or outcome unknown.
+/// Runs `client` with `arguments`, the first of which is the program name.
+///
+/// Returns the exit code: 0 on success, 1 if the store refused the request, 2 for an invalid
+/// command line, and 3 if the store is unreachable or the outcome is unknown.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
     let mut arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {

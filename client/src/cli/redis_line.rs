@@ -1,7 +1,8 @@
-//! Redis's commands on the command line: `client lpush jobs mail` is `client redis -- lpush jobs mail`.
+//! Recognizes Redis commands on the command line, so that `client lpush jobs mail` means `client
+//! redis -- lpush jobs mail`.
 //!
-//! The client's own verbs are in lower case, and keep their meaning. Only `set` with Redis's options
-//! after its value is Redis's, too.
+//! The client's own commands are lower case and keep their meaning. The only exception is a `set`
+//! with Redis options after its value, which is treated as the Redis command.
 
 use std::ffi::OsString;
 
@@ -11,8 +12,9 @@ use super::args::Arguments;
 use super::shell::line::has_set_options;
 use super::shell::redis::is_command;
 
-/// The line with `redis --` before the command, if that is Redis's. The client's options move to the
-/// front. Other words with a single dash, such as `-inf`, are Redis's.
+/// Inserts `redis --` before the command if it is a Redis command, and returns `None` otherwise.
+/// The client's own options are moved to the front. Other arguments with a single dash, such as
+/// `-inf`, belong to the Redis command.
 pub(super) fn reword(words: &[OsString]) -> Option<Vec<OsString>> {
     let client = Arguments::command();
     let takes_value = |word: &[u8]| {

@@ -1,4 +1,4 @@
-//! Arguments of the commands that send one request, on the command line and in `client shell`.
+//! The arguments of the single-request commands, both on the command line and in `client shell`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -10,48 +10,50 @@ use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Request {
-    /// Print `key value` for each key that exists; of a collection, its type, size and elements
+    /// Print `key value` for each key that exists; for a collection, print its type, size and
+    /// elements
     Get(GetArgs),
-    /// Print `key token value` for each key that exists; `cas` takes the token
+    /// Print `key token value` for each key that exists; pass the token to `cas`
     Gets(GetArgs),
-    /// Print `key value` as `get` does, and change when the keys expire
+    /// Print `key value` like `get`, and set a new expiry time for the keys
     Gat(GatArgs),
     /// Store a value
     Set(StoreArgs),
-    /// Store a value if the key is absent
+    /// Store a value only if the key does not exist
     Add(StoreArgs),
-    /// Store a value if the key is present
+    /// Store a value only if the key already exists
     Replace(StoreArgs),
     /// Append to an existing value
     Append(StoreArgs),
     /// Prepend to an existing value
     Prepend(StoreArgs),
-    /// Store a value if the key was not changed since `gets` printed TOKEN
+    /// Store a value only if the key has not changed since `gets` printed TOKEN
     Cas(CasArgs),
     /// Delete a key, or all keys with a prefix
     Delete(DeleteArgs),
-    /// Print the keys of one database, of all types, or those with a prefix
+    /// List the keys of all types in one database, optionally only those with a prefix
     List(ListArgs),
-    /// Delete all keys of one database; the other databases stay
+    /// Delete all keys in one database, leaving the other databases unchanged
     Flush(FlushArgs),
-    /// Change when a key expires
+    /// Set a new expiry time for a key
     Touch(TouchArgs),
-    /// Print the seconds until a key expires, or `never`
+    /// Print the number of seconds until a key expires, or `never`
     Ttl {
-        /// Key
+        /// Key to inspect
         key: OsString,
     },
-    /// Add to a number and print the sum
+    /// Increment a number and print the result
     Incr(NumberArgs),
-    /// Subtract from a number and print the difference, at least 0
+    /// Decrement a number, stopping at 0, and print the result
     Decr(NumberArgs),
-    /// Print counters; `stats raft` prints only those of replication
+    /// Print the server's statistics; `stats raft` prints only those about replication
     Stats(StatsArgs),
     /// Print the version of the server
     Version,
-    /// Read a key, and print which server answered and how fast
+    /// Read a key, and print which server replied and how long it took
     Ping {
-        /// Any key that the user may read; it need not exist [default: ping, if the user may]
+        /// Any key that the user is permitted to read; it need not exist [default: ping, if the
+        /// user may]
         key: Option<OsString>,
     },
 }
@@ -84,23 +86,24 @@ impl Request {
 
 #[derive(Args, Debug)]
 pub(crate) struct GetArgs {
-    /// Keys
+    /// Keys to read
     #[arg(value_name = "KEY", required_unless_present = "keys_option")]
     keys: Vec<OsString>,
-    /// The same as KEY...
+    /// Alternative to the positional KEY arguments
     #[arg(long = "keys", alias = "key", id = "keys_option", value_name = "KEY", num_args = 1..)]
     keys_option: Vec<OsString>,
     #[command(flatten)]
     pub(super) style: Style,
 }
 
-/// How values are printed.
+/// Options for how values are printed.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Style {
-    /// Do not escape values that are not plain text. A terminal still gets no control characters
+    /// Do not escape values that are not plain text. Control characters are still escaped on a
+    /// terminal
     #[arg(long)]
     pub(super) raw: bool,
-    /// Print only the value, byte for byte; needs exactly one key
+    /// Print only the value, byte for byte; requires exactly one key
     #[arg(long)]
     pub(super) value_only: bool,
 }
@@ -116,7 +119,7 @@ pub(crate) struct GatArgs {
     #[arg(value_parser = Expiry::parse, help = expiry::HELP)]
     #[arg(value_name = "TIME", allow_negative_numbers = true)]
     pub(super) exptime: Expiry,
-    /// Keys
+    /// Keys to read
     #[arg(value_name = "KEY", required = true)]
     pub(super) keys: Vec<OsString>,
     #[command(flatten)]
@@ -129,7 +132,7 @@ pub(crate) struct ValueArgs {
     /// Read the value from FILE, byte for byte
     #[arg(long, value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
-    /// A number to store with the value
+    /// Number to store alongside the value
     #[arg(long, default_value_t = 0)]
     pub(super) flags: u32,
     #[arg(long, default_value = "0", value_parser = Expiry::parse, help = expiry::HELP)]
@@ -139,17 +142,17 @@ pub(crate) struct ValueArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct StoreArgs {
-    /// Key: 1 to 250 bytes without spaces. With --db, any bytes up to 64 KiB
+    /// Key of 1 to 250 bytes without spaces, or with --db any bytes up to 64 KiB
     #[arg(required_unless_present = "key_option", conflicts_with = "key_option")]
     key: Option<OsString>,
-    /// Value; `-` reads it from standard input, with the newline that `echo` adds
+    /// Value to store; `-` reads it from standard input, including any newline that `echo` adds
     #[arg(required_unless_present_any = ["value_option", "file"])]
     #[arg(conflicts_with_all = ["value_option", "file"], allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// The same as KEY
+    /// Alternative to the positional KEY
     #[arg(long = "key", id = "key_option", value_name = "KEY")]
     key_option: Option<OsString>,
-    /// The same as VALUE
+    /// Alternative to the positional VALUE
     #[arg(long = "value", id = "value_option", value_name = "VALUE", allow_hyphen_values = true)]
     value_option: Option<OsString>,
     #[command(flatten)]
@@ -161,7 +164,7 @@ impl StoreArgs {
         self.key_option.as_ref().or(self.key.as_ref()).map(bytes).unwrap_or_default()
     }
 
-    /// The value from the command line.
+    /// Returns the value given on the command line.
     pub(super) fn value(&self) -> Option<&OsString> {
         self.value_option.as_ref().or(self.value.as_ref())
     }
@@ -169,11 +172,11 @@ impl StoreArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct CasArgs {
-    /// Key
+    /// Key to update
     pub(super) key: OsString,
     /// The token that `gets` printed after the key
     pub(super) token: u64,
-    /// Value; `-` reads it from standard input
+    /// Value to store; `-` reads it from standard input
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     #[arg(allow_negative_numbers = true)]
     pub(super) value: Option<OsString>,
@@ -183,14 +186,14 @@ pub(crate) struct CasArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// Key
+    /// Key to delete
     #[arg(required_unless_present_any = ["key_option", "prefix"])]
     #[arg(conflicts_with_all = ["key_option", "prefix"])]
     key: Option<OsString>,
-    /// The same as KEY
+    /// Alternative to the positional KEY
     #[arg(long = "key", id = "key_option", value_name = "KEY", conflicts_with = "prefix")]
     key_option: Option<OsString>,
-    /// Delete all keys that begin with TEXT. In database 0, it is one step if TEXT has no spaces
+    /// Delete all keys that begin with TEXT. In database 0, this is atomic if TEXT has no spaces
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
 }
@@ -207,7 +210,7 @@ impl DeleteArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct TouchArgs {
-    /// Key
+    /// Key to update
     pub(super) key: OsString,
     #[arg(value_parser = Expiry::parse, help = expiry::HELP)]
     #[arg(value_name = "TIME", allow_negative_numbers = true)]
@@ -216,7 +219,7 @@ pub(crate) struct TouchArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct NumberArgs {
-    /// Key
+    /// Key that holds the number
     pub(super) key: OsString,
     /// Number to add or subtract
     #[arg(default_value_t = 1, value_name = "N")]
@@ -225,7 +228,7 @@ pub(crate) struct NumberArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct StatsArgs {
-    /// Topic, e.g. `raft` or `items`
+    /// Group of statistics, e.g. `raft` or `items`
     pub(super) what: Vec<String>,
     /// Keep printing the counters that change, every second or every TIME
     #[arg(long, value_name = "TIME", value_parser = input::positive_duration)]
@@ -249,7 +252,7 @@ pub(crate) struct FlushArgs {
     pub(super) yes: bool,
 }
 
-/// The bytes of an argument. Keys and values are bytes, not text.
+/// Returns the raw bytes of an argument, because keys and values need not be text.
 pub(crate) fn bytes(argument: &OsString) -> Vec<u8> {
     argument.as_encoded_bytes().to_vec()
 }

@@ -1,4 +1,4 @@
-//! Keys, values and replies, as text and as JSON.
+//! Formats keys, values and replies as text and as JSON.
 
 use std::io::{self, Write};
 
@@ -10,12 +10,12 @@ use serde_json::{Value as Json, json};
 
 use crate::transfer::lines::Line;
 
-/// Whether a terminal can show the value on one line as it is.
+/// Returns whether a terminal can show the value on one line without escaping.
 pub(super) fn is_plain_text(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| !text.chars().any(char::is_control))
 }
 
-/// The bytes as text on one line.
+/// Formats bytes as a single line of text, escaping them if necessary.
 pub(super) fn shown(bytes: &[u8]) -> String {
     match is_plain_text(bytes) {
         true => String::from_utf8_lossy(bytes).into_owned(),
@@ -23,7 +23,7 @@ pub(super) fn shown(bytes: &[u8]) -> String {
     }
 }
 
-/// A value on one line, or else its type.
+/// Formats a value on one line, or its type if the value was not read.
 pub(super) fn content_text(content: &Content) -> String {
     match content {
         Content::String(value) => shown(value),
@@ -35,7 +35,7 @@ pub(super) fn content_text(content: &Content) -> String {
     }
 }
 
-/// An item as in a dump. One that came without its elements has its type in their place.
+/// An item in the dump format. An item that was read without its elements shows its type instead.
 #[derive(Serialize)]
 pub(super) struct ItemLine<'a> {
     #[serde(flatten)]
@@ -61,12 +61,12 @@ impl<'a> ItemLine<'a> {
         ItemLine { line: Line::of_key(key), summary: Some(summary) }
     }
 
-    /// A key without an item.
+    /// Creates a line for a key that has no item.
     pub(super) fn of_key(key: &'a [u8]) -> Self {
         ItemLine { line: Line::of_key(key), summary: None }
     }
 
-    /// The same line with this deadline, in milliseconds since 1970.
+    /// Sets the expiry time, in milliseconds since the Unix epoch.
     pub(super) fn expiring(self, expires_ms: Option<u64>) -> Self {
         ItemLine { line: self.line.expiring(expires_ms), ..self }
     }
@@ -81,7 +81,8 @@ pub(super) fn bytes_json(bytes: &[u8]) -> Json {
     str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Json::from)
 }
 
-/// A map becomes an array of names and values, as in RESP2, because its names may be any bytes.
+/// Converts a reply to JSON. A map becomes a flat array of keys and values, as in RESP2, because
+/// its keys may be arbitrary bytes.
 pub(super) fn reply_json(reply: &Reply) -> Json {
     match reply {
         Reply::Nil => Json::Null,

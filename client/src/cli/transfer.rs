@@ -1,5 +1,5 @@
-//! `client dump` and `client load`. The main thread reads or writes lines; another thread talks to
-//! the store.
+//! The `client dump` and `client load` commands. The main thread reads or writes lines while a
+//! second thread talks to the store.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal};
@@ -31,12 +31,13 @@ pub(super) fn dump(
         true => runtime.block_on(transfer::count(cluster))?,
         false => None,
     };
-    // On a terminal, a progress bar would disturb the printed items.
+    // If the items go to a terminal, a progress bar would garble them.
     let is_drawn = !std::io::stdout().is_terminal();
     let progress = Progress::new("dump", all);
     let (out, batches) = mpsc::channel(WAITING);
     thread::scope(|scope| {
-        // If this function ends with an error, this is dropped, which ends the other thread.
+        // Move the receiver into the scope so that an early return drops it, which stops the other
+        // thread.
         let mut batches = batches;
         let reading = transfer::read_records(cluster, &prefix, out);
         let reading = scope.spawn(move || runtime.block_on(reading));
@@ -74,7 +75,7 @@ pub(super) fn load(
     json: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
-    // JSON takes up to six bytes for one, and smaller elements may share the line.
+    // JSON escaping takes up to six bytes per byte, and smaller elements may share the line.
     let limit = cluster.options().max_value_bytes.saturating_mul(7);
     let (mut file, size);
     let (name, input): (_, &mut dyn BufRead) = match args.file.as_os_str() == "-" {
@@ -130,8 +131,8 @@ fn joined<T>(thread: thread::ScopedJoinHandle<'_, Result<T, Error>>) -> Result<T
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Sends the items in `input`. An error has the number of the invalid line, and the reason. All items
-/// before it are sent.
+/// Parses the items in `input` and sends them to `out`. On failure, returns the number of the
+/// invalid line and the reason; all earlier items have still been sent.
 fn read_lines(
     input: &mut dyn BufRead,
     limit: usize,
@@ -140,7 +141,7 @@ fn read_lines(
 ) -> Result<(), (u64, String)> {
     let mut batch = Batch::new();
     let read = read_into(&mut batch, input, limit, out, progress);
-    // If the receiver is gone, it has failed, and reports the reason.
+    // If the receiver is gone, it has failed and will report the reason itself.
     let _ = out.blocking_send(batch.take());
     read
 }
@@ -176,7 +177,7 @@ fn read_into(
     }
 }
 
-/// Prints the first refused items.
+/// Prints the first few items that were refused.
 fn name_refused(written: &Written, console: &mut Console<'_>) -> std::io::Result<()> {
     for refused in &written.first_refused {
         writeln!(console.stderr, "Error: {refused}")?;
@@ -184,7 +185,7 @@ fn name_refused(written: &Written, console: &mut Console<'_>) -> std::io::Result
     Ok(())
 }
 
-/// Prints the result, and the first refused items.
+/// Prints the summary and the first few items that were refused.
 fn report(written: &Written, json: bool, console: &mut Console<'_>) -> std::io::Result<()> {
     name_refused(written, console)?;
     match json {

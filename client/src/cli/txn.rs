@@ -1,4 +1,5 @@
-//! `client txn`: reads a transaction from the command line or from standard input, and runs it.
+//! The `client txn` command, which reads a transaction from the command line or standard input and
+//! runs it.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, Write};
@@ -23,7 +24,7 @@ use super::shell::line::{self, Line, is_quoted, split_word, with_lower_case_comm
 use super::text::{ItemLine, bytes_json, content_text, reply_json, shown};
 use crate::transfer::lines;
 
-/// Longest line. It has room for the largest value.
+/// The maximum line length, which leaves space for the largest value.
 const MAX_LINE_BYTES: usize = MAX_ITEM_BYTES + 64 * 1024;
 
 #[derive(Args, Debug)]
@@ -44,13 +45,13 @@ Here, `incr` and `decr` count as Redis does: from 0 if the key is missing, and b
 The exit code is 0 if the conditions are met, and 1 if not. If an operation fails, nothing changes,
 the error is printed in place of the results, and the exit code is 1, too.")]
 pub(crate) struct TxnArgs {
-    /// A condition; all of them must be met
+    /// A condition to check; if repeated, all conditions must be met
     #[arg(long = "if", value_name = "CONDITION")]
     conditions: Vec<OsString>,
-    /// An operation that runs if the conditions are met
+    /// An operation to run if all conditions are met
     #[arg(long, value_name = "OPERATION")]
     then: Vec<OsString>,
-    /// An operation that runs if a condition is not met
+    /// An operation to run if any condition is not met
     #[arg(long = "else", value_name = "OPERATION", requires = "conditions")]
     otherwise: Vec<OsString>,
 }
@@ -65,7 +66,7 @@ pub(super) fn run(
     let mut parser = Parser::new(database.number());
     let cluster = database.cluster.clone();
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
-    // Standard input may have the transaction, so its operations get none.
+    // Standard input may carry the transaction, so the operations get an empty input.
     let (none, interactive, is_process) = (&mut std::io::empty(), *interactive, *is_process);
     let console = &mut Console { stdin: none, stdout, stderr, interactive, is_process };
     let executor = &mut Executor { database, console, json, is_shell: true };
@@ -94,7 +95,7 @@ pub(super) fn run(
         writeln!(console.stderr, "the conditions are not met")?;
     }
     match print_results(&done, labels, json, console.stdout) {
-        // The exit code tells which operations have run, also if nobody reads their results.
+        // The exit code must show which branch ran, even if nobody reads the results.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(if done.is_met { DONE } else { SAID_NO }),
     }
@@ -143,7 +144,7 @@ fn unsent(place: &str, why: &str) -> Stop {
     Stop::Usage(format!("{place}: {why}; nothing was sent"))
 }
 
-// The words of `client txn`. Its operations are those of `client shell`.
+// The syntax of `client txn`. Operations are written as in `client shell`.
 //
 // ```text
 // if value alice 100
@@ -171,13 +172,14 @@ enum Branch {
     Else,
 }
 
-/// Collects a transaction. An error says what is wrong with the last text.
+/// Builds a transaction piece by piece. Each error describes the problem with the text that was
+/// just added.
 struct Parser {
     transaction: Transaction,
     /// How to print the results of each [`Branch`].
     labels: [Vec<Label>; 2],
     has_conditions: bool,
-    /// The branch of the next line. `None` before the first operation.
+    /// The branch that the next line belongs to, or `None` before the first operation.
     branch: Option<Branch>,
     shell: clap::Command,
 }
@@ -194,7 +196,7 @@ impl Parser {
         }
     }
 
-    /// Adds a line without blanks at its ends.
+    /// Adds a trimmed line of input.
     fn line(&mut self, line: &[u8], executor: &mut Executor<'_, '_>) -> Result<(), String> {
         let (word, rest) = split_word(line);
         let (branch, operation) = match (&word.to_ascii_lowercase()[..], self.branch) {
@@ -262,7 +264,7 @@ impl Parser {
         })
     }
 
-    /// The transaction, and how to print the results of each [`Branch`].
+    /// Returns the transaction and the labels for printing the results of each [`Branch`].
     fn finish(self) -> Result<(Transaction, [Vec<Label>; 2]), Stop> {
         if !self.has_conditions && self.labels.iter().all(Vec::is_empty) {
             let why = "the transaction is empty: give --if, --then and --else, or lines on \
@@ -272,7 +274,8 @@ impl Parser {
         Ok((self.transaction, self.labels))
     }
 
-    /// Checks the limits after each addition, so endless input ends.
+    /// Extends the transaction and checks its limits immediately, so that endless input is
+    /// eventually rejected.
     fn add(&mut self, add: impl FnOnce(Transaction) -> Transaction) -> Result<(), String> {
         self.transaction = add(std::mem::take(&mut self.transaction));
         self.transaction.check().map_err(|error| error.to_string())
@@ -282,7 +285,7 @@ impl Parser {
         let matches = self.shell.try_get_matches_from_mut(words(text));
         let line = matches.and_then(|matches| Line::from_arg_matches(&matches));
         line.map(|line| line.request).map_err(|error| {
-            // The first paragraph has the fault. The usage follows it.
+            // Keep only the first paragraph, which describes the problem. The rest is usage text.
             let text = error.to_string();
             let fault = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
             fault.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -342,8 +345,8 @@ fn warn(executor: &mut Executor<'_, '_>, warning: Option<&str>) -> Result<(), St
     executor.console.warn(warning).map_err(|error| error.to_string())
 }
 
-/// The words of a Redis command, as in the shell. But scripts rely on [`words_without_escapes`], so
-/// that reading wins where it is possible.
+/// Splits a Redis command into arguments as the shell does, except that [`words_without_escapes`]
+/// takes precedence whenever it succeeds, because scripts rely on it.
 fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
     let in_shell = line::quoted_words(text);
     let Some(words) = words_without_escapes(text) else { return Ok(in_shell?) };
@@ -351,7 +354,8 @@ fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u
     Ok(words.into_iter().map(<[u8]>::to_vec).collect())
 }
 
-/// A word in single or double quotes may have blanks, or be empty. `None` if the quotes do not fit.
+/// Splits arguments without interpreting escapes. An argument in single or double quotes may
+/// contain spaces or be empty. Returns `None` if the quotes are malformed.
 fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
     let mut words = Vec::new();
     while let [first, inner @ ..] = text {
@@ -372,10 +376,10 @@ fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
     Some(words)
 }
 
-// Prints the results of `client txn`: a line for each, as its command alone prints it, or one JSON
-// object for all.
+// Printing the results of `client txn`. Each result gets one line, in the same format as the
+// standalone command. With `--json`, all results form one object.
 
-/// The commands whose results are printed in different ways.
+/// The kinds of operations whose results are printed differently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verb {
     Get,
@@ -423,7 +427,7 @@ fn print_results(done: &Done, labels: &[Label], json: bool, out: &mut dyn Write)
     writeln!(out, "{}", serde_json::to_string(&all)?)
 }
 
-/// A result as text, and as JSON.
+/// Formats a result both as text and as JSON.
 fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, One<'a>) {
     let with_key = |member: &str, value: Json| {
         let (name, key) = lines::name(key);
@@ -464,7 +468,7 @@ fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, 
     }
 }
 
-/// At least 1: as an expiry time, 0 would be never.
+/// Returns the seconds until `at`, but at least 1, because 0 would mean "never" as an expiry time.
 fn seconds_until(at: SystemTime) -> u64 {
     at.duration_since(SystemTime::now()).map_or(0, |left| left.as_secs()).max(1)
 }

@@ -1,21 +1,21 @@
-//! Parses option values, for `client` and `store`.
+//! Option parsing shared by the `client` and `store` commands.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use base::input;
 
-/// Parses a time such as `500ms`, `5s`, `1.5m`, `2h` or `1d`. A day has 24 hours. Only 0 needs no
-/// unit.
+/// Parses a duration such as `500ms`, `5s`, `1.5m`, `2h` or `1d`, where a day is 24 hours. Every
+/// value except 0 needs a unit.
 ///
 /// # Errors
-/// The text is not a time, or is longer than a year.
+/// Fails if the text is not a duration or exceeds one year.
 pub fn duration(text: &str) -> Result<Duration, String> {
     input::duration(text)
 }
 
-/// Turns `-lbip` into `--lbip`, for the options that may have a single dash, in upper or lower
-/// case. Words after `--` do not change.
+/// Rewrites the `known` options to their double-dash form, for example `-lbip` to `--lbip`,
+/// ignoring case. Arguments after `--` are left unchanged.
 pub fn double_dashes(known: &[&str], words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut is_literal = false;
     let words = words.into_iter().map(|word| {

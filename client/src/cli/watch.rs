@@ -1,4 +1,5 @@
-//! `client watch`: prints the changes of a prefix, or runs a command for each.
+//! The `client watch` command, which prints the changes under a prefix or runs a command for each
+//! change.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -24,7 +25,7 @@ use super::text::{ItemLine, content_text, shown};
 enum End {
     Watch(WatchError),
     Output(io::Error),
-    /// With the description of the event.
+    /// The command failed while handling the described event.
     Command(Failed, String),
 }
 
@@ -60,9 +61,10 @@ struct Watcher<'a, 'c> {
     args: &'a WatchArgs,
     json: bool,
     console: &'a mut Console<'c>,
-    /// The newest id that the user knows.
+    /// The latest id that the user has been given.
     printed: Option<EventId>,
-    /// All events up to this place are handled. `None` until the listed items are.
+    /// The position up to which all events have been handled, or `None` until the listed items have
+    /// been.
     handled: Option<EventId>,
 }
 
@@ -118,7 +120,8 @@ impl Watcher<'_, '_> {
                     self.handle(Record::of_event(event)).await?;
                 }
             }
-            // So the last id in the output is not too old, however quiet the prefix is.
+            // Print a bookmark so that the last id in the output never becomes too old to resume
+            // from, however quiet the prefix is.
             Update::Bookmark(bookmark)
                 if bookmark.current_at.is_some()
                     && self.printed < Some(bookmark.at_risk_before) =>
@@ -126,13 +129,13 @@ impl Watcher<'_, '_> {
                 self.handle(Record::bookmark(bookmark.id, prefix)).await?;
             }
             Update::Bookmark(bookmark) => self.handled = Some(bookmark.id),
-            // The watch goes on by itself after `Stalled`.
+            // After `Stalled`, the watch retries by itself.
             _ => {}
         }
         Ok(())
     }
 
-    /// Prints a line, or runs the command.
+    /// Prints the record or runs the command for it.
     async fn handle(&mut self, record: Record<'_>) -> Result<(), End> {
         if self.args.command.is_empty() {
             self.print(&record).map_err(End::Output)?;
@@ -157,7 +160,7 @@ impl Watcher<'_, '_> {
     }
 }
 
-// The command line of `client watch`.
+// The arguments of `client watch`.
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -179,12 +182,12 @@ input is the value; for a collection, or with --json, the event as JSON. It has 
 Exit codes: 1 if the watch is too old or refused; 3 if the store is not reached at the start; that
 of COMMAND if it fails.")]
 pub(crate) struct WatchArgs {
-    /// Watch the keys that begin with this text; '': all keys
+    /// Watch the keys that begin with this text, or all keys if it is ''
     pub(crate) prefix: OsString,
-    /// Begin after this revision, or after the event with this id [default: now]
+    /// Start after this revision, or after the event with this id [default: now]
     #[arg(long, value_name = "REVISION")]
     pub(crate) from: Option<EventId>,
-    /// Begin with the keys as they are, each as a `set`
+    /// Start by reporting each existing key as a `set` event
     #[arg(long, conflicts_with = "from")]
     pub(crate) list: bool,
     /// A command to run for each event, with its arguments
@@ -192,14 +195,14 @@ pub(crate) struct WatchArgs {
     pub(crate) command: Vec<OsString>,
 }
 
-/// A command has failed.
+/// The failure of the command that was run for an event.
 #[derive(Debug)]
 struct Failed {
     code: u8,
     why: String,
 }
 
-/// Runs the command with these words to its end.
+/// Runs the command for one record and waits for it to exit.
 async fn run_command(words: &[OsString], record: &Record<'_>, json: bool) -> Result<(), Failed> {
     let name = words[0].display();
     let status = async {
@@ -208,7 +211,8 @@ async fn run_command(words: &[OsString], record: &Record<'_>, json: bool) -> Res
         for (name, value) in variables(record) {
             match value {
                 Some(value) => command.env(name, value),
-                // This process may be the command of another watch.
+                // Remove any inherited value, because this process may itself be run by another
+                // watch.
                 None => command.env_remove(name),
             };
         }
@@ -227,8 +231,8 @@ async fn run_command(words: &[OsString], record: &Record<'_>, json: bool) -> Res
     }
 }
 
-/// The command's standard input, as a file in memory. With a pipe, it would get only a part of a
-/// large value if this process were killed.
+/// Returns the command's standard input as an in-memory file. With a pipe, the command would
+/// receive a truncated value if this process were killed while writing it.
 fn input(record: &Record<'_>, json: bool) -> io::Result<File> {
     let mut file = File::from(memfd_create("event", MFdFlags::MFD_CLOEXEC)?);
     match record.item.map(|item| &item.content) {
@@ -242,7 +246,7 @@ fn input(record: &Record<'_>, json: bool) -> io::Result<File> {
 
 fn variables(record: &Record<'_>) -> [(&'static str, Option<OsString>); 7] {
     let item_type = record.item.map(|item| item.content.type_name());
-    // No variable can hold a zero byte.
+    // An environment variable cannot contain a zero byte.
     let key = Some(record.key).filter(|key| !key.contains(&0));
     [
         ("STORE_WATCH_EVENT", Some(record.name().into())),
@@ -255,12 +259,13 @@ fn variables(record: &Record<'_>) -> [(&'static str, Option<OsString>); 7] {
     ]
 }
 
-/// What one line says.
+/// The contents of one output line.
 #[derive(Clone, Copy, Debug)]
 struct Record<'a> {
-    /// A listed item has none: a watch that resumed there would miss the other items.
+    /// The position to resume after. A listed item has none, because a watch that resumed there
+    /// would miss the remaining items.
     id: Option<EventId>,
-    /// `None` for a bookmark.
+    /// The kind of event, or `None` for a bookmark.
     kind: Option<EventKind>,
     key: &'a [u8],
     item: Option<&'a Found>,
@@ -300,13 +305,14 @@ impl<'a> Record<'a> {
         self.kind.map_or_else(|| "bookmark".to_owned(), |kind| kind.to_string())
     }
 
-    /// The deadline in milliseconds since 1970.
+    /// Returns the expiry time in milliseconds since the Unix epoch.
     fn expires_ms(&self) -> Option<u64> {
         let since = self.expires?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
         since.as_millis().try_into().ok()
     }
 
-    /// The line for people, with its end. The key is one word.
+    /// Formats the record as a human-readable line, including the newline. The key is escaped to
+    /// form a single word.
     fn text(&self) -> Vec<u8> {
         let id = self.id.map_or_else(|| "-".to_owned(), |id| id.to_string());
         let mut words = vec![id, self.name(), word(self.key)];
@@ -320,7 +326,7 @@ impl<'a> Record<'a> {
         (words.join(" ") + "\n").into_bytes()
     }
 
-    /// The line for programs, with its end. The item is as in a dump.
+    /// Formats the record as a JSON line, including the newline. The item is in the dump format.
     fn json(&self) -> io::Result<Vec<u8>> {
         let line = match self.item {
             Some(item) => ItemLine::of(self.key, item, Some(item.token)),
@@ -333,7 +339,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A key as one word.
+/// Escapes a key so that it forms a single word.
 fn word(key: &[u8]) -> String {
     if key.is_empty() { "\"\"".to_owned() } else { shown(key).replace(' ', "\\x20") }
 }

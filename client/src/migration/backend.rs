@@ -1,4 +1,4 @@
-//! A store behind the proxy, as the proxy's clients reach it.
+//! Connects to a store behind the migration proxy on behalf of the proxy's clients.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,26 +12,27 @@ use tokio::time::timeout;
 use super::login;
 use super::sentinel::Sentinel;
 
-/// Time limit for a connection with its handshake.
+/// The timeout for connecting, including the TLS handshake.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Backend {
     pub(super) at: Vec<SocketAddr>,
-    /// Only its TLS is for clients. They bring their own login.
+    /// Only the TLS settings apply to client connections, because each client supplies its own
+    /// login.
     pub(super) access: Access,
 }
 
-/// What a store is like.
+/// The properties of a store, as found by `Backend::check`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checked {
-    /// The address of this host towards it.
+    /// The local address that this host uses to reach the store.
     pub(super) own: IpAddr,
     pub(super) asks_for_login: bool,
 }
 
 impl Backend {
-    /// Connects, and repeats a client's `login`.
+    /// Connects to the store and replays the client's `login`, if any.
     pub(super) async fn connect(&self, login: Option<&[u8]>) -> io::Result<Stream> {
         let (mut store, _) = self.dial().await?;
         match login {
@@ -52,10 +53,10 @@ impl Backend {
         dialled.await?
     }
 
-    /// Checks that the store answers as the proxy expects it, after a login if it asks for one.
+    /// Checks that the store either replies as the proxy expects or asks for a login.
     ///
     /// # Errors
-    /// What is wrong with it, as the end of a sentence.
+    /// Returns a description of the problem, phrased as the end of a sentence.
     pub(super) async fn check(&self) -> Result<Checked, String> {
         let at = self.at.first().ok_or("has no address")?;
         let dialled = self.dial().await;

@@ -1,20 +1,20 @@
-//! Which items clients have changed in the memcached.
+//! Tracks which items clients have changed in the memcached server.
 
 use std::collections::HashSet;
 
 use model::operation::{Operation, Target, packed_keys};
 
-/// A memcached counts seconds, so a `flush_all` with a delay takes effect up to this much earlier or
-/// later.
+/// The timing tolerance of a delayed `flush_all`. memcached counts whole seconds, so the flush may
+/// take effect up to this much early or late.
 const INEXACT_MS: u64 = 2_000;
 
-/// The changed items since the last copying.
+/// The items that have changed since they were last copied.
 #[derive(Default, Debug)]
 pub(super) struct DirtyKeys {
     keys: HashSet<Vec<u8>>,
-    /// All items, at the beginning and after a `flush_all`.
+    /// Whether all items must be copied, as is the case at the start and after a `flush_all`.
     everything: bool,
-    /// When a `flush_all` with a delay takes effect, in unix milliseconds.
+    /// The time at which a delayed `flush_all` takes effect, in Unix milliseconds.
     flushed_at_ms: Option<u64>,
 }
 
@@ -23,7 +23,8 @@ impl DirtyKeys {
         DirtyKeys { everything: true, ..DirtyKeys::default() }
     }
 
-    /// Takes what must be copied now. A `flush_all` whose time has not come stays.
+    /// Removes and returns the changes that must be copied now. A delayed `flush_all` that is not
+    /// yet due stays behind.
     pub(super) fn take(&mut self, now_ms: u64) -> Self {
         let later = self.flushed_at_ms.filter(|at| now_ms < at + INEXACT_MS);
         let is_flushed = later != self.flushed_at_ms;
@@ -32,7 +33,7 @@ impl DirtyKeys {
         DirtyKeys { keys, everything: everything || is_flushed, flushed_at_ms: None }
     }
 
-    /// Whether a `flush_all` may be taking effect at this moment.
+    /// Returns whether a delayed `flush_all` may be taking effect right now.
     pub(super) fn is_flushing(&self, now_ms: u64) -> bool {
         self.flushed_at_ms.is_some_and(|at| now_ms.abs_diff(at) < INEXACT_MS)
     }
@@ -45,7 +46,7 @@ impl DirtyKeys {
         self.keys.iter()
     }
 
-    /// Adds what a request may have changed.
+    /// Records the items that a request may have changed.
     pub(super) fn note(&mut self, operation: &Operation<impl AsRef<[u8]>>, now_ms: u64) {
         match operation.target() {
             Target::Item(key) => self.keys.extend([key.to_vec()]),
@@ -54,12 +55,12 @@ impl DirtyKeys {
                 self.flushed_at_ms = flush.later(now_ms.into());
                 self.everything |= self.flushed_at_ms.is_none();
             }
-            // memcached does not know these commands.
+            // memcached does not support these commands.
             Target::Prefix(_) | Target::Session(_) => {}
         }
     }
 
-    /// Adds later changes, or those that could not be copied.
+    /// Merges in later changes, or changes that could not be copied.
     pub(super) fn add(&mut self, other: DirtyKeys) {
         self.keys.extend(other.keys);
         self.everything |= other.everything;

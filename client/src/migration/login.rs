@@ -1,8 +1,9 @@
-//! Logins of clients, where the memcached asks for them.
+//! Client logins, for a memcached server that requires them.
 //!
-//! The proxy knows no passwords of clients. The store behind it judges a client's login, and the
-//! proxy repeats that on each further connection of this client, also to the cluster. So both must
-//! have the same users.
+//! The proxy does not know the clients' passwords. The store behind it validates a client's login,
+//! and the proxy replays that login on every further connection that it opens for the client,
+//! including connections to the cluster. The memcached server and the cluster must therefore have
+//! the same users.
 
 use std::io;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Most bytes in the line of a login, in its value, and in its answer.
+/// The maximum size of a login's request line, of its value, and of its reply.
 const MOST_BYTES: usize = 4096;
 
-/// A store must answer a login within this time.
+/// The timeout for a store's reply to a login.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Takes the next login from a client that is not logged in: a `set` with its value. Refuses all
-/// requests before it. `input` has what was received after it.
+/// Reads the next login, which is a `set` with its value, from a client that is not logged in. Any
+/// requests before it are rejected, and any bytes after it remain in `input`.
 pub(super) async fn next(client: &mut TcpStream, input: &mut BytesMut) -> io::Result<BytesMut> {
     loop {
         let line = line_bytes(client, input).await?;
@@ -47,7 +48,7 @@ pub(super) async fn next(client: &mut TcpStream, input: &mut BytesMut) -> io::Re
     }
 }
 
-/// Sends a request that is answered with one line, and returns that with its end.
+/// Sends a request that has a one-line reply, and returns that line including its line ending.
 pub(super) async fn ask(store: &mut Stream, request: &[u8]) -> io::Result<BytesMut> {
     let asked = timeout(ANSWER, async {
         store.write_all(request).await?;
@@ -61,12 +62,12 @@ pub(super) async fn ask(store: &mut Stream, request: &[u8]) -> io::Result<BytesM
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
 }
 
-/// Whether this is the answer to a login that has succeeded.
+/// Returns whether `reply` indicates a successful login.
 pub(super) fn is_accepted(reply: &[u8]) -> bool {
     reply.trim_ascii_end() == STORED.as_bytes()
 }
 
-/// Reads until `input` begins with a whole line, and returns its length.
+/// Reads until `input` begins with a complete line, and returns that line's length.
 async fn line_bytes(
     from: &mut (impl AsyncRead + Unpin),
     input: &mut BytesMut,

@@ -282,7 +282,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Counts the replies in the shared input. Returns false if they are malformed.
+    /// Counts the replies in the shared input buffer. Returns `false` if they are malformed.
     fn scan(&mut self, index: usize, filled: usize, now: Instant) -> bool {
         let lane = &mut self.lanes[index];
         let input = &self.input[..filled];
@@ -317,11 +317,11 @@ impl<'a> Load<'a> {
         }
         lane.unread.clear();
         lane.unread.extend_from_slice(&input[at..]);
-        // If all requests are answered, further bytes are an error.
+        // Leftover bytes are an error if every request already has its reply.
         lane.unread.is_empty() || lane.answered < lane.flights.len()
     }
 
-    /// Sends the next requests on a free connection, if any are left.
+    /// Sends the next requests on an idle connection, if any remain.
     fn feed(&mut self, index: usize, now: Instant) {
         let mut output = std::mem::take(&mut self.output);
         output.clear();
@@ -380,7 +380,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Counts the pending requests as errors, and schedules a new connection.
+    /// Drops a connection, counts its in-flight requests as errors, and schedules a reconnect.
     fn lose(&mut self, index: usize, why: &str) {
         let lane = &mut self.lanes[index];
         let unanswered = (lane.flights.len() - lane.answered) as u64;
@@ -446,15 +446,16 @@ fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error
     })
 }
 
-// The schedule for a fixed rate.
+// Scheduling for fixed-rate runs.
 //
-// epoll has a resolution of a millisecond, which is too coarse for many thousand requests per
-// second. So a periodic timer descriptor wakes the loop. Its next period starts when it is read.
+// epoll timeouts have a resolution of one millisecond, which is too coarse for many thousands of
+// requests per second, so a periodic timerfd wakes the loop instead. The timer must be read before
+// it wakes the loop again.
 
-/// The token of the timer.
+/// The poll token of the timer.
 pub(crate) const TIMER: Token = Token(usize::MAX);
 
-/// The shortest period. Shorter ones would cost more CPU than they add precision.
+/// The minimum timer period. A shorter one would cost more CPU than the added precision is worth.
 const FINEST: Duration = Duration::from_micros(50);
 
 /// A schedule of equally spaced requests.
@@ -484,12 +485,12 @@ impl Schedule {
         self.started = begin;
     }
 
-    /// When the next request is due.
+    /// Returns the time at which the next request is due.
     pub(crate) fn next_due(&self) -> Instant {
         self.started + Duration::from_nanos((self.issued as f64 * self.interval_ns) as u64)
     }
 
-    /// Takes the next request if it is due. Returns the time at which it was due.
+    /// Takes the next request if it is due, and returns the time at which it was due.
     pub(crate) fn take(&mut self, now: Instant) -> Option<Instant> {
         let due = self.next_due();
         if due > now {
@@ -499,14 +500,14 @@ impl Schedule {
         Some(due)
     }
 
-    /// Call this when the loop wakes up for [`TIMER`].
+    /// Acknowledges a tick. Call this whenever the loop wakes up for [`TIMER`].
     pub(crate) fn ticked(&self) {
         // An error means that the timer has not expired again.
         let _ = self.timer.wait();
     }
 }
 
-/// Measures time, and the CPU time that this process uses.
+/// Measures elapsed time and the CPU time used by this process.
 #[derive(Clone, Copy, Debug)]
 pub struct Stopwatch {
     started: Instant,
@@ -514,17 +515,17 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// Starts now.
+    /// Starts a new stopwatch.
     pub fn start() -> Self {
         Stopwatch { started: Instant::now(), cpu_us: cpu_us() }
     }
 
-    /// The time of the start.
+    /// Returns the time at which the stopwatch was started.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Seconds and microseconds of CPU time since the start.
+    /// Returns the elapsed time in seconds and the CPU time in microseconds since the start.
     pub fn read(&self) -> (f64, f64) {
         (self.started.elapsed().as_secs_f64(), (cpu_us() - self.cpu_us) as f64)
     }
@@ -556,7 +557,8 @@ mod tests {
             assert!(events.iter().any(|event| event.token() == TIMER));
             schedule.ticked();
         }
-        // Five ticks of half a millisecond, and the request that is due at the start.
+        // Five ticks of half a millisecond make five requests due, in addition to the one due at
+        // the start.
         let now = Instant::now();
         assert!((0..6).all(|_| schedule.take(now).is_some()));
     }

@@ -1,4 +1,4 @@
-//! Requests and replies, as far as the load generator tells them apart, in any protocol.
+//! Protocol-independent request and reply types for the load generator.
 
 /// The kind of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -8,28 +8,28 @@ pub(crate) enum Kind {
     Delete,
 }
 
-/// A request without its key, which goes between each two of these parts.
+/// A request template. The key is inserted between each pair of adjacent parts.
 pub(super) type Form = Vec<Vec<u8>>;
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reply<'a> {
     Stored,
-    /// The key does not exist any more.
+    /// The key no longer exists.
     Deleted,
     Hit,
     Miss,
-    /// The server's error line.
+    /// The server replied with this error line.
     Refused(&'a [u8]),
 }
 
-/// The result of a step of the scanner.
+/// The result of one step of the reply scanner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step<'a> {
     /// A complete reply.
     Reply(Reply<'a>),
     /// More bytes are needed.
     More,
-    /// This is not a valid reply.
+    /// The input is not a valid reply.
     Garbage,
 }

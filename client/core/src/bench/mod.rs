@@ -1,27 +1,28 @@
-//! A load generator for servers with the memcached text protocol. It also speaks enough of Redis's
-//! (`redis.rs`) to put the same load on a Redis and on this store.
+//! A load generator for servers that speak the memcached text protocol. It also supports enough of
+//! the Redis protocol (`redis.rs`) to put the same load on Redis and on this store.
 //!
-//! It runs on one thread, and needs one write and one read for each round trip, because it shares
-//! the machine with the servers that it measures. The report has its own CPU time per request
-//! (`client_cpu_us_per_op`), so that you can see when the client is the limit.
+//! Because the generator shares the machine with the servers that it measures, it runs on one
+//! thread and needs only one write and one read per round trip. The report includes the generator's
+//! own CPU time per request (`client_cpu_us_per_op`), so you can tell when the client is the
+//! bottleneck.
 //!
-//! **Closed loop** (the default): a connection sends its next requests after the answers to the
-//! previous ones. So a stall of the server also stops the load, and the percentiles miss the
-//! requests that would have come meanwhile (coordinated omission). Use it for the largest
-//! throughput, and to compare systems with equal concurrency.
+//! In **closed-loop** mode, the default, a connection sends its next requests after the replies to
+//! the previous ones arrive. A server stall therefore also pauses the load, and the percentiles
+//! omit the requests that would have arrived in the meantime (coordinated omission). Use this mode
+//! to find the maximum throughput and to compare systems at equal concurrency.
 //!
-//! **Open loop** (`--rate`): requests are due at fixed times, whatever the server does, and latency
-//! counts from the time at which a request was due. Use it for the latency that users see,
-//! including stalls.
+//! In **open-loop** mode (`--rate`), requests are due at fixed times regardless of the server, and
+//! latency is measured from the time at which a request was due. Use this mode to measure the
+//! latency that users would see, including stalls.
 //!
-//! With `--pipeline N`, a connection sends N requests in one write, and waits for all N answers.
+//! With `--pipeline N`, a connection sends N requests in one write and waits for all N replies.
 //!
-//! If a connection is lost, the generator asks the load balancer for the leader and connects again.
-//! That takes at most 200 ms, during which the whole load stops. Unanswered requests count as
-//! errors and are not repeated.
+//! If a connection is lost, the generator asks the load balancer for the leader and reconnects. The
+//! lookup takes at most 200 ms, during which all load is paused. Requests that got no reply count
+//! as errors and are not retried.
 //!
-//! The keys (`workload.rs`) are the measurement's own. It deletes them at the end, even after an
-//! interruption, unless they are to be kept.
+//! The benchmark uses its own keys (`workload.rs`). Unless asked to keep them, it deletes them at
+//! the end, even after an interruption.
 
 mod load;
 mod message;
@@ -55,23 +56,25 @@ pub use targets::Targets;
 #[expect(deprecated, reason = "programs for release b67f1a9 use them")]
 pub use v0::{BenchArgs, Limit, Progress, Report};
 
-/// Requests per write while keys are set before a measurement.
+/// The maximum pipeline depth for prefilling and deleting keys.
 const PREFILL_PIPELINE: usize = 64;
 
-/// Deleting the keys ends without success if no key could be deleted for this long.
-/// In unit tests, it only guards against a hang.
+/// Cleanup gives up if no key could be deleted for this long. In unit tests, the timeout only
+/// guards against a hang.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
 
 /// The pause between two attempts to delete the remaining keys.
 const CLEAN_UP_PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs `plan` against `targets`: prefill, warm-up, measurement, and deletion of the keys unless
-/// they are to be kept. If `ends` is set, the report has the results up to that moment.
+/// Runs `plan` against `targets`. This prefills the keys, warms up, measures, and then deletes the
+/// keys unless the plan keeps them. If `ends` is set during the run, the report covers the results
+/// up to that point.
 pub fn run(plan: &Plan, targets: Targets, ends: &Ends) -> Result<Results, Error> {
     run_with(plan, &RedisPlan::default(), targets, ends)
 }
 
-/// As [`run`]. `redis` has further options, which count if the plan is for Redis's protocol.
+/// Like [`run`], but with the additional options in `redis`, which apply if the plan uses the Redis
+/// protocol.
 pub fn run_with(
     plan: &Plan,
     redis: &RedisPlan,
@@ -81,7 +84,8 @@ pub fn run_with(
     run_shaped(plan, redis, &Shape::default(), targets, ends)
 }
 
-/// As [`run_with`], with skewed keys and mixed values. The report has the mean size of a value.
+/// Like [`run_with`], but with skewed keys and mixed values as described by `shape`. The report
+/// shows the mean value size.
 pub fn run_shaped(
     plan: &Plan,
     redis: &RedisPlan,
@@ -132,8 +136,8 @@ fn fill_and_measure(
     measure(plan, targets, Workload::new(plan, shape, redis, keys), ends)
 }
 
-/// Deletes the keys. The load generator does not repeat requests that were lost with a leader, so
-/// this repeats the deletion until no key is left.
+/// Deletes the benchmark's keys. The load generator does not retry requests lost in a failover, so
+/// this repeats the deletion until no keys remain or it stops making progress.
 fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
     let (mut left, mut since) = (keys.left(), Instant::now());
     while left > 0 && since.elapsed() < CLEAN_UP_TIMEOUT {

@@ -8,25 +8,25 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
-/// Limits for one thread.
+/// Limits on what the single load-generating thread is asked to handle.
 const MAX_CONNECTIONS: u64 = 10_000;
 const MAX_PIPELINE: u64 = 10_000;
-/// Keys have 8 digits.
+/// Key numbers have 8 digits.
 const MAX_KEYS: u64 = 100_000_000;
 const MAX_VALUE_BYTES: u64 = 16 * DEFAULT_MAX_VALUE_BYTES as u64;
 
-/// The kinds of requests.
+/// The kind of requests that a benchmark sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Operation {
     /// Sets of random keys.
     Set,
     /// Gets of random keys, one per request.
     Get,
-    /// Both, by the ratio.
+    /// A mix of gets and sets in the configured ratio.
     Mix,
 }
 
-/// A measurement, as `client bench` is told it.
+/// The parameters of a benchmark, as given to `client bench`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -48,19 +48,19 @@ pub struct Plan {
     /// Requests to send: `set`, `get`, or `mix` for both
     #[arg(long, value_enum, ignore_case = true, default_value_t = Operation::Set, hide_possible_values = true)]
     pub op: Operation,
-    /// Share of gets in a mix, 0 to 1
+    /// Fraction of requests that are gets with `--op mix`, from 0 to 1
     #[arg(long, default_value_t = 0.9, value_parser = within(0.0, 1.0), value_name = "SHARE")]
     pub ratio: f64,
     /// Number of connections
     #[arg(long, short = 'c', default_value_t = 50, value_parser = count(1, MAX_CONNECTIONS), value_name = "N")]
     pub connections: usize,
-    /// Requests that a connection sends at once
+    /// Number of requests that each connection sends at once
     #[arg(long, short = 'p', default_value_t = 1, value_parser = count(1, MAX_PIPELINE), value_name = "N")]
     pub pipeline: usize,
     /// Size of each value, e.g. 100 or 4k
     #[arg(long, short = 'd', default_value_t = 100, value_parser = value_size, value_name = "SIZE")]
     pub value_size: usize,
-    /// Number of keys, chosen at random
+    /// Number of distinct keys; each request picks one at random
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..=MAX_KEYS), value_name = "N")]
     pub keys: u64,
     /// When the values expire: seconds, a time like 1h or 90d, a Unix time or a date; 0: never
@@ -72,64 +72,65 @@ pub struct Plan {
     /// Number of requests to measure, instead of a duration
     #[arg(long, short = 'n', conflicts_with = "duration", value_parser = value_parser!(u64).range(1..), value_name = "N")]
     pub requests: Option<u64>,
-    /// Time of load before the measurement [default: 1s, or none with --requests]
+    /// How long to run the load before measuring [default: 1s, or none with --requests]
     #[arg(long, value_parser = input::positive_duration, value_name = "TIME")]
     pub warmup: Option<Duration>,
-    /// Requests per second, instead of as many as possible
+    /// Send this many requests per second instead of as many as possible
     #[arg(long, value_parser = within(0.1, 1e7), value_name = "N")]
     pub rate: Option<f64>,
-    /// Set every key before the measurement; the default with gets
+    /// Set every key before measuring; this is the default if the load includes gets
     #[arg(long)]
     pub prefill: bool,
-    /// Do not set keys before the measurement
+    /// Do not set the keys before measuring
     #[arg(long, conflicts_with = "prefill")]
     pub no_prefill: bool,
     /// Connect to all servers, not only to the leader
     #[arg(long)]
     pub spread: bool,
-    /// Seed for random keys, and part of their names. Use different ones for simultaneous runs
+    /// Random seed, which is also part of the key names. Use different seeds for concurrent runs
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub seed: u64,
-    /// Do not delete the keys at the end, for another run with --no-prefill
+    /// Keep the keys at the end, e.g. for another run with --no-prefill
     #[arg(long)]
     pub keep: bool,
-    /// Speak Redis's protocol, to this store or to a Redis
+    /// Use the Redis protocol, with either this store or a Redis server
     #[arg(long, conflicts_with = "exptime")]
     pub redis: bool,
-    /// Take the keys in turn instead of at random.
+    /// Whether to use the keys in order instead of at random.
     #[arg(skip)]
     pub sequential: bool,
-    /// The text beside the progress bar.
+    /// The label shown next to the progress bar.
     #[arg(skip = "bench")]
     pub label: &'static str,
 }
 
-/// The further options of a measurement by Redis's protocol.
+/// Additional options for a benchmark that uses the Redis protocol.
 #[derive(Args, Clone, Copy, Default, Debug)]
 #[non_exhaustive]
 pub struct RedisPlan {
-    /// With --redis, what a write is
+    /// With --redis, the commands that make up a write
     #[arg(long, value_enum, ignore_case = true, default_value_t, requires = "redis")]
     pub workload: RedisWorkload,
-    /// With --redis, the database
+    /// With --redis, the database to use
     #[arg(long, default_value_t = 0, value_name = "N", requires = "redis")]
     pub db: u8,
-    /// With --redis, send `WAITAOF 1 1 0` with each write: it waits for two disks
+    /// With --redis, send `WAITAOF 1 1 0` with each write, to wait until it is on two disks
     #[arg(long, requires = "redis")]
     pub waitaof: bool,
-    /// Send WAITAOF only after the write's reply. Valkey needs that with few connections
+    /// Send WAITAOF only after the write's reply arrives. Valkey needs this with few connections
     #[arg(long, requires = "waitaof", conflicts_with = "pipeline")]
     pub waitaof_after_reply: bool,
 }
 
 impl RedisPlan {
-    /// Whether `WAITAOF` is a round trip of its own. In a pipeline, such as the prefill, it is not.
+    /// Returns whether `WAITAOF` takes a separate round trip. It does not in a pipeline, such as
+    /// during the prefill.
     pub(super) fn waits_after_reply(&self, plan: &Plan) -> bool {
         self.waitaof && self.waitaof_after_reply && plan.pipeline == 1
     }
 }
 
-/// The commands of a measurement by Redis's protocol. A read is a `GET`, or an `HGET` of a hash.
+/// The write commands of a Redis benchmark. Reads use `GET`, or `HGET` in the hash workload.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 #[non_exhaustive]
 pub enum RedisWorkload {
@@ -147,7 +148,7 @@ pub enum RedisWorkload {
 }
 
 impl RedisWorkload {
-    /// The name of these requests in the report.
+    /// Returns the name of these requests in the report.
     pub(super) fn name(self, operation: Operation) -> &'static str {
         match (self, operation) {
             (RedisWorkload::Hash, Operation::Get) => "hget",
@@ -161,7 +162,7 @@ impl RedisWorkload {
 }
 
 impl Operation {
-    /// The name on the command line.
+    /// Returns the name used on the command line.
     pub(super) fn name(self) -> &'static str {
         match self {
             Operation::Set => "set",
@@ -172,13 +173,13 @@ impl Operation {
 }
 
 impl Plan {
-    /// How long the load runs before the measurement.
+    /// Returns how long the load runs before measuring starts.
     pub fn warmup(&self) -> Duration {
         let default = if self.requests.is_some() { 0 } else { 1 };
         self.warmup.unwrap_or(Duration::from_secs(default))
     }
 
-    /// Whether every key is set first.
+    /// Returns whether every key is set before measuring starts.
     pub fn is_filled(&self) -> bool {
         !self.no_prefill && (self.prefill || self.op != Operation::Set)
     }
@@ -199,7 +200,7 @@ fn exptime(text: &str) -> Result<u64, String> {
     Expiry::parse(text)?.exptime.try_into().map_err(|_| "that time has passed".to_owned())
 }
 
-/// Parses a number within these bounds.
+/// Returns a parser for numbers within these inclusive bounds.
 pub(super) fn within(least: f64, most: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| (least..=most).contains(number));

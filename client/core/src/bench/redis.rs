@@ -1,30 +1,32 @@
-//! The requests in the protocol of Redis (RESP2), and the replies that they must get.
+//! Benchmark requests in the Redis protocol (RESP2), and validation of their replies.
 //!
-//! A comparison needs the same load generator for both sides. `redis-benchmark` takes twice the
-//! processor time for a request, so on a small machine it would make Redis look slower than it is.
+//! A fair comparison needs the same load generator for both systems. `redis-benchmark` uses twice
+//! as much CPU time per request, so on a small machine it would make Redis look slower than it is.
 
 use super::message::{Form, Kind, Reply, Step};
 use super::options::{RedisPlan, RedisWorkload};
 use crate::connection::protocol::put_redis_command;
 
-/// A rate limiter: it counts, and the first request starts the window.
+/// A rate limiter script. It increments a counter, and the first request starts the time window.
 pub(super) const SCRIPT: &str = "local n = redis.call('INCR', KEYS[1]) \
     if n == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end return n";
 
 /// The SHA-1 of [`SCRIPT`].
 pub(super) const SCRIPT_SHA: &str = "644e68fbfbe2f6c28d6a8b0c7f771e02d16d0a2f";
 
-/// `WAITAOF 1 1 0`.
+/// The encoded command `WAITAOF 1 1 0`.
 pub(super) const WAITAOF: &[u8] = b"*4\r\n$7\r\nWAITAOF\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n0\r\n";
 
-/// Stands for the key until a request is cut at it. Nothing else in a request has this byte.
+/// A placeholder for the bytes of the key, at which a request is split into a template. No other
+/// part of a request contains this byte.
 const KEY_BYTE: u8 = 0;
 
-/// A line of a reply.
+/// The expected form of one line of a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Line {
     Exactly(&'static [u8]),
-    /// The head of an array of two lines. An error in its place has no lines after it.
+    /// The header of a two-element array. If an error arrives instead, the two element lines do not
+    /// follow.
     Pair,
     Integer,
     /// The number of disks or replicas that have the write.
@@ -36,7 +38,8 @@ const OK: Line = Line::Exactly(b"+OK");
 const QUEUED: Line = Line::Exactly(b"+QUEUED");
 const OF_WAITAOF: [Line; 3] = [Line::Pair, Line::Confirmed, Line::Confirmed];
 
-/// The requests for keys of this length, in the order of [`Kind`]. Only a `SET` has a TTL.
+/// Builds the request templates for keys of `key_bytes` bytes, indexed by [`Kind`]. The TTL applies
+/// only to `SET`.
 pub(super) fn forms(
     plan: &RedisPlan,
     key_bytes: usize,
@@ -81,24 +84,24 @@ pub(super) fn forms(
     })
 }
 
-/// Checks the lines of the replies on one connection.
+/// Validates the reply lines on one connection.
 #[derive(Debug)]
 pub(super) struct Replies {
-    /// The lines that answer a write.
+    /// The lines expected in the reply to a write.
     of_write: Vec<Line>,
-    /// The number of lines of the current request that are done.
+    /// The number of lines already read for the current request.
     done: usize,
-    /// The first error of the current request; empty if it has none.
+    /// The first error reported for the current request, or empty if there is none.
     error: Vec<u8>,
 }
 
-/// What follows a line.
+/// What to expect after a reply line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Follows {
     Line,
     /// A value of this length, which ends the reply.
     Value(usize),
-    /// The next reply. This one is [`Replies::outcome`].
+    /// The reply is complete, and [`Replies::outcome`] returns its result.
     End,
     Garbage,
 }
@@ -154,12 +157,13 @@ impl Replies {
         Follows::End
     }
 
-    /// With `WAITAOF`: whether only its reply is still missing.
+    /// Returns whether only the reply to `WAITAOF` is still missing. This is meaningful only if
+    /// writes include `WAITAOF`.
     pub(super) fn is_before_waitaof(&self) -> bool {
         self.done + OF_WAITAOF.len() == self.of_write.len()
     }
 
-    /// The outcome of the request that has just ended without a value.
+    /// Returns the outcome of the request whose reply has just ended without a value.
     pub(super) fn outcome(&self, kind: Kind) -> Step<'_> {
         Step::Reply(match kind {
             _ if !self.error.is_empty() => Reply::Refused(&self.error),

@@ -1,4 +1,4 @@
-//! The results of a measurement.
+//! Benchmark statistics and the final report.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use super::options::Plan;
 
-/// Longest latency that is recorded, in microseconds.
+/// The maximum latency that can be recorded, in microseconds.
 const MAX_LATENCY_US: u64 = 600_000_000;
 
-/// Most error texts that are listed. Further ones are counted together.
+/// The maximum number of distinct error messages in the report. Any others are counted together.
 const MAX_ERROR_TEXTS: usize = 32;
 
-/// Counts and latencies during the measurement.
+/// The counts and latencies collected during a run.
 #[derive(Debug)]
 pub struct Tally {
     set_us: Histogram<u64>,
@@ -37,7 +37,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// An empty tally.
+    /// Creates an empty tally.
     pub fn new() -> Self {
         Tally {
             set_us: histogram(),
@@ -53,12 +53,12 @@ impl Tally {
         }
     }
 
-    /// Counts an acknowledged set.
+    /// Records an acknowledged set.
     pub fn set(&mut self, latency: Duration) {
         self.set_us.saturating_record(latency.as_micros() as u64);
     }
 
-    /// Counts an answered get.
+    /// Records a completed get.
     pub fn get(&mut self, latency: Duration, hit: bool) {
         self.get_us.saturating_record(latency.as_micros() as u64);
         if hit {
@@ -68,7 +68,7 @@ impl Tally {
         }
     }
 
-    /// Notes the time of a success, for the longest pause.
+    /// Records the time of a success, which is used to find the longest pause.
     pub fn mark(&mut self, now: Instant) {
         let pause = now.saturating_duration_since(self.last_done);
         self.longest_pause = self.longest_pause.max(pause);
@@ -89,22 +89,22 @@ impl Tally {
         *self.errors.entry(text.to_string()).or_default() += count;
     }
 
-    /// Counts a failed connection attempt. It loses no request.
+    /// Counts a failed connection attempt. This does not count as a failed request.
     pub fn connect_failure(&mut self) {
         self.connect_failures += 1;
     }
 
-    /// The time since the last success.
+    /// Returns the time since the last success.
     pub fn idle(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_done)
     }
 
-    /// The number of successful requests.
+    /// Returns the number of successful requests.
     pub fn done(&self) -> u64 {
         self.set_us.len() + self.get_us.len()
     }
 
-    /// Ends the measurement.
+    /// Ends the run, given its duration in seconds and its CPU time in microseconds.
     pub fn close(&mut self, (seconds, cpu_us): (f64, f64)) {
         self.mark(Instant::now());
         self.seconds = seconds;
@@ -113,7 +113,7 @@ impl Tally {
 }
 
 fn histogram() -> Histogram<u64> {
-    // Three digits, from 1 us to 10 minutes. These constants are valid.
+    // Three significant digits, from 1 us to 10 minutes.
     Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).expect("constant bounds are valid")
 }
 
@@ -147,36 +147,37 @@ impl Latency {
     }
 }
 
-/// The result of a measurement.
+/// The results of a benchmark run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Results {
-    /// `set`, `get` or `mix`; by Redis's protocol also `hset`, `hget`, `incr`, `multi` or `script`.
+    /// The operation: `set`, `get` or `mix`, or with the Redis protocol also `hset`, `hget`,
+    /// `incr`, `multi` or `script`.
     pub op: &'static str,
-    /// The server or servers, separated by commas.
+    /// The addresses of the servers, separated by commas.
     pub server: String,
     /// Number of connections.
     pub connections: usize,
-    /// Requests that a connection sends at once.
+    /// Number of requests that each connection sends at once.
     pub pipeline: usize,
-    /// Bytes per value; the mean, if the sizes are mixed.
+    /// Size of each value in bytes, or the mean size if sizes are mixed.
     pub value_size: usize,
     /// Number of keys.
     pub keys: u64,
-    /// Seed for random keys, and part of their names.
+    /// The random seed, which is also part of the key names.
     pub seed: u64,
     /// The fixed rate in requests per second, if there is one.
     pub rate: Option<f64>,
     /// Length of the measurement in seconds.
     pub seconds: f64,
-    /// Successful requests.
+    /// Number of successful requests.
     pub ops: u64,
-    /// The same per second.
+    /// Successful requests per second.
     pub ops_per_s: f64,
-    /// Successful sets.
+    /// Number of successful sets.
     pub sets: u64,
-    /// Successful gets.
+    /// Number of successful gets.
     pub gets: u64,
-    /// Gets that found a value, 0 to 1.
+    /// The fraction of gets that found a value, from 0 to 1, or `None` if there were no gets.
     pub hit_rate: Option<f64>,
     /// Latency of all requests.
     pub latency_us: Option<Latency>,
@@ -184,20 +185,20 @@ pub struct Results {
     pub set_latency_us: Option<Latency>,
     /// Latency of gets.
     pub get_latency_us: Option<Latency>,
-    /// Longest time without a success.
+    /// The longest time without a successful request, in milliseconds.
     pub longest_pause_ms: f64,
     /// CPU time of this process per request, in microseconds.
     pub client_cpu_us_per_op: f64,
-    /// Failed requests by reason.
+    /// Number of failed requests for each error message.
     pub errors: BTreeMap<String, u64>,
-    /// Failed attempts to connect again.
+    /// Number of failed attempts to reconnect.
     pub connect_failures: u64,
-    /// Keys that the measurement has set but not deleted.
+    /// Number of keys that the benchmark set but did not delete.
     pub keys_left: u64,
 }
 
 impl Results {
-    /// Makes the report from `tally`.
+    /// Builds the report from `tally`.
     pub fn new(plan: &Plan, server: String, tally: &Tally) -> Self {
         let mut all = tally.set_us.clone();
         all.add(&tally.get_us).expect("the same bounds");
@@ -229,7 +230,7 @@ impl Results {
         }
     }
 
-    /// As JSON, with one field per line.
+    /// Formats the report as JSON, with one field per line.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("numbers and texts have a JSON form")
     }

@@ -6,7 +6,7 @@ use super::redis::{Follows, Replies};
 use super::workload::Keys;
 use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
-/// The position within the reply to a get.
+/// The scanner's position within the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Within {
     Line,
@@ -19,7 +19,7 @@ enum Within {
 pub(crate) struct Scanner {
     within: Within,
     hit: bool,
-    /// Present for Redis's protocol.
+    /// Set if the connection uses the Redis protocol.
     redis: Option<Replies>,
 }
 
@@ -28,13 +28,14 @@ impl Scanner {
         Scanner { within: Within::Line, hit: false, redis: redis.map(Replies::new) }
     }
 
-    /// With `WAITAOF`: whether only its reply is still missing.
+    /// Returns whether only the reply to `WAITAOF` is still missing. This is meaningful only if
+    /// writes include `WAITAOF`.
     pub(crate) fn is_before_waitaof(&self) -> bool {
         self.redis.as_ref().is_some_and(Replies::is_before_waitaof)
     }
 
-    /// Looks in `input` for the end of the reply to a request of `kind` for `key`. Starts at `*at`,
-    /// and moves it behind the scanned bytes.
+    /// Scans `input` for the end of the reply to a request of `kind` for `key`. Starts at `*at` and
+    /// advances it past the scanned bytes.
     pub(crate) fn next<'a>(
         &'a mut self,
         kind: Kind,
@@ -100,7 +101,7 @@ impl Scanner {
         }
     }
 
-    /// Handles one line of memcached's protocol. Returns `None` if a value follows.
+    /// Handles one line of the memcached protocol. Returns `None` if a value follows.
     fn line<'a>(
         &mut self,
         kind: Kind,

@@ -1,5 +1,6 @@
-//! The shape of a load: how popular its keys are, and which sizes and TTLs its values have. A
-//! [`Sampler`] draws requests from it, in constant time and memory for any number of keys.
+//! The shape of a load, meaning the popularity of its keys and the sizes and TTLs of its values. A
+//! [`Sampler`] draws requests from a shape in constant time and memory, regardless of the number of
+//! keys.
 
 use base::input;
 use base::input::expiry::{Expiry, LONGEST_RELATIVE_S};
@@ -8,27 +9,29 @@ use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
 use super::options::{Operation, Plan, within};
 
-/// The generator keeps a request for each pair of a size and a TTL: at most 100 MiB with these.
+/// The maximum number of entries in a list of sizes or TTLs. The generator keeps a request template
+/// for each combination of size and TTL, which takes at most 100 MiB with these limits.
 const MAX_SHARES: usize = 10;
 const MAX_VALUE_BYTES: u64 = DEFAULT_MAX_VALUE_BYTES as u64;
 
-/// The options for skewed keys and mixed values. By default, all keys are equally likely, and all
-/// values are as the [`Plan`] says.
+/// Options for skewed keys and mixed values. By default, all keys are equally likely and all values
+/// are as specified in the [`Plan`].
 #[derive(Args, Clone, Default, Debug)]
 pub struct Shape {
-    /// Skew the keys: the n-th has a share proportional to 1 / n^ALPHA
+    /// Skew key popularity so that the n-th key is chosen with probability proportional to 1 /
+    /// n^ALPHA
     #[arg(long, value_parser = within(0.0, 5.0), value_name = "ALPHA")]
     zipf: Option<f64>,
-    /// Sizes of values with their shares of the writes, e.g. 100:0.9,4k:0.1
+    /// Value sizes, each with its share of the writes, e.g. 100:0.9,4k:0.1
     #[arg(long, value_parser = sizes, conflicts_with = "value_size", value_name = "LIST")]
     value_sizes: Option<Shares>,
-    /// TTLs with their shares of the writes, e.g. 1h:0.7,1d:0.2,never:0.1
+    /// TTLs, each with its share of the writes, e.g. 1h:0.7,1d:0.2,never:0.1
     #[arg(long, value_parser = ttls, conflicts_with = "exptime", value_name = "LIST")]
     ttls: Option<Shares>,
 }
 
 impl Shape {
-    /// The mean size of a value, in bytes.
+    /// Returns the mean value size in bytes.
     pub fn mean_value_size(&self, plan: &Plan) -> usize {
         let Some(Shares(sizes)) = &self.value_sizes else { return plan.value_size };
         sizes.iter().map(|(size, share)| *size as f64 * share).sum::<f64>().round() as usize
@@ -40,12 +43,12 @@ impl Shape {
     }
 }
 
-/// Numbers with shares that add up to 1.
+/// A list of numbers with weights that sum to 1.
 #[derive(Clone, Debug)]
 struct Shares(Vec<(u64, f64)>);
 
 impl Shares {
-    /// Parses a list like `100:9,4k:1`. The shares may have any sum.
+    /// Parses a list like `100:9,4k:1` and normalizes the weights, which may have any sum.
     fn parse(text: &str, number: impl Fn(&str) -> Result<u64, String>) -> Result<Self, String> {
         if text.split(',').count() > MAX_SHARES {
             return Err(format!("the list has at most {MAX_SHARES} entries"));
@@ -76,32 +79,32 @@ fn ttls(text: &str) -> Result<Shares, String> {
     })
 }
 
-/// What a write stores.
+/// The size and TTL of the value that a write stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ValueKind {
-    /// The size of the value.
+    /// The size of the value in bytes.
     pub bytes: usize,
-    /// Its TTL in seconds, if the shape gives it one.
+    /// The TTL in seconds, if the shape specifies one.
     pub ttl_s: Option<u64>,
 }
 
-/// Draws the keys, operations and values of a load. The same seed gives the same draws.
+/// Draws the keys, operations and values of a load. The same seed produces the same sequence.
 #[derive(Clone, Debug)]
 pub struct Sampler {
     random: Random,
     keys: u32,
     zipf: Option<Zipf>,
     operation: Operation,
-    /// In a mix, a random number below this means a get.
+    /// In a mixed load, a random number below this threshold selects a get.
     get_below: u64,
     kinds: Vec<ValueKind>,
-    /// For each kind but the last, the sum of the shares up to it.
+    /// The cumulative weight of each kind except the last.
     bounds: Vec<f64>,
 }
 
 impl Sampler {
-    /// A sampler with the seed, keys and operations of `plan`.
+    /// Creates a sampler with the seed, keys and operations of `plan`.
     pub fn new(plan: &Plan, shape: &Shape) -> Self {
         let or =
             |shares: &Option<Shares>, only| shares.clone().map_or(vec![(only, 1.0)], |it| it.0);
@@ -125,11 +128,11 @@ impl Sampler {
         }
     }
 
-    /// Draws the number of a key, from 0. With skewed keys, 0 is the most popular.
+    /// Draws a key number, starting at 0. With skewed keys, 0 is the most popular.
     pub fn key(&mut self) -> u32 {
         match &self.zipf {
             Some(zipf) => zipf.rank(&mut self.random) - 1,
-            // The high half of the product avoids a division. The bias is below 2^-32.
+            // Taking the high half of the product avoids a division. The bias is below 2^-32.
             None => ((u128::from(self.random.bits()) * u128::from(self.keys)) >> 64) as u32,
         }
     }
@@ -143,7 +146,7 @@ impl Sampler {
         }
     }
 
-    /// Draws what a write stores, as an index of [`Sampler::value_kinds`].
+    /// Draws the kind of value for a write, as an index into [`Sampler::value_kinds`].
     pub fn value_kind(&mut self) -> usize {
         if self.bounds.is_empty() {
             return 0;
@@ -152,13 +155,13 @@ impl Sampler {
         self.bounds.partition_point(|bound| *bound <= drawn)
     }
 
-    /// Every pair of a size and a TTL.
+    /// Returns every combination of size and TTL.
     pub fn value_kinds(&self) -> &[ValueKind] {
         &self.kinds
     }
 }
 
-/// SplitMix64.
+/// The SplitMix64 random number generator.
 #[derive(Clone, Debug)]
 struct Random(u64);
 
@@ -171,22 +174,24 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from 0 to below 1.
+    /// Returns a number that is at least 0 and less than 1.
     fn fraction(&mut self) -> f64 {
         (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
 
-/// Zipf's distribution, by Hörmann and Derflinger's rejection-inversion, which needs no table.
+/// Samples the Zipf distribution by Hörmann and Derflinger's rejection-inversion method, which
+/// needs no table.
 ///
 /// The curve x^-alpha is convex, so the area under it from k - 0.5 to k + 0.5 is at least k^-alpha.
-/// A draw is a point of the whole area. It counts for rank k if it is in the last k^-alpha of that
-/// strip, and is repeated otherwise, which is rare.
+/// Each draw picks a point in the total area. The draw yields rank k if the point falls in the last
+/// k^-alpha of that rank's strip, and is repeated otherwise, which is rare.
 #[derive(Clone, Debug)]
 struct Zipf {
     alpha: f64,
     ranks: f64,
-    /// The areas at which the first rank begins and the last one ends.
+    /// The cumulative area at which the first rank begins. `to` is the area at which the last rank
+    /// ends.
     from: f64,
     to: f64,
 }
@@ -197,7 +202,7 @@ impl Zipf {
         Zipf { alpha, ranks, from: area(alpha, 1.5) - 1.0, to: area(alpha, ranks + 0.5) }
     }
 
-    /// Draws a rank, from 1.
+    /// Draws a rank, starting at 1.
     fn rank(&self, random: &mut Random) -> u32 {
         loop {
             let drawn = self.from + random.fraction() * (self.to - self.from);
@@ -209,7 +214,7 @@ impl Zipf {
     }
 }
 
-/// The area under x^-alpha from 1 to `end`.
+/// Returns the area under x^-alpha from 1 to `end`.
 fn area(alpha: f64, end: f64) -> f64 {
     let power = 1.0 - alpha;
     if power == 0.0 { end.ln() } else { (power * end.ln()).exp_m1() / power }
@@ -246,7 +251,8 @@ mod tests {
         Sampler::new(&line.plan, &line.shape)
     }
 
-    /// Each outcome must come within five standard deviations of its weight's share.
+    /// Asserts that each outcome's count is within five standard deviations of what its weight
+    /// predicts.
     #[track_caller]
     fn assert_shares(weights: &[f64], mut draw: impl FnMut() -> usize) {
         let mut counts = vec![0.0; weights.len()];

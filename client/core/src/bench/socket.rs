@@ -14,8 +14,8 @@ use crate::connection::ANYTHING;
 use crate::connection::access::Access;
 use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
-/// A login must be answered within this time. A wrong password is answered after half a second.
-/// In unit tests, it only guards against a hang.
+/// The read timeout during connection setup. A server takes half a second to reject a wrong
+/// password. In unit tests, the timeout only guards against a hang.
 const GET_IN_WAIT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 2 });
 
 #[derive(Debug)]
@@ -25,7 +25,8 @@ pub(super) enum Socket {
 }
 
 impl Socket {
-    /// Performs the TLS handshake and the login, if necessary. The load stops meanwhile.
+    /// Performs the TLS handshake and the login, if needed. This blocks, so the load pauses in the
+    /// meantime.
     pub(super) fn get_in(
         stream: net::TcpStream,
         at: net::SocketAddr,
@@ -69,13 +70,13 @@ impl Socket {
         Ok(Socket::Tls(Box::new(StreamOwned::new(tls, TcpStream::from_std(stream)))))
     }
 
-    /// Whether a read that does not fill its buffer has emptied the socket.
+    /// Returns whether a read that does not fill its buffer implies that the socket is drained.
     pub(super) fn is_empty_after_short_read(&self) -> bool {
         matches!(self, Socket::Plain(_))
     }
 }
 
-/// Logs in, if the port asks for it.
+/// Logs in if the port requires it.
 fn log_in(mut stream: impl Read + Write, logins: &[Vec<u8>]) -> io::Result<()> {
     if logins.is_empty() || ask(&mut stream, ANYTHING)?.starts_with(b"VERSION") {
         return Ok(());
@@ -91,7 +92,7 @@ fn log_in(mut stream: impl Read + Write, logins: &[Vec<u8>]) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::PermissionDenied, why))
 }
 
-/// Logs in if the port asks for it, selects the database, and loads the script.
+/// Logs in if the port requires it, selects the database and loads the script.
 fn prepare_redis(
     mut stream: impl Read + Write,
     plan: &RedisPlan,
@@ -132,7 +133,7 @@ fn prepare_redis(
     Ok(())
 }
 
-/// Sends a request, and reads the line that answers it.
+/// Sends a request and reads one line of reply.
 fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
     let (mut answer, mut byte) = (Vec::new(), [0]);
@@ -160,7 +161,7 @@ impl Write for Socket {
         }
     }
 
-    /// With TLS, a part of the written data may still be on this side.
+    /// Flushes written data that the TLS layer may still be buffering.
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Socket::Plain(stream) => stream.flush(),

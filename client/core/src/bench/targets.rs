@@ -1,4 +1,4 @@
-//! The servers under load.
+//! The servers that a benchmark sends its load to.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,19 +10,20 @@ use crate::connection::access::Access;
 use crate::error::Error;
 use crate::routing::router::Options;
 
-/// Longest wait for a load balancer during the measurement, because the load stops meanwhile.
+/// The timeout for a server lookup during a run. It is short because the load pauses in the
+/// meantime.
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
 
-/// Load balancers are asked at most once in this interval.
+/// The minimum interval between server lookups.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The servers, and the load balancers that know them.
+/// The servers to benchmark, and optionally the load balancers through which they are discovered.
 #[derive(Debug)]
 pub struct Targets {
     servers: Vec<SocketAddr>,
     access: Access,
     discovery: Option<Discovery>,
-    /// Present if the connections speak Redis's protocol.
+    /// Set if the connections use the Redis protocol.
     pub(super) redis: Option<RedisPlan>,
 }
 
@@ -35,7 +36,7 @@ struct Discovery {
 }
 
 impl Targets {
-    /// Fixed servers. The connections are distributed over them.
+    /// Targets a fixed list of servers and distributes the connections across them.
     pub fn fixed(servers: Vec<SocketAddr>, access: Access) -> Self {
         Targets { servers, access, discovery: None, redis: None }
     }
@@ -44,7 +45,8 @@ impl Targets {
         &self.access
     }
 
-    /// The leader from a load balancer. With `spread`, all servers that it lists.
+    /// Targets the leader reported by a load balancer, or all servers that it lists if `spread` is
+    /// set.
     pub fn discovered(
         lbs: Vec<SocketAddr>,
         options: &Options,
@@ -67,7 +69,7 @@ impl Targets {
         Ok(targets)
     }
 
-    /// The server for the connection with number `index`.
+    /// Returns the server for connection number `index`.
     pub(crate) fn of(&self, index: usize) -> Option<SocketAddr> {
         self.servers.get(index % self.servers.len().max(1)).copied()
     }
@@ -78,7 +80,7 @@ impl Targets {
         texts.join(",")
     }
 
-    /// Asks a load balancer for the leader again, if there are load balancers.
+    /// Looks up the leader again, if the servers were discovered through load balancers.
     pub(crate) fn refresh(&mut self) {
         let Some(discovery) = &mut self.discovery else { return };
         if discovery.asked_at.elapsed() < REFRESH_INTERVAL {
@@ -99,7 +101,7 @@ impl Targets {
     }
 }
 
-/// An error of this process, not of the server.
+/// Wraps an error that occurred in this process rather than on the server.
 pub(super) fn local_error(error: &io::Error) -> Error {
     Error::ClientError(format!("the load cannot be generated: {error}"))
 }

@@ -24,12 +24,12 @@ fn plan(op: Operation, requests: u64) -> Plan {
     Plan { op, requests: Some(requests), ..plan }
 }
 
-/// The plan with every key set first.
+/// Returns `plan` with prefilling enabled.
 fn filled(plan: &Plan) -> Plan {
     Plan { prefill: true, no_prefill: false, ..plan.clone() }
 }
 
-/// Runs the plan to its end.
+/// Runs the plan to completion.
 fn run(plan: &Plan, targets: Targets) -> Result<Results, Error> {
     super::run(plan, targets, &Ends::new())
 }
@@ -97,7 +97,7 @@ fn waitaof_can_follow_the_reply_to_its_write() {
         let greeting = (&b"*1\r\n$4\r\nPING\r\n"[..], "+PONG\r\n");
         let write = [(&set[..], "+OK\r\n"), (redis::WAITAOF, "*2\r\n:1\r\n:1\r\n")];
         for (request, reply) in [vec![greeting], write.repeat(3)].concat() {
-            // Each request is one small write, so one read has all that was sent.
+            // Each request is one small write, so a single read returns everything that was sent.
             let mut input = [0; 200];
             let length = stream.read(&mut input).unwrap();
             assert_eq!(&input[..length], request);
@@ -141,7 +141,8 @@ fn a_stall_shows_in_the_latency_of_an_open_loop() {
     });
     let plan = Plan { rate: Some(1000.0), connections: 1, ..plan(Operation::Set, 100) };
     let latency = run(&plan, at(store.address)).unwrap().latency_us.unwrap();
-    // About half of the requests were due during the stall. A closed loop would have seen one.
+    // About half of the requests were due during the stall. In a closed loop, only one would have
+    // been affected.
     assert!(latency.p50 > 5_000, "{latency:?}");
 }
 
@@ -215,7 +216,7 @@ fn what_was_set_is_deleted_whatever_happens_meanwhile() {
                 keys.insert(key);
                 "STORED\r\n"
             }
-            // The answer is lost.
+            // Simulate a lost reply.
             _ if count % 9 == 0 => return Act::Close,
             _ if keys.remove(&key) => "DELETED\r\n",
             _ => "NOT_FOUND\r\n",
@@ -227,7 +228,7 @@ fn what_was_set_is_deleted_whatever_happens_meanwhile() {
     let report = run(&plan, at(server.address)).unwrap();
     assert_eq!((report.ops, report.keys_left), (60, 0));
     assert_eq!(left.try_iter().last(), Some(0));
-    // A measurement that is interrupted before it begins.
+    // Interrupt a run before it starts.
     let ends = Ends::from(1);
     let report = super::run(&plan, at(server.address), &ends).unwrap();
     assert_eq!(report.keys_left, 0);

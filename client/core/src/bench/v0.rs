@@ -1,4 +1,4 @@
-//! The options and the report of the load generator as they were in release b67f1a9.
+//! The load generator's options and report as they were in release b67f1a9, kept for compatibility.
 
 #![expect(deprecated, reason = "this file provides them")]
 
@@ -15,36 +15,36 @@ use super::options::{self, Operation};
 use super::report::{Results, Tally};
 use crate::progress::bar;
 
-/// When a measurement ends.
+/// The condition that ends a benchmark run.
 #[deprecated(note = "use `duration` and `requests` of `bench::Plan`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// After this time, without the warm-up.
+    /// The run ends after this time, not counting the warm-up.
     Duration(Duration),
-    /// After this many requests.
+    /// The run ends after this many requests.
     Requests(u64),
 }
 
-/// Options of a measurement.
+/// The command-line options of a benchmark.
 #[deprecated(note = "use `bench::Plan`")]
 #[derive(Args, Clone, Debug)]
 pub struct BenchArgs {
     /// Requests to send
     #[arg(long, value_enum, default_value_t = Operation::Set)]
     pub op: Operation,
-    /// Share of gets in a mix, 0 to 1
+    /// Fraction of requests that are gets with `--op mix`, from 0 to 1
     #[arg(long, default_value_t = 0.9)]
     pub ratio: f64,
     /// Number of connections
     #[arg(long, short = 'c', default_value_t = 50)]
     pub connections: usize,
-    /// Requests that a connection sends at once
+    /// Number of requests that each connection sends at once
     #[arg(long, short = 'p', default_value_t = 1)]
     pub pipeline: usize,
     /// Bytes per value
     #[arg(long, short = 'd', default_value_t = 100)]
     pub value_size: usize,
-    /// Number of keys, chosen at random
+    /// Number of distinct keys; each request picks one at random
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
     /// How long to measure
@@ -53,16 +53,16 @@ pub struct BenchArgs {
     /// Number of requests to measure, instead of a duration
     #[arg(long, short = 'n', conflicts_with = "duration")]
     pub requests: Option<u64>,
-    /// Time of load before the measurement [default: 1s, or none with --requests]
+    /// How long to run the load before measuring [default: 1s, or none with --requests]
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub warmup: Option<Duration>,
-    /// Requests per second, instead of as many as possible
+    /// Send this many requests per second instead of as many as possible
     #[arg(long)]
     pub rate: Option<f64>,
-    /// Set every key before the measurement; the default with gets
+    /// Set every key before measuring; this is the default if the load includes gets
     #[arg(long)]
     pub prefill: bool,
-    /// Do not set keys before the measurement
+    /// Do not set the keys before measuring
     #[arg(long, conflicts_with = "prefill")]
     pub no_prefill: bool,
     /// Connect to all servers, not only to the leader
@@ -71,48 +71,48 @@ pub struct BenchArgs {
     /// Seed for random keys
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Write the result as JSON to FILE; `-`: to standard output, instead of the text
+    /// Write the result as JSON to FILE, or with `-` to standard output instead of the text report
     #[arg(long, value_name = "FILE")]
     pub json: Option<String>,
 }
 
-/// A measurement. Its keys stay in the store.
+/// The parameters of a benchmark. Its keys remain in the store afterward.
 #[deprecated(note = "use `bench::Plan`")]
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The requests to send.
     pub operation: Operation,
-    /// The share of gets in a mix.
+    /// The fraction of requests that are gets in a mixed load.
     pub ratio: f64,
     /// The number of connections, at least 1.
     pub connections: usize,
-    /// Requests that a connection sends at once, at least 1.
+    /// The number of requests that each connection sends at once, at least 1.
     pub pipeline: usize,
-    /// Bytes per value.
+    /// The size of each value in bytes.
     pub value_size: usize,
     /// The number of keys.
     pub keys: u64,
-    /// When it ends.
+    /// The condition that ends the run.
     pub limit: Limit,
-    /// The time of load before the measurement.
+    /// How long the load runs before measuring starts.
     pub warmup: Duration,
-    /// Requests per second, instead of as many as possible.
+    /// The fixed rate in requests per second, or `None` to send as many as possible.
     pub rate: Option<f64>,
-    /// Whether every key is set first.
+    /// Whether every key is set before measuring starts.
     pub prefill: bool,
-    /// Whether the keys are taken in turn instead of at random.
+    /// Whether the keys are used in order instead of at random.
     pub sequential: bool,
     /// The seed for random keys.
     pub seed: u64,
-    /// The text beside the progress bar.
+    /// The label shown next to the progress bar.
     pub label: &'static str,
 }
 
 impl BenchArgs {
-    /// Makes the plan.
+    /// Validates the options and converts them to a plan.
     ///
     /// # Errors
-    /// An option is out of its bounds.
+    /// Fails if an option is out of range.
     pub fn plan(&self) -> Result<Plan, String> {
         let most_bytes = 16 * DEFAULT_MAX_VALUE_BYTES;
         for (option, value, least, most) in [
@@ -177,14 +177,14 @@ impl From<&Plan> for options::Plan {
     }
 }
 
-/// The result of a measurement. It has the fields of [`Results`].
+/// The results of a benchmark run. This type dereferences to [`Results`].
 #[deprecated(note = "use `bench::Results`")]
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
 pub struct Report(#[doc(hidden)] pub Results);
 
 impl Report {
-    /// Makes the report from `tally`.
+    /// Builds the report from `tally`.
     pub fn new(plan: &Plan, server: String, tally: &Tally) -> Self {
         Report(Results::new(&plan.into(), server, tally))
     }
@@ -204,7 +204,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A progress bar on standard error, if that is a terminal.
+/// A progress bar that is drawn on standard error if that is a terminal.
 #[deprecated(note = "use `transfer::Progress`")]
 #[derive(Debug)]
 pub struct Progress {
@@ -214,7 +214,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A bar that is full at `limit`.
+    /// Creates a bar that is full when `limit` is reached.
     pub fn new(label: &'static str, limit: &Limit, warmup: Duration) -> Self {
         let length = match *limit {
             Limit::Requests(requests) => requests,
@@ -223,7 +223,8 @@ impl Progress {
         Progress { bar: bar(label, Some(length)), limit: *limit, warmup }
     }
 
-    /// Shows that `done` requests took `elapsed`, and the latest rate.
+    /// Updates the bar with the elapsed time, the number of completed requests and the current
+    /// rate.
     pub fn show(&self, elapsed: Duration, done: u64, per_second: f64) {
         let warming = if elapsed < self.warmup { ", warming up" } else { "" };
         self.bar.set_message(format!("{per_second:.0} ops/s{warming}"));
@@ -239,7 +240,8 @@ impl Progress {
     }
 }
 
-/// Parses a time as b67f1a9 did: any decimal number with a unit, or seconds without one.
+/// Parses a duration as release b67f1a9 did: a decimal number with a unit, or a number of seconds
+/// without one.
 pub fn time(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let seconds = number.parse::<f64>().ok().and_then(|number| match unit {

@@ -1,4 +1,4 @@
-//! The command lines of `client lock`, and of the processes that it starts.
+//! The arguments of `client lock` and of the helper processes that it starts.
 
 use std::ffi::OsString;
 use std::os::fd::RawFd;
@@ -27,46 +27,46 @@ cannot be run); 1 if the lock was not free in time; 3 if the lock was lost or th
 pub(crate) struct LockArgs {
     /// Name of the lock
     pub(crate) name: String,
-    /// If the holder dies, the lock expires after this time
+    /// Time after which the lock expires if its holder dies
     #[arg(long, default_value = "10s", value_parser = lock_time, value_name = "TIME")]
     pub(crate) ttl: Duration,
-    /// Longest time to wait for the lock; 0: do not wait [default: for ever]
+    /// Maximum time to wait for the lock, or 0 to not wait [default: for ever]
     #[arg(long, value_parser = values::duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
-    /// Release the lock when the command exits, even if processes that it has started still run
+    /// Release the lock when the command exits, even if processes that it started are still running
     #[arg(long)]
     pub(crate) leave_running: bool,
-    /// The command with its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SuperviseArgs {
-    /// The inherited pipe from the client
+    /// Inherited file descriptor of the pipe from the client
     pub(crate) orders: RawFd,
-    /// The inherited pipe to the client
+    /// Inherited file descriptor of the pipe to the client
     pub(crate) reports: RawFd,
     /// Milliseconds between SIGTERM and SIGKILL
     pub(crate) grace_ms: u64,
-    /// End when the command exits
+    /// Exit as soon as the command exits
     #[arg(long)]
     pub(crate) leave_running: bool,
-    /// The command with its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RunLockedArgs {
-    /// Pid of the supervisor
+    /// Process id of the supervisor
     pub(crate) starter: u32,
-    /// The command with its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
 }
 
-/// Parses a lock's time limit. It has whole seconds, as the expiry times of the protocol have.
+/// Parses a lock's TTL. It must be a whole number of seconds, like the protocol's expiry times.
 fn lock_time(text: &str) -> Result<Duration, String> {
     let time = values::duration(text)?;
     match time.subsec_nanos() == 0 && (1..=24 * 3600).contains(&time.as_secs()) {

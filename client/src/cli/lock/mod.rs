@@ -1,4 +1,4 @@
-//! `client lock`: runs a command while this process holds a lock.
+//! The `client lock` command, which runs another command while holding a lock.
 //!
 //! ```text
 //! client lock        takes, renews and releases the lock; passes signals on
@@ -7,9 +7,9 @@
 //!        └ ...       whatever the command starts, also in other sessions
 //! ```
 //!
-//! The client cannot end the command by itself, as it may be killed or stopped. So after each
-//! renewal it tells the supervisor until when the lock is held (`supervisor.rs`). If the supervisor is
-//! killed instead, the client ends the processes.
+//! The client cannot be relied on to terminate the command, because it may itself be killed or
+//! stopped. After each renewal, it therefore tells the supervisor (`supervisor.rs`) until when the
+//! lock is held. If the supervisor is killed instead, the client terminates the processes.
 
 mod args;
 mod signals;
@@ -45,10 +45,10 @@ use tree::{KILL_AGAIN, Tree};
 pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
 pub(super) use supervisor::{become_command, supervise};
 
-/// The environment variable with the token.
+/// The environment variable that passes the fencing token to the command.
 const TOKEN: &str = "STORE_LOCK_TOKEN";
 
-/// After a signal, the release of the lock may take this much longer.
+/// How much longer to wait for the lock's release after a signal arrives.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
@@ -85,13 +85,15 @@ pub(super) async fn run(
     };
     drop(listener);
     if is_interrupted && code == by_signal(Signal::SIGINT as i32) {
-        // After Ctrl-C, bash goes on with its script unless the signal has ended this process.
+        // After Ctrl-C, bash continues its script unless this process was actually terminated by
+        // the signal.
         let _ = nix::sys::signal::raise(Signal::SIGINT);
     }
     Ok(code)
 }
 
-/// A lock is made by memcached's `add`, which works in database 0, and would replace a collection.
+/// Checks that the lock can be created safely. A lock is created with memcached's `add`, which
+/// works only in database 0 and would overwrite a collection.
 async fn check_place(name: &str, database: &Database) -> Result<(), Stop> {
     if database.number() != 0 {
         return Err(Stop::Usage(
@@ -106,10 +108,10 @@ async fn check_place(name: &str, database: &Database) -> Result<(), Stop> {
     }
 }
 
-/// The client's side of a supervisor.
+/// The client's handle to the supervisor process.
 struct Supervisor {
     process: Child,
-    /// Closing this pipe tells it to end the command.
+    /// The pipe to the supervisor. Closing it tells the supervisor to terminate the command.
     orders: Option<io::PipeWriter>,
     reports: Lines<BufReader<Receiver>>,
 }
@@ -118,7 +120,7 @@ impl Supervisor {
     fn start(args: &LockArgs, token: u64) -> io::Result<Self> {
         let ((its_orders, orders), (reports, its_reports)) = (io::pipe()?, io::pipe()?);
         let reports = BufReader::new(Receiver::from_owned_fd(reports.into())?).lines();
-        // Unlike the originals, these copies stay open in the new program.
+        // Unlike the original descriptors, these duplicates stay open across `exec`.
         let inherited = [dup(its_orders)?, dup(its_reports)?];
         let mut command = this_program("supervise-locked");
         command.args(inherited.each_ref().map(|pipe| pipe.as_raw_fd().to_string()));
@@ -129,35 +131,38 @@ impl Supervisor {
         Ok(Supervisor { process, orders: Some(orders), reports })
     }
 
-    /// If the supervisor is gone, the end of its reports shows that.
+    /// Sends an order. Errors are ignored, because a dead supervisor is detected when its report
+    /// pipe closes.
     fn tell(&mut self, order: &Order) {
         if let Some(orders) = &mut self.orders {
             let _ = orders.write_all(&supervisor::message_line(order));
         }
     }
 
-    /// `None` if the supervisor is gone.
+    /// Returns the next report, or `None` if the supervisor has exited.
     async fn next_report(&mut self) -> Option<Report> {
         serde_json::from_str(&self.reports.next_line().await.ok()??).ok()
     }
 }
 
-/// The time between SIGTERM and SIGKILL. It is what [`Lock::lost`] leaves.
+/// Returns the time between SIGTERM and SIGKILL, which is the part of the TTL that remains after
+/// [`Lock::lost`] completes.
 fn grace(args: &LockArgs) -> Duration {
     args.ttl / 3
 }
 
-/// The client while it holds the lock.
+/// The client's state while it holds the lock.
 struct Holder<'a, 'c> {
     args: &'a LockArgs,
     console: &'a mut Console<'c>,
     listener: &'a Listener,
-    /// Whether Ctrl-C was typed.
+    /// Whether the user pressed Ctrl-C.
     is_interrupted: bool,
 }
 
 impl Holder<'_, '_> {
-    /// Runs the command, and releases the lock when its processes are gone. Returns the exit code.
+    /// Runs the command and releases the lock once all of its processes have exited. Returns the
+    /// exit code.
     async fn hold(&mut self, mut lock: Lock, tree: &Tree) -> u8 {
         let mut supervisor = match Supervisor::start(self.args, lock.token()) {
             Ok(supervisor) => supervisor,
@@ -182,10 +187,12 @@ impl Holder<'_, '_> {
         if is_clear { self.release(lock, code).await } else { code }
     }
 
-    /// Keeps the supervisor informed until all processes have ended, and returns the command's
-    /// status. `None` if the supervisor is gone, or has not ended them in time.
+    /// Forwards renewals and signals to the supervisor until all processes have exited, and returns
+    /// the command's status. Returns `None` if the supervisor died or did not terminate the
+    /// processes in time.
     async fn follow(&mut self, lock: &mut Lock, supervisor: &mut Supervisor) -> Option<ExitStatus> {
-        // The command has missed these, wherever they came from. It starts after the first deadline.
+        // The command has not started yet, so it missed these signals even if they came from the
+        // terminal. It starts once the supervisor gets the first deadline.
         while let Some(received) = self.listener.signals.take() {
             self.is_interrupted |= received.is_ctrl_c();
             supervisor.tell(&Order::Signal(Received { is_typed: false, ..received }));
@@ -221,10 +228,12 @@ impl Holder<'_, '_> {
         }
     }
 
-    /// Does the supervisor's work. Returns whether all processes are gone.
+    /// Kills the command's processes in place of the supervisor. Returns whether all of them are
+    /// gone.
     async fn kill_all(&mut self, tree: &Tree) -> bool {
         let give_up_at = Instant::now() + self.args.ttl;
-        // A search may miss a process whose parent is just ending. The next one finds it.
+        // A scan may miss a process whose parent is just exiting, so require two empty scans in a
+        // row.
         while !(tree.kill().is_empty() && tree.kill().is_empty()) {
             if Instant::now() >= give_up_at {
                 let left = tree::names(&tree.kill());
@@ -236,7 +245,7 @@ impl Holder<'_, '_> {
         true
     }
 
-    /// Releases the lock. Returns `code`, unless the lock was lost.
+    /// Releases the lock and returns `code`, unless the lock turns out to have been lost.
     async fn release(&mut self, lock: Lock, code: u8) -> u8 {
         let impatient = async {
             self.is_interrupted |= self.listener.next().await.is_ctrl_c();

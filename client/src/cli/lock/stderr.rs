@@ -8,13 +8,13 @@ use nix::poll::{PollFd, PollFlags, poll};
 
 use crate::cli::console::Console;
 
-/// A message appears after this time of waiting.
+/// How long to wait before telling the user that `client lock` is waiting.
 pub(super) const SILENT_FOR: Duration = Duration::from_millis(500);
 
-/// A message is dropped if standard error has no room for it within this many milliseconds.
+/// A message is dropped if standard error does not become writable within this many milliseconds.
 const SAY_WITHIN_MS: u8 = 50;
 
-/// Prints a message, unless that would block: the lock has to be renewed meanwhile.
+/// Prints a message unless doing so would block, which would prevent the lock from being renewed.
 pub(super) fn say(console: &mut Console<'_>, text: &str) {
     let stderr = io::stderr();
     let mut asked = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];

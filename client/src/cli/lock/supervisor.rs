@@ -1,18 +1,20 @@
-//! The process between `client lock` and its command. It uses no network and prints nothing, so
-//! nothing can keep it from meeting the lock's deadline.
+//! The supervisor process, which sits between `client lock` and its command. It uses no network and
+//! prints nothing, so nothing can block it from meeting the lock's deadline.
 //!
-//! | event | the processes below it |
+//! | event | effect on the supervised processes |
 //! | --- | --- |
-//! | the client closes its pipe: the lock is lost, or the client is dead | are ended |
-//! | the deadline is near: the client is stopped, or cannot renew the lock | are ended |
-//! | the command ends by a signal, or after one that asks it to end | are ended |
-//! | the command exits by itself | keep the lock until they end, as with `flock` |
+//! | the client closes its pipe, because the lock is lost or the client died | they are terminated |
+//! | the deadline is near, because the client is stopped or cannot renew the lock | they are terminated |
+//! | the command is killed by a signal, or exits after a signal that asks it to | they are terminated |
+//! | the command exits by itself | they keep the lock until they exit, as with `flock` |
 //!
-//! To end them, it sends SIGTERM, and SIGKILL after the grace period, at the latest at the deadline.
+//! To terminate the processes, the supervisor sends SIGTERM, followed by SIGKILL after the grace
+//! period or at the deadline, whichever comes first.
 //!
-//! It has a session of its own, so neither Ctrl-Z nor a signal to the client's process group reaches
-//! it. At a terminal, the command stays in that group: it reads the keyboard, and the shell controls
-//! it as a part of the job. Without a terminal it has its own group, as with `timeout`.
+//! The supervisor has its own session, so neither Ctrl-Z nor a signal to the client's process group
+//! reaches it. At a terminal, the command stays in the client's group so that it can read the
+//! keyboard and the shell controls it as part of the job. Without a terminal, the command gets its
+//! own group, as with `timeout`.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -41,10 +43,11 @@ use super::tree::{self, KILL_AGAIN, Tree};
 use crate::cli::console::Console;
 use crate::cli::exit::{DONE, NOT_RUN, NOT_THERE, Stop};
 
-/// The longest sleep. Timeouts stand still while the machine sleeps, and the deadline does not.
+/// The maximum time to sleep at once. Poll timeouts do not advance while the machine is suspended,
+/// but the lock's deadline does.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Runs the command, and returns when no process needs the lock any more.
+/// Runs the command and returns once no process needs the lock any longer.
 pub(crate) fn supervise(args: &SuperviseArgs) -> Result<u8, Stop> {
     let mut supervisor = Supervisor::start(args)?;
     let status = supervisor.run(args.leave_running);
@@ -55,37 +58,39 @@ pub(crate) fn supervise(args: &SuperviseArgs) -> Result<u8, Stop> {
     Ok(DONE)
 }
 
-/// Times are those of [`now`].
+/// The supervisor's state. All times are on the clock of [`now`].
 struct Supervisor {
     tree: Tree,
     signals: Signals,
-    /// `None` once the client has closed it.
+    /// The pipe from the client, or `None` once the client has closed it.
     orders: Option<File>,
     unread: Vec<u8>,
     reports: File,
     command: Child,
-    /// The command's process group at its start.
+    /// The process group that the command started in.
     group: Pid,
     grace: Duration,
     held_until: Option<Duration>,
-    /// Whether the command was allowed to start.
+    /// Whether the command has been allowed to start.
     is_started: bool,
-    /// Whether a signal has asked the command to end.
+    /// Whether a signal has asked the command to exit.
     is_asked_to_end: bool,
-    /// The processes that have had their SIGTERM. A second one may cut their cleanup short.
+    /// The processes that have already been sent SIGTERM. A second one might interrupt their
+    /// cleanup.
     terminated: BTreeSet<Pid>,
-    /// The time for SIGKILL, once the processes are being ended.
+    /// When to send SIGKILL. This is set once termination has begun.
     kill_at: Option<Duration>,
-    /// How the command has ended.
+    /// The command's exit status, once it has exited.
     status: Option<ExitStatus>,
-    /// The time to report the processes that have outlived the command.
+    /// When to report the processes that have outlived the command.
     report_at: Option<Duration>,
 }
 
 impl Supervisor {
     fn start(args: &SuperviseArgs) -> io::Result<Self> {
         let (tree, signals) = (Tree::adopt()?, Signals::of_supervisor()?);
-        // With the name of the client, `killall -9 client` would kill both.
+        // Use a different process name, so that `killall -9 client` does not kill the supervisor
+        // too.
         nix::sys::prctl::set_name(c"lock-supervisor")?;
         let orders = inherited(args.orders, OpenOptions::new().read(true))?;
         let reports = inherited(args.reports, OpenOptions::new().write(true))?;
@@ -128,7 +133,7 @@ impl Supervisor {
                 self.end_all();
             }
             if !self.is_started && self.held_until.is_some() && self.kill_at.is_none() {
-                // The command waits for this.
+                // The command starts once it sees that the supervisor has its own session.
                 setsid()?;
                 self.is_started = true;
             }
@@ -160,7 +165,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes the orders and signals that have arrived.
+    /// Processes all pending orders and signals.
     fn listen(&mut self) -> io::Result<()> {
         match self.orders.as_mut().map(|orders| orders.read_to_end(&mut self.unread)) {
             Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => {}
@@ -174,14 +179,17 @@ impl Supervisor {
             }
         }
         while let Some(received) = self.signals.take() {
-            // If it was typed, it may have come before the command's process was there.
+            // Forward even a signal from the keyboard, because it may have arrived before the
+            // command's process existed.
             self.pass_on(Received { is_typed: false, ..received });
         }
         Ok(())
     }
 
-    /// Errors of `kill` mean that the process has ended, or is not ours to end. Here and below, the
-    /// tree is awaited in both cases.
+    /// Forwards a signal to the command.
+    ///
+    /// Errors from `kill` are ignored here and below. They mean that the process has exited or may
+    /// not be signaled by this one, and the supervisor waits for the process tree in either case.
     fn pass_on(&mut self, Received { number, is_typed }: Received) {
         let Ok(signal) = Signal::try_from(number) else { return };
         let asks_to_end = match signal {
@@ -193,7 +201,8 @@ impl Supervisor {
         let command = pid_of(&self.command);
         if let Some(status) = self.status {
             if asks_to_end && self.kill_at.is_none() {
-                // The work was cut short, unless the command has just exited for the same key.
+                // Report the work as interrupted, unless the command just exited in response to the
+                // same key press.
                 if status.success() && !(is_typed && self.report_at.is_some()) {
                     self.status = Some(ExitStatus::from_raw(number));
                 }
@@ -208,7 +217,7 @@ impl Supervisor {
             if signal == Signal::SIGTERM {
                 self.terminated.extend(reached);
             }
-            // A stopped process would not act on it.
+            // A stopped process would not act on the signal until it is continued.
             self.send(Signal::SIGCONT);
         } else if self.group == command {
             self.send(signal);
@@ -217,12 +226,14 @@ impl Supervisor {
         }
     }
 
-    /// Sends a signal to the command, and to the processes in its group. Returns who they are.
+    /// Sends a signal to the command and to the supervised processes in its group, and returns
+    /// their ids.
     fn send(&self, signal: Signal) -> Vec<Pid> {
         let command = pid_of(&self.command);
         let mut reached = self.tree.living();
         reached.retain(|process| process.pid == command || process.group == self.group);
-        // The client's group has other members.
+        // Use `killpg` only if the command has its own group, because the client's group has other
+        // members.
         let is_sent = self.group == command && killpg(self.group, signal).is_ok();
         for process in reached.iter().filter(|process| !is_sent || process.group != self.group) {
             let _ = kill(process.pid, signal);
@@ -230,7 +241,7 @@ impl Supervisor {
         reached.into_iter().map(|process| process.pid).collect()
     }
 
-    /// Sends SIGTERM to all processes that have not had it, and sets the time for SIGKILL.
+    /// Sends SIGTERM to every process that has not had it yet, and schedules SIGKILL.
     fn end_all(&mut self) {
         let deadline = self.held_until.filter(|_| self.is_started).unwrap_or_default();
         let kill_at = *self.kill_at.get_or_insert(deadline.min(now() + self.grace));
@@ -248,14 +259,15 @@ impl Supervisor {
         }
     }
 
-    /// Collects the children that have ended. Returns whether none is left, and so no process below.
+    /// Reaps exited children. Returns whether no children remain, which implies that there are no
+    /// descendants either.
     fn reap(&mut self) -> io::Result<bool> {
         loop {
             let ended = match tree::ended_child() {
                 Ok(WaitStatus::StillAlive) => return Ok(false),
                 Err(Errno::ECHILD) => return Ok(true),
                 Ok(ended) => ended.pid(),
-                // A real-time signal has ended it, which `nix` cannot express.
+                // The child was killed by a real-time signal, which `nix` cannot represent.
                 Err(Errno::EINVAL) => None,
                 Err(error) => return Err(error.into()),
             };
@@ -269,7 +281,7 @@ impl Supervisor {
         }
     }
 
-    /// Sleeps until this time, an order or a signal.
+    /// Sleeps until `time` or until an order or signal arrives.
     fn sleep_until(&self, time: Option<Duration>) {
         let left = time.map_or(LOOK_EVERY, |time| time.saturating_sub(now()).min(LOOK_EVERY));
         let files = [Some(self.signals.as_fd()), self.orders.as_ref().map(AsFd::as_fd)];
@@ -277,7 +289,7 @@ impl Supervisor {
         let _ = poll(&mut asked.collect::<Vec<_>>(), left.as_micros().div_ceil(1000) as u16);
     }
 
-    /// The client may be dead.
+    /// Sends a report. Errors are ignored, because the client may be dead.
     fn report(&mut self, report: &Report) {
         let _ = self.reports.write_all(&message_line(report));
     }
@@ -287,18 +299,19 @@ fn pid_of(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed())
 }
 
-/// Takes over a pipe from the client. Opening it anew needs no unsafe code, and the command does not
-/// inherit the new descriptor.
+/// Takes over a pipe inherited from the client. Reopening it through `/proc` avoids unsafe code,
+/// and the command does not inherit the new descriptor.
 fn inherited(number: RawFd, options: &mut OpenOptions) -> io::Result<File> {
     let pipe = options.custom_flags(O_NONBLOCK).open(format!("/proc/self/fd/{number}"))?;
     nix::unistd::close(number)?;
     Ok(pipe)
 }
 
-/// From the client. The end of the pipe means that the lock is lost, or that the client is dead.
+/// A message from the client to the supervisor. End of file on the pipe means that the lock is lost
+/// or the client is dead.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// The lock is certainly held until this time of [`now`].
+    /// The lock is guaranteed to be held until this time on the clock of [`now`].
     HeldUntil(Duration),
     /// The client has received a signal.
     Signal(Received),
@@ -306,20 +319,21 @@ pub(super) enum Order {
 
 impl Order {
     pub(super) fn held_until(until: Instant) -> Self {
-        // In this order, a pause between the two readings makes the deadline earlier, not later.
+        // Read the clocks in this order so that a pause between the readings moves the deadline
+        // earlier, never later.
         let now = now();
         Order::HeldUntil(now + until.saturating_duration_since(Instant::now()))
     }
 }
 
-/// From the supervisor.
+/// A message from the supervisor to the client.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Report {
-    /// The lock is about to expire, so the processes are being ended.
+    /// The lock is about to expire, so the processes are being terminated.
     NotRenewed,
-    /// The command has exited, and these processes still run.
+    /// The command has exited, but these processes are still running.
     Outlived(String),
-    /// No process needs the lock any more. The command had this wait status.
+    /// No process needs the lock any longer. The value is the command's wait status.
     Ended(i32),
 }
 
@@ -329,27 +343,29 @@ pub(super) fn message_line(message: &impl Serialize) -> Vec<u8> {
     line
 }
 
-/// The time of a clock that all processes share, and that also runs while the machine sleeps.
+/// Returns the time on a clock that all processes share and that keeps running while the machine is
+/// suspended.
 pub(super) fn now() -> Duration {
     ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock").into()
 }
 
-// The start of the command: a copy of this program prepares its process, and then becomes it.
+// To start the command, a copy of this program sets up the process and then replaces itself with
+// the command.
 
-/// The pause between two looks at the supervisor.
+/// The interval for checking whether the supervisor has its own session.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
-/// This program, even if its file was replaced meanwhile.
+/// Returns a command that runs this same executable, even if its file has since been replaced.
 pub(super) fn this_program(subcommand: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("client").arg(subcommand);
     command
 }
 
-/// Replaces this process by the command, as soon as the supervisor has a session of its own. Until
-/// then, a signal to the client's process group could end or stop the supervisor as well.
+/// Replaces this process with the command once the supervisor has its own session. Before that, a
+/// signal to the client's process group could also kill or stop the supervisor.
 pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) -> Result<u8, Stop> {
-    // For the case that client and supervisor are killed together.
+    // Die with the parent, in case the client and the supervisor are killed together.
     set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)?;
     let supervisor = getppid();
     if parent_id() != args.starter {
@@ -361,7 +377,8 @@ pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) ->
     signals::unblock()?;
     let name = &args.command[0];
     let error = Command::new(name).args(&args.command[1..]).exec();
-    // The attempt has restored the default for SIGPIPE, by which the message could end this process.
+    // The failed `exec` restored the default action for SIGPIPE, so printing the message could
+    // otherwise kill this process.
     signals::block(Signal::SIGPIPE)?;
     say(console, &format!("Error: cannot run {}: {error}", name.display()));
     Ok(if error.kind() == ErrorKind::NotFound { NOT_THERE } else { NOT_RUN })

@@ -1,7 +1,7 @@
-//! The processes below this one.
+//! Tracks and kills the descendants of this process.
 //!
-//! This process is their *subreaper*: one whose parent ends becomes its child, not that of `init`.
-//! So neither `setsid` nor a double fork leaves the tree.
+//! This process is a *subreaper*: an orphaned descendant becomes its child rather than a child of
+//! `init`. A descendant therefore cannot escape the tree with `setsid` or a double fork.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,31 +14,31 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, getpgrp, getpid};
 
-/// The pause between two searches for processes that are to be killed.
+/// The pause between scans for processes to kill.
 pub(super) const KILL_AGAIN: Duration = Duration::from_millis(10);
 
-/// Most processes that a message names.
+/// The maximum number of processes named in a message.
 const MOST_NAMED: usize = 5;
 
-/// A process, as `/proc/PID/stat` shows it.
+/// A process as described by `/proc/PID/stat`.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) group: Pid,
     parent: Pid,
     name: String,
-    /// False if it has ended, and its parent has not noticed that yet.
+    /// False if the process has exited but has not been reaped yet.
     is_alive: bool,
 }
 
 impl Process {
     fn parse(stat: &str) -> Option<Process> {
-        // The name may contain blanks and parentheses.
+        // The name may contain spaces and parentheses.
         let (pid, rest) = stat.split_once(" (")?;
         let (name, rest) = rest.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
         let id = |text: &str| text.parse().ok().map(Pid::from_raw);
-        // The state is that of the first thread, which others may outlive.
+        // The state describes only the main thread, which other threads may outlive.
         let threads: u32 = fields.get(17)?.parse().ok()?;
         let is_alive = !matches!(fields[0], "Z" | "X") || threads > 1;
         let (pid, parent, group) = (id(pid)?, id(fields[1])?, id(fields[2])?);
@@ -46,18 +46,19 @@ impl Process {
     }
 }
 
-/// The processes that this one starts from now on, and all that they start.
+/// The processes that this process starts from now on, and all of their descendants.
 pub(super) struct Tree {
-    /// Earlier children. In `client lock ... 2> >(tee log)`, `tee` is one.
+    /// Processes that were already descendants and are left alone, such as `tee` in `client lock
+    /// ... 2> >(tee log)`.
     strangers: Vec<Pid>,
-    /// The client's process group, which may have other members, too.
+    /// The client's process group, which may also contain unrelated processes.
     shared_group: Pid,
 }
 
 impl Tree {
     /// Makes this process a subreaper.
     pub(super) fn adopt() -> io::Result<Tree> {
-        // With the /proc of another namespace, the wrong processes would be killed.
+        // If `/proc` belonged to another PID namespace, the wrong processes would be killed.
         if !fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&getpid().to_string())) {
             let why = "the command's processes cannot be found without /proc: mount it";
             return Err(io::Error::other(why));
@@ -70,18 +71,20 @@ impl Tree {
         Ok(tree)
     }
 
-    /// The living processes, parents first: a script must not see its child end, and go on.
+    /// Returns the live processes with parents first, so that a script is signaled before it can
+    /// see its child exit and carry on.
     pub(super) fn living(&self) -> Vec<Process> {
         self.search().into_iter().filter(|process| process.is_alive).collect()
     }
 
-    /// Sends SIGKILL to all, and returns those that were alive. Call it until there are none, as
-    /// they may start others meanwhile.
+    /// Sends SIGKILL to every process and returns those that were alive. Call this until it returns
+    /// none, because the processes may start others in the meantime.
     pub(super) fn kill(&self) -> Vec<Process> {
         let mut found = self.search();
         for process in &found {
             let _ = kill(process.pid, Signal::SIGKILL);
-            // No fork escapes a signal to a group. To the kernel, groups 0 and 1 mean other things.
+            // Also signal the group, because a fork cannot escape that. Group ids 0 and 1 have
+            // special meanings to the kernel.
             if process.group != self.shared_group && process.group.as_raw() > 1 {
                 let _ = killpg(process.group, Signal::SIGKILL);
             }
@@ -94,7 +97,7 @@ impl Tree {
         let mut children = BTreeMap::<Pid, Vec<Process>>::new();
         let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
         for folder in folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit()) {
-            // An error means that it has just ended.
+            // An error means that the process has just exited.
             let stat = fs::read(folder.path().join("stat")).unwrap_or_default();
             let process = Process::parse(&String::from_utf8_lossy(&stat));
             if let Some(process) = process.filter(|it| !self.strangers.contains(&it.pid)) {
@@ -110,12 +113,13 @@ impl Tree {
     }
 }
 
-/// A child that has ended, without reaping it. `ECHILD` if this process has no child at all.
+/// Returns the status of an exited child without reaping it. Fails with `ECHILD` if this process
+/// has no children.
 pub(super) fn ended_child() -> nix::Result<WaitStatus> {
     waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
 }
 
-/// The first processes, for a message.
+/// Formats the first few processes for a message.
 pub(super) fn names(processes: &[Process]) -> String {
     let name = |process: &Process| format!("{} (pid {})", process.name.escape_debug(), process.pid);
     let named = processes.iter().take(MOST_NAMED).map(name).collect::<Vec<_>>().join(", ");

@@ -1,4 +1,4 @@
-//! The grammar of a line of `client shell`.
+//! Parses the lines of `client shell`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -17,7 +17,7 @@ SELECT N changes the database for all commands. MULTI and EXEC enclose a transac
 For Redis's meaning of a word that is listed above, type it in capitals: INCR visits
 In a script, put `redis` before it: redis SET k v EX 60";
 
-/// One line.
+/// One line of shell input.
 #[derive(Parser, Debug)]
 #[command(no_binary_name = true, disable_help_flag = true, after_help = MORE)]
 #[command(help_template = "{subcommands}{after-help}")]
@@ -26,10 +26,10 @@ pub(crate) struct Line {
     pub(crate) request: Request,
 }
 
-// Splits a line of `client shell` into the words of a command line.
+// Splitting a line of `client shell` into command-line arguments.
 //
-// Blanks separate words, but a value is the rest of its line, unchanged. Only the command's own
-// options are taken from its two ends, and after `--` not even those:
+// Whitespace separates arguments, except that a value is the rest of the line, taken verbatim. The
+// command's own options are recognized at either end of the value, unless `--` comes first:
 //
 // ```text
 // store> set greeting hello "world"
@@ -37,7 +37,7 @@ pub(crate) struct Line {
 // store> set -- usage client set k v --exptime 60
 // ```
 
-/// The options of the commands that store a value. Each takes a word.
+/// The options of the commands that store a value. Each takes one argument.
 const VALUE_OPTIONS: [&[u8]; 3] = [b"--exptime", b"--flags", b"--file"];
 
 fn is_blank(byte: &u8) -> bool {
@@ -56,13 +56,13 @@ fn split_last_word(line: &[u8]) -> (&[u8], &[u8]) {
     (line[..at].trim_ascii_end(), &line[at..])
 }
 
-/// The line with its command in lower case.
+/// Returns the line with its command name in lower case.
 pub(crate) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
     let (command, rest) = line.split_at(split_word(line).0.len());
     [&command.to_ascii_lowercase(), rest].concat()
 }
 
-/// The words of a line without blanks at its ends.
+/// Splits a trimmed line into arguments.
 pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
     let (command, rest) = split_word(line);
     let words = match command {
@@ -73,7 +73,8 @@ pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
     [command].into_iter().chain(words).map(|word| OsString::from_vec(word.to_vec())).collect()
 }
 
-/// The warning for a line that `redis-cli` would read differently. `--` says that it is meant so.
+/// Returns a warning if `redis-cli` would interpret the line differently. A `--` in the line marks
+/// it as intentional and suppresses the warning.
 pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
     if line.split(is_blank).any(|word| word == b"--") {
         return None;
@@ -90,7 +91,7 @@ pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// Whether the line is a `set` that ends with Redis's options.
+/// Returns whether the line is a `set` that ends with Redis options.
 pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
     if !split_word(line).0.eq_ignore_ascii_case(b"set") {
         return false;
@@ -100,8 +101,8 @@ pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
     has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
-/// Whether the words of a `set` have an option of Redis after the value, and end with one. An expiry
-/// counts even after a value of several words.
+/// Returns whether the arguments of a `set` consist only of Redis options after the value. A
+/// numeric expiry option counts even after a value of several words.
 pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
     let is_any = |word: &[u8], names: &str| {
         names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
@@ -121,12 +122,12 @@ pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
     }
 }
 
-/// Whether `redis-cli` would take the beginning of this text for a quote.
+/// Returns whether `redis-cli` would treat the text as starting with a quote.
 pub(crate) fn is_quoted(text: &[u8]) -> bool {
     matches!(text, [b'"' | b'\'', ..])
 }
 
-/// The words after a command that has `before_value` operands, and then a value.
+/// Splits the arguments of a command that takes `before_value` operands followed by a value.
 fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
     let (mut options, mut operands, mut is_literal) = (Vec::new(), Vec::new(), false);
     while !rest.is_empty() {
@@ -152,7 +153,7 @@ fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
         rest = take_last_options(rest, &mut options);
     }
     operands.extend(Some(rest).filter(|value| !value.is_empty()));
-    // The operands are no options, even if they begin with a dash.
+    // Insert `--` so that operands beginning with a dash are not parsed as options.
     [options, vec![b"--"], operands].concat()
 }
 
@@ -177,14 +178,14 @@ fn is_value_option(word: &[u8]) -> bool {
     word.split(|byte| *byte == b'=').next().is_some_and(|name| VALUE_OPTIONS.contains(&name))
 }
 
-// Words in quotes, as `redis-cli` reads and prints them.
+// Quoted arguments, as `redis-cli` parses and prints them.
 //
 // | written | means |
 // | --- | --- |
 // | `"a b"` | one word, with the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, `\"` and `\\` |
 // | `'a b'` | one word. Only `\'` is an escape |
 
-/// The words of a Redis command.
+/// Splits a Redis command into arguments.
 pub(in crate::cli) fn quoted_words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
     while let rest @ [_, ..] = line.trim_ascii_start() {
@@ -200,7 +201,7 @@ pub(in crate::cli) fn quoted_words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'st
     Ok(words)
 }
 
-/// Adds the bytes before the closing quote to `word`. Returns what follows that quote.
+/// Appends the bytes before the closing quote to `word`, and returns the text after that quote.
 fn take_quoted<'a>(
     mut text: &'a [u8],
     quote: u8,
@@ -220,7 +221,8 @@ fn take_quoted<'a>(
     }
 }
 
-/// The bytes as one word that a terminal can show, and that [`quoted_words`] reads back.
+/// Quotes `bytes` as a single argument that is safe to show on a terminal and that [`quoted_words`]
+/// can parse back.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from('"');
     for chunk in bytes.utf8_chunks() {

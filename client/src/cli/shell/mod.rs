@@ -1,4 +1,5 @@
-//! `client shell`: each line is a request, a Redis command, or a comment that begins with `#`.
+//! The `client shell` command. Each input line is a request, a Redis command, or a comment that
+//! begins with `#`.
 
 pub(crate) mod line;
 mod prompt;
@@ -19,11 +20,11 @@ use line::{Line, with_lower_case_command, words};
 use prompt::Prompt;
 use redis::{Session, with_suggestion};
 
-/// Longest line. It has room for a value of 1 MiB and more.
+/// The maximum line length, which leaves space for a value of more than 1 MiB.
 const MAX_LINE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Runs requests to the end of the input or `quit`. At a prompt the exit code is 0; a script gets
-/// the largest code of its lines.
+/// Runs requests until the input ends or `quit` is entered. An interactive shell exits with status
+/// 0, and a script exits with the highest exit code of its lines.
 pub(super) fn run(
     runtime: &Runtime,
     database: Database,
@@ -38,14 +39,15 @@ pub(super) fn run(
     }
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     let mut script = Lines::new(&mut **stdin as &mut dyn BufRead, MAX_LINE_BYTES);
-    // The script has standard input, so its commands get none.
+    // Standard input carries the script, so the commands get an empty input.
     let (stdin, interactive, is_process) = (&mut io::empty(), *interactive, *is_process);
     let console = &mut Console { stdin, stdout, stderr, interactive, is_process };
     let executor = &mut Executor { database, console, json, is_shell: true };
     run_lines(runtime, executor, |_| script_line(&mut script))
 }
 
-/// Returns the largest exit code of the lines. `next_line` gets the text for a prompt.
+/// Runs the lines from `next_line`, which receives the prompt text, and returns their highest exit
+/// code.
 fn run_lines(
     runtime: &Runtime,
     executor: &mut Executor<'_, '_>,
@@ -102,7 +104,7 @@ fn prompt_text(database: &Database, session: &Session) -> String {
     format!("store{db}{}> ", if session.is_in_multi() { "(TX)" } else { "" })
 }
 
-/// `None` if the reader of standard output has closed it.
+/// Converts a broken pipe on standard output to `None`.
 fn unless_closed<T>(result: Result<T, Stop>) -> Result<Option<T>, Stop> {
     match result {
         Err(Stop::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(None),
@@ -110,7 +112,8 @@ fn unless_closed<T>(result: Result<T, Stop>) -> Result<Option<T>, Stop> {
     }
 }
 
-/// Prints the error of a line. Only errors of standard input or output end the shell.
+/// Prints a line's error and returns its exit code. Only I/O errors on standard input or output end
+/// the shell.
 fn code_of_line(result: Result<u8, Stop>, console: &mut Console<'_>) -> Result<u8, Stop> {
     let (text, code) = match result {
         Err(Stop::Usage(text)) => (text, USAGE),
@@ -121,7 +124,7 @@ fn code_of_line(result: Result<u8, Stop>, console: &mut Console<'_>) -> Result<u
     Ok(code)
 }
 
-/// Reads a line of a script. `None` at the end.
+/// Reads the next line of a script, or returns `None` at the end.
 fn script_line(script: &mut Lines<&mut dyn BufRead>) -> Result<Option<Vec<u8>>, Stop> {
     match script.next_line() {
         Err(error) if error.kind() == ErrorKind::FileTooLarge => {

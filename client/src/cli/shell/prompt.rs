@@ -1,5 +1,6 @@
-//! The prompt of `client shell`, with line editing, a history in `~/.store_history`, and completion
-//! of commands and options by Tab. Lines that begin with a blank do not enter the history.
+//! The interactive prompt of `client shell`. It supports line editing, a history in
+//! `~/.store_history`, and tab completion of commands and options. Lines that begin with a space
+//! are not added to the history.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +24,7 @@ const HISTORY: &str = ".store_history";
 pub(super) struct Prompt {
     editor: Editor<Completions, FileHistory>,
     history: Option<PathBuf>,
-    /// Lines that were pasted together, and have not run yet.
+    /// Lines from a multi-line paste that have not run yet.
     pasted: VecDeque<String>,
 }
 
@@ -40,7 +41,7 @@ impl Prompt {
         Ok(Prompt { editor, history, pasted: VecDeque::new() })
     }
 
-    /// Reads the next line. `None` after Ctrl-D.
+    /// Reads the next line, or returns `None` after Ctrl-D.
     pub(super) fn line(&mut self, prompt: &str) -> io::Result<Option<Vec<u8>>> {
         if self.pasted.is_empty() {
             match self.editor.readline(prompt) {
@@ -52,7 +53,7 @@ impl Prompt {
             }
         }
         let line = self.pasted.pop_front().unwrap_or_default();
-        // If the file cannot be written, only the history is lost.
+        // Ignore errors, because an unwritable file only loses the history.
         let _ = self.editor.add_history_entry(&line);
         if let Some(path) = &self.history {
             let _ = self.editor.append_history(path);
@@ -68,7 +69,7 @@ fn other(error: ReadlineError) -> io::Error {
     }
 }
 
-/// The commands, each with its options.
+/// The command names to complete, each with its options.
 struct Completions(Vec<(String, Vec<String>)>);
 
 impl Completions {
@@ -82,7 +83,7 @@ impl Completions {
         Completions(commands.chain([("quit".to_owned(), Vec::new())]).collect())
     }
 
-    /// The start of the last word of `typed`, and its possible completions.
+    /// Returns the offset of the last word in `typed` and the possible completions of that word.
     fn find(&self, typed: &str) -> (usize, Vec<String>) {
         let begin = typed.rfind(' ').map_or(0, |blank| blank + 1);
         let (before, word) = typed.split_at(begin);
@@ -95,7 +96,8 @@ impl Completions {
         };
         let fitting = names.into_iter().filter(|name| name.starts_with(word));
         let mut fitting: Vec<_> = fitting.map(|name| format!("{name} ")).collect();
-        // Redis's many commands would make the beginnings of the own verbs ambiguous.
+        // Offer Redis commands only as a fallback. There are so many that they would make prefixes
+        // of the shell's own commands ambiguous.
         if fitting.is_empty() && matches!(before.trim(), "" | "redis") {
             let is_upper = word.starts_with(char::is_uppercase);
             let names = redis::names().filter(|name| name.starts_with(&word.to_ascii_lowercase()));

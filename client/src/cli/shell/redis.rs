@@ -1,8 +1,10 @@
-//! Redis's commands in `client shell`.
+//! Redis commands in `client shell`.
 //!
-//! A few words, such as `set` and `incr`, are also verbs of the shell. Scripts rely on that meaning, in
-//! any letter case. At a prompt, they are Redis's if they look so: in capitals, or with its options.
-//! After the word `redis`, and between `MULTI` and `EXEC`, they always are.
+//! A few names, such as `set` and `incr`, are both Redis commands and the shell's own commands. In
+//! scripts, they always mean the shell's command regardless of case, because existing scripts rely
+//! on that. At a prompt, they mean the Redis command if they look like it, that is, if they are in
+//! capitals or have Redis options. After the word `redis`, and between `MULTI` and `EXEC`, they
+//! always mean the Redis command.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -20,21 +22,22 @@ use crate::cli::database::Database;
 use crate::cli::exit::{DONE, SAID_NO, Stop};
 use crate::cli::text::reply_json;
 
-/// The commands of a connection that the shell runs itself, besides `SELECT`.
+/// The connection-level commands that the shell emulates, in addition to `SELECT`.
 const OF_CONNECTION: [&str; 3] = ["multi", "exec", "discard"];
 
-/// The names of the commands that need no `redis` before them, unless they are own verbs.
+/// Returns the names of the Redis commands. These need no `redis` prefix unless the shell has a
+/// command of the same name.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     Spec::all().map(|spec| spec.name).chain(OF_CONNECTION)
 }
 
-/// Whether a word, in any letter case, is one of the [`names`].
+/// Returns whether `word` is one of the [`names`], ignoring case.
 pub(in crate::cli) fn is_command(word: &[u8]) -> bool {
     names().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
 }
 
-/// The error for a mistyped command, with the nearest name among all. Without those of Redis, the
-/// suggestion for `lpsh` would be `flush`.
+/// Makes the error for a mistyped command suggest the closest name, including Redis commands.
+/// Without those, the suggestion for `lpsh` would be `flush`.
 pub(in crate::cli) fn with_suggestion(mut error: clap::Error, own: clap::Command) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
@@ -57,7 +60,7 @@ fn looks_like_redis(line: &[u8]) -> bool {
     !has_own_option && (is_in_capitals || is_set_of_redis(line))
 }
 
-/// Runs the one command of a command line, and prints its reply.
+/// Runs a single Redis command given on the command line, and prints its reply.
 pub(in crate::cli) async fn run_alone(
     words: &[Vec<u8>],
     executor: &mut Executor<'_, '_>,
@@ -70,18 +73,18 @@ pub(in crate::cli) async fn run_alone(
     Err(Stop::Usage(why.into()))
 }
 
-/// What a Redis server would remember of a connection.
+/// The per-connection state that a Redis server would keep.
 pub(super) struct Session {
     own_verbs: clap::Command,
     queue: Option<Queue>,
     has_warned: bool,
 }
 
-/// The commands since `MULTI`.
+/// The commands queued since `MULTI`.
 struct Queue {
-    /// `None` after a line that could not be queued.
+    /// The transaction so far, or `None` if a line could not be queued.
     transaction: Option<Transaction>,
-    /// The database after them.
+    /// The database that is selected after the queued commands.
     db: Option<u8>,
 }
 
@@ -94,7 +97,7 @@ impl Session {
         self.queue.is_some()
     }
 
-    /// The Redis command in a line as it was typed, if it has one.
+    /// Returns the Redis command in `line`, or `None` if the line is not a Redis command.
     pub(super) fn command_in<'a>(&self, line: &'a [u8], is_at_prompt: bool) -> Option<&'a [u8]> {
         let (word, rest) = split_word(line);
         if word.eq_ignore_ascii_case(b"redis") {
@@ -106,7 +109,8 @@ impl Session {
         (self.is_in_multi() || is_redis).then_some(line)
     }
 
-    /// The warning for the first own verb that is written as Redis's, but changes items differently.
+    /// Returns a warning, at most once, if a shell command is written like a Redis command but has
+    /// different semantics.
     pub(super) fn warning(&mut self, line: &[u8]) -> Option<&'static str> {
         let differs = matches!(split_word(line).0, b"INCR" | b"DECR" | b"APPEND" | b"TOUCH");
         (differs && !std::mem::replace(&mut self.has_warned, true)).then_some(
@@ -216,7 +220,8 @@ impl Session {
     }
 }
 
-/// What to do in place of a command that needs a connection of its own.
+/// Returns an error message that suggests an alternative to a command that needs a dedicated
+/// connection.
 fn instead_of(name: &str) -> String {
     let advice = match name {
         "auth" | "hello" => "log in with --login FILE, or with a redis:// URL",
@@ -227,7 +232,8 @@ fn instead_of(name: &str) -> String {
     format!("{name} belongs to one connection, but this client moves between servers: {advice}")
 }
 
-/// Prints a reply as `redis-cli` does. Its later lines begin with `indent` blanks.
+/// Prints a reply in the format of `redis-cli`, indenting every line but the first by `indent`
+/// spaces.
 fn print(reply: &Reply, indent: usize, out: &mut dyn Write) -> io::Result<()> {
     let parts: Vec<_> = match reply {
         Reply::Nil => return writeln!(out, "(nil)"),

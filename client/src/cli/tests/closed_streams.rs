@@ -1,4 +1,4 @@
-//! Exit codes when a standard stream takes nothing.
+//! Tests of the exit codes when writes to a standard stream fail.
 
 use std::io::Write;
 

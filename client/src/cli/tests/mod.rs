@@ -12,12 +12,13 @@ use fake_server::{Act, Fake, clock, refusing_address, reply};
 use super::exit::{SAID_NO, UNREACHABLE};
 use super::*;
 
-/// Gets each runtime that a command makes.
+/// Switches a runtime to virtual time. This is called for each runtime that a command creates.
 pub(super) fn use_virtual_time(runtime: &Runtime) {
     clock::start_in(runtime);
 }
 
-/// Runs `client` with these words. Returns exit code, standard output and standard error.
+/// Runs `client` with these arguments and returns its exit code, standard output and standard
+/// error.
 fn client(words: &[&str], stdin: &[u8]) -> (u8, Vec<u8>, String) {
     let (mut stdin, mut stdout, mut stderr) = (stdin, Vec::new(), Vec::new());
     let mut console = Console {
@@ -294,7 +295,7 @@ fn bench_writes_json() {
     assert!(text.contains("client CPU"), "{text}");
 }
 
-/// A store without sessions that has two keys under `u/`.
+/// Starts a store that has no sessions and holds two keys under `u/`.
 fn with_prefixes() -> Store {
     let store = Fake::start(|line, _| match line {
         "ml dS8= b N2000 e" => reply("KY dS8x b\r\nEN CdS8x\r\n"),
@@ -413,7 +414,7 @@ fn a_store_without_transactions_has_only_plain_items() {
     let store = Store::new();
     let (code, stdout, _) = client(&[&store.server, "shell"], b"get a\nget b\nadd a 1\ndelete b");
     assert_eq!((code, &stdout[..]), (SAID_NO, &b"Success\n"[..]));
-    // It is asked once.
+    // The store is probed for transactions only once.
     assert_eq!(store.store.log(), ["get a", "txn 4", "get b", "add a 0 0 1", "delete b"]);
     assert_eq!(store.code(&["get", "a b"]), USAGE);
     for words in [&["get", "a"][..], &["set", "a", "2"], &["delete", "a"], &["flush"], &["list"]] {

@@ -1,12 +1,12 @@
-//! The words of `client txn`, and what it prints.
+//! Tests of the syntax and output of `client txn`.
 
 use fake_server::{commands_of, met, packed};
 use model::transaction::{Reply, ReplyForm, Transaction};
 
 use super::*;
 
-/// Runs `client txn` against a server that fails each transaction, and returns what that got: the
-/// conditions, and the commands of both branches.
+/// Runs `client txn` against a server that fails every transaction. Returns the conditions and the
+/// commands of both branches that the server received, or the error output if nothing was sent.
 fn sent(words: &[&str], stdin: &str) -> Result<Vec<String>, String> {
     let (sender, received) = std::sync::mpsc::channel();
     let server = Fake::start(move |_, body| {

@@ -5,7 +5,7 @@ use model::request::poll::{Answer, EventsAnswer};
 
 use super::*;
 
-/// Runs a watch that is too old after these answers.
+/// Runs `client watch` against a server that sends `answers` and then ends the watch as too old.
 fn watch(words: &[&str], answers: impl IntoIterator<Item = Act>) -> (u8, String, String) {
     let script = Script::new(answers.into_iter().chain([too_old("99")]));
     let server = format!("--server={}", script.fake.address);
