@@ -1,4 +1,4 @@
-//! Moves the clients of a running memcached to the cluster, without losing a write.
+//! Moves the clients of a running memcached server to the cluster without losing any writes.
 //!
 //! ```text
 //! 1. copy     clients --> proxy --> memcached    the proxy notes which keys are written
@@ -9,16 +9,19 @@
 //! 3. serve    clients --> proxy --> cluster
 //! ```
 //!
-//! [`Migration::serve`] is the proxy, and [`Migration::copy`] the copying.
+//! [`Migration::serve`] runs the proxy, and [`Migration::copy`] copies the items.
 //!
-//! **Why no write is lost.** Until the switch, the memcached alone executes all requests. A
-//! connection notes the keys of its writes once they have been executed, and before anybody can
-//! switch. [`Migration::switch`] waits until no request is under way, holds back further ones, and
-//! copies the noted items for the last time. Then the cluster has what the memcached has, and from
-//! then on the cluster alone executes all requests. So an `incr` counts once, and a `cas` after the
-//! switch succeeds with a token from before.
+//! # Why no write is lost
 //!
-//! That requires that all clients use this one proxy: see [`Migration::others`].
+//! Until the switch, only the memcached server executes requests. Each proxy connection records the
+//! keys that it has written after the writes execute and before a switch can begin.
+//! [`Migration::switch`] waits until no request is in flight, holds back new requests, and copies
+//! the recorded items one last time. The cluster then has the same items as the memcached server,
+//! and from that point on only the cluster executes requests. As a result, an `incr` is counted
+//! exactly once, and a `cas` after the switch succeeds with a token obtained before it.
+//!
+//! This guarantee requires all clients to connect through this one proxy. [`Migration::others`]
+//! finds clients that do not.
 
 mod backend;
 mod dirty_keys;
@@ -45,63 +48,68 @@ use crate::transfer::{self, Copied, MemoryStats, Progress, Which, Written};
 use backend::Backend;
 use dirty_keys::DirtyKeys;
 
-/// The switch tries for this long to find a moment without requests. Meanwhile all clients wait.
+/// How long the switch waits for in-flight requests to finish. All clients are held back during
+/// this time.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// The switch waits for a copying that takes no longer than this, as clients wait for the next one.
+/// The switch proceeds only after a copy round that took no longer than this, because clients are
+/// held back during the next round.
 const SHORT: Duration = Duration::from_millis(250);
 
-/// The pause after a failed copying. A write without an answer may still be executed for some
-/// seconds, and must not replace a later one.
+/// The pause after a failed copy round. A write that got no reply may still execute for a few
+/// seconds, and it must not overwrite a later write.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// Most copyings before the switch. With more, clients write faster than items can be copied.
+/// The maximum number of copy rounds before the switch. Needing more means that clients write
+/// faster than items can be copied.
 const ROUNDS: usize = 50;
 
-/// The store behind the proxy.
+/// The store that the proxy forwards requests to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Upstream {
     Memcached,
     Cluster,
-    /// None: the proxy stops.
+    /// The proxy is shutting down and forwards nothing.
     Nothing,
 }
 
-/// A memcached, a cluster, and the proxy for the clients of both.
+/// A migration from a memcached server to a cluster, including the proxy that clients connect to.
 #[derive(Debug)]
 pub struct Migration {
     memcached: Cluster,
     cluster: Cluster,
-    /// Both, as clients reach them.
+    /// The route by which proxied clients reach the memcached server. `to_cluster` is the route to
+    /// the cluster.
     to_memcached: Backend,
     to_cluster: Backend,
     asks_for_login: bool,
-    /// The address of this host, as the memcached sees it.
+    /// This host's address as seen by the memcached server.
     own: IpAddr,
-    /// A connection has this for reading while its requests are under way. So whoever has it for
-    /// writing knows that there are none.
+    /// The current upstream. Each connection holds the read lock while it has requests in flight,
+    /// so holding the write lock guarantees that there are none.
     upstream: RwLock<Upstream>,
     changed: Mutex<DirtyKeys>,
-    /// When a copying has failed.
+    /// The time at which the last copy round failed, if it did.
     failed_at: Mutex<Option<Instant>>,
     evicted: Mutex<Evicted>,
 }
 
-/// The evictions up to the moment when all items were copied.
+/// The evictions up to the end of the full copy.
 #[derive(Clone, Copy, Default, Debug)]
 struct Evicted {
-    /// The copied items that were gone again.
+    /// The number of copied items that had already been evicted.
     items: u64,
-    /// The cluster's counter.
+    /// The cluster's eviction counter at that time.
     counter: u64,
 }
 
 impl Migration {
-    /// Prepares to move the clients of a memcached to the cluster of these load balancers. `access`
-    /// is for the cluster.
+    /// Prepares to move the clients of the memcached server at `memcached_at` to the cluster whose
+    /// load balancers are at `cluster_at`. `access` applies to the cluster.
     ///
     /// # Errors
-    /// One of them does not answer, or has no place for the clients of the memcached.
+    /// Fails if either side does not reply, or if the cluster cannot take over the clients because
+    /// it is not empty or has different login requirements.
     pub async fn new(
         memcached_at: Vec<SocketAddr>,
         cluster_at: Vec<SocketAddr>,
@@ -110,12 +118,14 @@ impl Migration {
         Migration::with_source_access(memcached_at, Access::default(), cluster_at, access).await
     }
 
-    /// As [`Migration::new`], for a memcached that demands a login or TLS, as `source` has them.
-    /// Clients then log in at the proxy as they did at the memcached, and the cluster must have the
-    /// same users. They do not use TLS.
+    /// Like [`Migration::new`], but for a memcached server that requires the login or TLS settings
+    /// in `source`.
+    ///
+    /// Clients then log in to the proxy as they did to the memcached server, and the cluster must
+    /// have the same users. Clients do not use TLS with the proxy.
     ///
     /// # Errors
-    /// As for [`Migration::new`].
+    /// Fails for the same reasons as [`Migration::new`].
     pub async fn with_source_access(
         memcached_at: Vec<SocketAddr>,
         source: Access,
@@ -130,7 +140,7 @@ impl Migration {
         let cluster = Cluster::new(cluster_at, options(access));
         let marks = cluster.get(&[mark(&to_memcached.at)]).await;
         let (upstream, own) = match marks.map_err(|error| error.to_string())?.is_empty() {
-            // The memcached is no longer needed.
+            // An earlier run has already switched, so the memcached server is no longer needed.
             false => (Upstream::Cluster, Ipv4Addr::UNSPECIFIED.into()),
             true => {
                 check_empty(&cluster).await?;
@@ -152,17 +162,20 @@ impl Migration {
         })
     }
 
-    /// Whether clients use the cluster.
+    /// Returns whether clients have been switched to the cluster.
     pub async fn is_over(&self) -> bool {
         *self.upstream.read().await == Upstream::Cluster
     }
 
-    /// Copies all items the first time, and from then on those that were written since the last
-    /// time. After a failure, it first waits until nothing of that is under way any more. Items that
-    /// the cluster refuses are missing there.
+    /// Runs one copy round. The first round copies all items, and each later round copies those
+    /// written since the previous one.
+    ///
+    /// After a failed round, this first waits until none of that round's writes can still be in
+    /// flight. Items that the cluster refuses are missing from the cluster.
     ///
     /// # Errors
-    /// The cluster or the memcached cannot be reached. The next call copies these items, too.
+    /// Fails if the cluster or the memcached server cannot be reached. The next call then copies
+    /// this round's items as well.
     pub async fn copy(&self) -> Result<Written, Error> {
         let failed_at = *locked(&self.failed_at);
         if let Some(failed_at) = failed_at {
@@ -184,7 +197,7 @@ impl Migration {
         copied
     }
 
-    /// Begins anew, also after a `flush_all`.
+    /// Flushes the cluster and copies all items, as is needed at the start and after a `flush_all`.
     async fn copy_all(&self) -> Result<Written, Error> {
         let patient = |store: &Cluster| {
             store.another(Options { deadline: transfer::COPY_DEADLINE, ..store.options().clone() })
@@ -207,22 +220,24 @@ impl Migration {
         Ok(written)
     }
 
-    /// How many of the copied items the cluster has evicted, because it is full.
+    /// Returns the number of copied items that the cluster has evicted because it is full.
     ///
     /// # Errors
-    /// The cluster cannot be reached.
+    /// Fails if the cluster cannot be reached.
     pub async fn evicted(&self) -> Result<u64, Error> {
         let Evicted { items, counter } = *locked(&self.evicted);
-        // It has no other items.
+        // The cluster holds only copied items, so every later eviction counts.
         Ok(items + MemoryStats::of(&self.cluster).await?.evictions.saturating_sub(counter))
     }
 
-    /// Lets all clients use the cluster from now on. Returns how long they have waited for that, or
-    /// `None` if they write faster than items can be copied, and still use the memcached. `told`
-    /// gets the result of each copying.
+    /// Switches all clients to the cluster. `told` is called with the result of each copy round.
+    ///
+    /// Returns how long the clients were held back, or `None` if they write faster than items can
+    /// be copied, in which case they keep using the memcached server.
     ///
     /// # Errors
-    /// The cluster or the memcached cannot be reached. Clients still use the memcached.
+    /// Fails if the cluster or the memcached server cannot be reached. Clients then keep using the
+    /// memcached server.
     pub async fn switch(&self, told: impl Fn(&Written)) -> Result<Option<Duration>, Error> {
         for _ in 0..ROUNDS {
             let began = Instant::now();
@@ -232,7 +247,8 @@ impl Migration {
             }
             let began = Instant::now();
             let Ok(mut upstream) = timeout(HOLD, self.upstream.write()).await else {
-                // A client is slow to read its replies. The others have their turn meanwhile.
+                // Some client is slow to read its replies. Let the others proceed for a while
+                // before trying again.
                 sleep(HOLD).await;
                 continue;
             };
@@ -243,14 +259,14 @@ impl Migration {
             }
             let last = self.copy().await?;
             let switched = match self.cluster.set(mark(&self.to_memcached.at), "").await {
-                // The mark may be there, so there is no way back.
+                // The marker may have been stored, so the switch cannot be undone.
                 Ok(()) | Err(Error::OutcomeUnknown { .. }) => {
                     *upstream = Upstream::Cluster;
                     Ok(Some(began.elapsed()))
                 }
                 Err(error) => Err(error),
             };
-            // Clients do not wait for a terminal.
+            // Release the clients first, so that they do not wait for terminal output.
             drop(upstream);
             told(&last);
             return switched;
@@ -258,10 +274,11 @@ impl Migration {
         Ok(None)
     }
 
-    /// Renews the note in the cluster that clients have moved, if a `flush_all` has removed it.
+    /// Restores the marker item that records the switch in the cluster, in case a `flush_all` has
+    /// removed it.
     ///
     /// # Errors
-    /// The cluster cannot be reached.
+    /// Fails if the cluster cannot be reached.
     pub async fn remember(&self) -> Result<(), Error> {
         let mark = mark(&self.to_memcached.at);
         match self.cluster.get(&[&mark]).await?.is_empty() {
@@ -270,19 +287,21 @@ impl Migration {
         }
     }
 
-    /// Closes all connections once their requests are answered.
+    /// Waits for in-flight requests to finish and stops forwarding. Each connection is closed at
+    /// its next request.
     pub async fn stop(&self) {
         *self.upstream.write().await = Upstream::Nothing;
     }
 
-    /// The hosts that use the memcached directly. This one is never among them.
+    /// Returns the hosts that are connected directly to the memcached server, excluding this host.
     ///
     /// # Errors
-    /// The memcached does not list its connections.
+    /// Fails if the memcached server does not list its connections.
     pub async fn others(&self) -> Result<BTreeSet<IpAddr>, Error> {
         let stats = self.memcached.stats("conns").await?;
         let addresses = stats.iter().filter(|(name, _)| name.ends_with(":addr"));
-        // Such as `tcp:10.0.0.7:51034`. The port of the memcached itself is that of a listener.
+        // An address looks like `tcp:10.0.0.7:51034`. Entries with the memcached server's own port
+        // are listeners.
         let remote = addresses.filter_map(|(_, at)| at.split_once(':')?.1.parse().ok());
         let port = self.to_memcached.at[0].port();
         let hosts =
@@ -290,7 +309,7 @@ impl Migration {
         Ok(hosts.filter(|host| *host != self.own).collect())
     }
 
-    /// The store behind the proxy.
+    /// Returns the backend for `upstream`.
     fn backend(&self, upstream: Upstream) -> std::io::Result<&Backend> {
         match upstream {
             Upstream::Memcached => Ok(&self.to_memcached),
@@ -300,8 +319,8 @@ impl Migration {
     }
 }
 
-/// Checks that clients can log in at the cluster as they do at the memcached, if they do so at all.
-/// Returns the address of this host towards the memcached.
+/// Checks that clients can log in to the cluster in the same way as to the memcached server, if
+/// they log in at all. Returns the local address that this host uses to reach the memcached server.
 async fn check_logins(
     memcached: &Backend,
     cluster: &Backend,
@@ -329,7 +348,8 @@ async fn check_logins(
         }
     }
     let login = accepted?;
-    // An open port would store the login as an item.
+    // Try the login only if the cluster requires one, because an open port would store it as an
+    // item.
     if !cluster_asks || cluster.connect(Some(&login)).await.is_err() {
         return Err(format!(
             "the load balancer at {lb} does not have the users of the memcached, whose clients log \
@@ -339,8 +359,8 @@ async fn check_logins(
     Ok(checked.own)
 }
 
-/// Refuses a cluster with items. They would be mixed with those of the memcached, and after a run
-/// that was interrupted, they may be older than those.
+/// Rejects a cluster that already has items. They would be mixed with the memcached server's items,
+/// and after an interrupted run they may be outdated.
 async fn check_empty(cluster: &Cluster) -> Result<(), String> {
     match transfer::count(cluster).await {
         Ok(None | Some(0)) => Ok(()),
@@ -353,8 +373,9 @@ async fn check_empty(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// The key in the cluster that says that the clients of this memcached have moved. Without it, a
-/// second run would begin with the old items. The end of the key keeps the item from being evicted.
+/// Returns the key of the marker item which records in the cluster that this memcached server's
+/// clients have been switched. Without the marker, a second run would start over with the old
+/// items. The key's suffix protects the item from eviction.
 fn mark(memcached_at: &[SocketAddr]) -> String {
     migration_mark(memcached_at[0])
 }

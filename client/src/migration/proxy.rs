@@ -1,4 +1,4 @@
-//! The proxy. Each client has its own connection to the store behind it.
+//! The migration proxy. Each client gets its own connection to the upstream store.
 
 use std::io;
 use std::sync::Arc;
@@ -19,30 +19,31 @@ use super::dirty_keys::DirtyKeys;
 use super::sentinel::Sentinel;
 use super::{Migration, Upstream, login};
 
-/// A store that sends nothing for this long does not answer. Load balancers answer within 10 s, and
-/// list keys within 15 s.
+/// A store that sends nothing for this long is considered unresponsive. Load balancers reply within
+/// 10 s, or within 15 s when listing keys.
 const SILENCE: Duration = Duration::from_secs(20);
 
-/// A client must take some of its replies within this time, or it would hold up the switch.
+/// A client must accept some of its replies within this time, because it would otherwise hold up
+/// the switch.
 const TAKES_WITHIN: Duration = Duration::from_secs(5);
 
-/// No error of a cluster has a longer line.
+/// The maximum length of a cluster's error line.
 const LINE_BYTES: usize = 64;
 
-/// Room for one read.
+/// The buffer capacity to reserve for one read from the store.
 const READ_BYTES: usize = 16 * 1024;
 
-/// The pause after a failed accept, most likely for a lack of file descriptors.
+/// The pause after a failed accept, which is most likely caused by running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 impl Migration {
-    /// Serves clients at `listener`. Never returns.
+    /// Accepts and serves clients on `listener`. This never returns.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         loop {
             match listener.accept().await {
                 Ok((client, _)) => {
                     let migration = Arc::clone(&self);
-                    // The client learns of an error by the end of its connection.
+                    // The error is dropped, because the client sees its connection close.
                     tokio::spawn(async move { serve(&migration, client).await });
                 }
                 Err(_) => sleep(ACCEPT_PAUSE).await,
@@ -51,7 +52,8 @@ impl Migration {
     }
 }
 
-/// Serves a client until it ends the connection, or the store does so instead of an answer.
+/// Serves a client until it disconnects, or until the store closes its connection instead of
+/// replying.
 async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut received = BytesMut::new();
@@ -64,7 +66,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
     loop {
         let next = tokio::select! {
             next = requests.next(&mut client) => next?,
-            // The next request opens another one.
+            // The next request opens a new connection to the store.
             () = closed(connected.as_mut()) => {
                 connected = None;
                 continue;
@@ -74,7 +76,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
         let end = end.get_or_insert_with(|| Sentinel::new(bytes[0]));
         bytes.extend_from_slice(&end.request);
 
-        // Until this is dropped, the store stays the same.
+        // The upstream cannot change while this guard is held.
         let upstream = migration.upstream.read().await;
         let mut store = match connected.take() {
             Some((at, store)) if at == *upstream => store,
@@ -92,7 +94,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
     }
 }
 
-/// Passes the client's logins on until the store accepts one, and returns that.
+/// Forwards the client's login attempts until the store accepts one, and returns that login.
 async fn admit(
     migration: &Migration,
     client: &mut TcpStream,
@@ -110,17 +112,19 @@ async fn admit(
     }
 }
 
-/// Returns when the store has closed the connection between two requests.
+/// Completes when the store closes the connection between requests.
 async fn closed(connected: Option<&mut (Upstream, Stream)>) {
     match connected {
-        // Nobody sends anything else now. An error is an end, too.
+        // The store sends nothing between requests, so any result, including an error, means that
+        // the connection has ended.
         Some((_, store)) => drop(store.read(&mut [0]).await),
         None => std::future::pending().await,
     }
 }
 
-/// Sends requests to the store, and passes the replies on to the client until `end`. It does both
-/// at once, as a store that cannot send its replies reads no more requests.
+/// Sends requests to the store and forwards the replies to the client until the sentinel reply
+/// `end` arrives. Both happen concurrently, because a store that cannot send its replies stops
+/// reading requests.
 async fn exchange(
     store: &mut Stream,
     client: &mut TcpStream,
@@ -130,7 +134,7 @@ async fn exchange(
     let (mut replies, mut out) = tokio::io::split(store);
     let sending = async {
         out.write_all(requests).await?;
-        // TLS keeps what the socket did not take at once.
+        // The TLS layer buffers whatever the socket did not accept immediately.
         out.flush().await
     };
     tokio::try_join!(sending, pass_on(&mut replies, client, end))?;
@@ -149,7 +153,7 @@ async fn pass_on(
         if !is_end && ends_with_failure(&replies) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        // The last bytes may be the beginning of `end`, or of an error.
+        // Hold back the last bytes, which may be the beginning of `end` or of an error line.
         let kept = if is_end { end.len() } else { end.len().max(LINE_BYTES) };
         let kept = if is_closed { 0 } else { kept.min(replies.len()) };
         let ready = replies.split_to(replies.len() - kept);
@@ -164,17 +168,18 @@ async fn pass_on(
     }
 }
 
-/// Whether the last reply is that of a cluster that cannot execute anything now. It has answered the
-/// request for the end in that way, too, so the end will not come. The client may take such a reply
-/// for a missing item, but notices that its connection is closed.
+/// Returns whether the last reply shows that the cluster currently cannot execute anything.
+///
+/// In that case, the sentinel request got the same error, so its normal reply will never arrive. A
+/// client might mistake such an error for a missing item, but it does notice a closed connection.
 fn ends_with_failure(replies: &[u8]) -> bool {
     let Some(replies) = replies.strip_suffix(b"\r\n") else { return false };
     let line = replies.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     refusal_of_line(line).is_some_and(|why| why == Refusal::OutcomeUnknown || why.can_be_repeated())
 }
 
-/// Waits until a store that was interrupted executes nothing more of this connection. It then
-/// closes its side.
+/// After an interrupted exchange, waits until the store closes its side, which means that it will
+/// execute no more of this connection's requests.
 async fn settle(store: &mut Stream) {
     let mut rest = [0; 4096];
     if store.shutdown().await.is_ok() {
@@ -182,33 +187,34 @@ async fn settle(store: &mut Stream) {
     }
 }
 
-// The requests of a client, as bytes for the store, with the items that they change.
+// Splits a client's input into complete requests to forward, and records the items that they
+// change.
 
-/// Room for one read.
+/// The buffer capacity to reserve for one read from the client.
 const REQUEST_READ_BYTES: usize = 16 * 1024;
 
-/// Cuts the bytes of a client at the end of a request.
+/// Splits a client's byte stream at request boundaries.
 #[derive(Debug)]
 pub(super) struct Requests {
     parser: Parser,
-    /// What the parser has not taken yet. It is the end of `received`.
+    /// The suffix of `received` that the parser has not consumed yet.
     unparsed: BytesMut,
     received: BytesMut,
     changed: DirtyKeys,
 }
 
 impl Requests {
-    /// `received` has the bytes that were read from the client already.
+    /// Creates a splitter that starts with the bytes already `received` from the client.
     pub(super) fn new(received: BytesMut) -> Self {
-        // The store decides what is too large.
+        // Set no size limit, because the store enforces its own.
         let parser = Parser::new(usize::MAX);
         Requests { parser, unparsed: received.clone(), received, changed: DirtyKeys::default() }
     }
 
-    /// Waits for complete requests. Returns `None` if the client ends the connection.
+    /// Waits for one or more complete requests. Returns `None` if the client disconnects.
     ///
     /// # Errors
-    /// The connection is broken, or the end of a request is unknown.
+    /// Fails if the connection breaks or the end of a request cannot be determined.
     pub(super) async fn next(
         &mut self,
         client: &mut (impl AsyncRead + Unpin),
@@ -242,7 +248,7 @@ impl Requests {
                 Parsed::Incomplete => break,
             }
         }
-        // Only whoever answers needs what the parser knows about frames.
+        // Discard the parser's framing details, which are only needed to write replies.
         drop(self.parser.take_asked());
         Ok(())
     }
@@ -266,14 +272,14 @@ mod tests {
         }
     }
 
-    /// The pieces in which requests are passed on, and the keys that they change.
+    /// Returns the chunks in which the requests are forwarded, each with the keys that it changes.
     async fn cut(reads: &[&'static [u8]]) -> Vec<(Vec<u8>, Vec<String>)> {
         let (mut client, mut server) = tokio::io::duplex(1024);
         let (mut requests, mut pieces) = (Requests::new(BytesMut::new()), Vec::new());
         for read in reads {
             tokio::io::AsyncWriteExt::write_all(&mut client, read).await.unwrap();
             let next = requests.next(&mut server);
-            // In memory, what can be read is there at once.
+            // With an in-memory stream, any available data can be read immediately.
             let Ok(next) = tokio::time::timeout(std::time::Duration::ZERO, next).await else {
                 continue;
             };

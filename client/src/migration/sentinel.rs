@@ -1,7 +1,7 @@
-//! A request that shows where the replies to others end.
+//! A sentinel request whose reply marks the end of the replies to a client's requests.
 //!
-//! Stores answer the requests of a connection in their order. So the proxy adds one with a random
-//! name to those of the client, and its reply comes last:
+//! Stores reply to a connection's requests in order. The proxy therefore appends a request with a
+//! random name to the client's requests, and knows that its reply comes last:
 //!
 //! ```text
 //! > incr visits 1            the client's
@@ -10,15 +10,15 @@
 //! < EN O7c1f...
 //! ```
 
-/// The first byte of a request and a reply of the binary protocol, and its request without effect.
-/// It returns the bytes `OPAQUE`.
+/// Constants of the binary protocol: the first byte of a request and of a reply, and the no-op
+/// opcode. The reply to a no-op echoes the header bytes in `OPAQUE`.
 const REQUEST: u8 = 0x80;
 const REPLY: u8 = 0x81;
 const NOOP: u8 = 0x0a;
 const HEADER_BYTES: usize = 24;
 const OPAQUE: std::ops::Range<usize> = 12..16;
 
-/// The added request, and its reply.
+/// A sentinel request and its expected reply.
 #[derive(Debug)]
 pub(super) struct Sentinel {
     pub(super) request: Vec<u8>,
@@ -26,7 +26,7 @@ pub(super) struct Sentinel {
 }
 
 impl Sentinel {
-    /// In the protocol of a client whose first byte this is.
+    /// Creates a sentinel in the protocol that the client's `first` byte indicates.
     pub(super) fn new(first: u8) -> Self {
         if first == REQUEST {
             let mut frame = vec![0; HEADER_BYTES];
@@ -36,7 +36,7 @@ impl Sentinel {
             (reply[0], reply[1]) = (REPLY, NOOP);
             return Sentinel { request: frame, reply };
         }
-        // The opaque word has at most 32 bytes.
+        // The opaque token is limited to 32 bytes.
         let name = format!("{:016x}", rand::random::<u64>());
         Sentinel {
             request: format!("mg {name} O{name}\r\n").into_bytes(),

@@ -4,26 +4,26 @@ use tokio::sync::mpsc;
 
 use super::record::Entry;
 
-/// Number of parallel connections.
+/// The number of connections used in parallel.
 pub(super) const LANES: usize = 4;
 
-/// Most batches that wait in a channel.
+/// The maximum number of batches queued in a channel.
 pub(crate) const WAITING: usize = 4;
 
-/// A batch ends after this many items or bytes.
+/// A batch is full once it reaches this many items or `BATCH_BYTES` bytes.
 pub(super) const BATCH_ITEMS: usize = 1024;
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// The sender of batches.
+/// The sending half of a channel of batches.
 pub type Batches = mpsc::Sender<Vec<Entry>>;
 
-/// A channel between [`read`](super::read()) and [`write`](super::write()), or between one of
-/// them and a file.
+/// Creates a channel that connects [`read`](super::read()) to [`write`](super::write()), or either
+/// of them to a file.
 pub fn channel() -> (Batches, mpsc::Receiver<Vec<Entry>>) {
     mpsc::channel(WAITING)
 }
 
-/// Collects items for a batch.
+/// Collects items into batches.
 #[derive(Debug)]
 pub(crate) struct Batch<T> {
     items: Vec<T>,
@@ -35,14 +35,14 @@ impl<T> Batch<T> {
         Batch { items: Vec::new(), bytes: 0 }
     }
 
-    /// Adds an item. Returns the batch if it is full.
+    /// Adds an item, and returns the batch if it is now full.
     pub(crate) fn push(&mut self, item: T, bytes: usize) -> Option<Vec<T>> {
         self.items.push(item);
         self.bytes += bytes;
         (self.items.len() >= BATCH_ITEMS || self.bytes >= BATCH_BYTES).then(|| self.take())
     }
 
-    /// Returns the remaining items.
+    /// Removes and returns the items collected so far.
     pub(crate) fn take(&mut self) -> Vec<T> {
         self.bytes = 0;
         std::mem::take(&mut self.items)

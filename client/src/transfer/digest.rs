@@ -1,4 +1,5 @@
-//! Tells whether two items have the same contents, without keeping those.
+//! Digests, which show whether two items have the same contents without keeping the contents in
+//! memory.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -8,24 +9,26 @@ use model::operation::ItemType;
 
 use super::element::DumpedElement;
 
-/// The clocks of two stores and of this machine may differ by this much.
+/// The tolerated difference between the clocks of two stores and of this machine.
 pub(super) const CLOCK_SKEW_MS: u64 = 2000;
 
-/// A hash that stands for a value within this process.
+/// Returns a 128-bit hash of `value` that is only meaningful within this process.
 pub(super) fn fingerprint(value: impl Hash) -> u128 {
     static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
     HASHERS.iter().fold(0, |all, hasher| all << 64 | u128::from(hasher.hash_one(&value)))
 }
 
-/// It ignores the order of a hash or a set, and when the consumers of a stream have done something.
+/// A digest of an item's contents. It ignores the order of a hash or set, and the timestamps of a
+/// stream's consumers.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Digest {
-    /// The sum of the fingerprints of all that is not below.
+    /// The sum of the fingerprints of everything that the other fields do not cover.
     pub(super) sum: u128,
-    /// The same for what a Redis does not replicate: the count that a HyperLogLog has cached,
-    /// consumers without pending entries, and the counters of streams.
+    /// The sum of the fingerprints of the details that Redis does not replicate: a HyperLogLog's
+    /// cached count, consumers without pending entries, and stream counters.
     details: u128,
-    /// The fields that expire, with their deadlines. These go without any write.
+    /// The fingerprints of the hash fields that expire, with their expiry times. They are kept
+    /// separately because they disappear without any write.
     pub(super) expiring: HashMap<u128, u64>,
     count: u64,
 }
@@ -40,7 +43,8 @@ impl Digest {
             DumpedElement::Field(name, value, Some(at_ms)) => {
                 self.expiring.insert(fingerprint((name, value)), *at_ms);
             }
-            // Versions write the same score in several ways. The sum makes -0 a 0.
+            // Different versions format the same score differently, so compare the parsed value.
+            // Adding 0.0 turns -0 into 0.
             DumpedElement::Scored(member, score) => {
                 let score = score.parse::<f64>().map(|score| (score + 0.0).to_bits());
                 self.add(("score", member, score.ok()));
@@ -71,7 +75,7 @@ impl Digest {
         }
     }
 
-    /// Whether both are equal once the fields are gone that expire by `now_ms`.
+    /// Returns whether the digests are equal, ignoring fields that expire by `now_ms`.
     pub(super) fn equals_at(&self, other: &Digest, now_ms: u64) -> bool {
         let is_within = |one: &Digest, other: &Digest| {
             one.outliving(now_ms).all(|(field, at_ms)| other.expiring.get(field) == Some(at_ms))
@@ -81,12 +85,12 @@ impl Digest {
             && is_within(other, self)
     }
 
-    /// When the last field expires, if they all do.
+    /// Returns when the last field expires, if all fields expire.
     pub(super) fn end_ms(&self) -> Option<u64> {
         self.expiring.values().copied().max().filter(|_| self.count == 0)
     }
 
-    /// The fields that expire after this time.
+    /// Returns the fields that expire after `unix_ms`.
     pub(super) fn outliving(&self, unix_ms: u64) -> impl Iterator<Item = (&u128, &u64)> {
         self.expiring.iter().filter(move |(_, at_ms)| **at_ms > unix_ms)
     }

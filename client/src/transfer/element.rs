@@ -1,6 +1,7 @@
-//! The elements of a collection outside of a store, and the commands that add them to one.
+//! A store-independent form of collection elements, and the commands that add them to a store.
 //!
-//! Scores and ids stay the texts that their store has given, and the next store checks them.
+//! Scores and ids are kept as the text that the source store reported, and the target store
+//! validates them.
 
 use client_core::api::transaction::Op;
 use model::collections::types::Element;
@@ -10,18 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{Pairs, Text};
 
-/// What an element counts for besides its texts.
+/// The overhead assumed for each element, in addition to its names and values.
 const ELEMENT_BYTES: usize = 16;
 
-/// An [`Element`] as a dump has it: with texts for numbers, and without what its source does not
-/// tell. Those of a stream come in this order, or group by group.
+/// An [`Element`] as it appears in a dump, with numbers as text and without any details that the
+/// source does not report. A stream's elements come in the order of these variants, or group by
+/// group.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum DumpedElement {
-    /// Of a list or a set.
+    /// An element of a list or a set.
     Member(Text),
     /// A member of a sorted set with its score.
     Scored(Text, String),
-    /// A field of a hash with its value, and its expiry in milliseconds since 1970.
+    /// A hash field with its value and its expiry time in Unix milliseconds.
     Field(Text, Text, Option<u64>),
     Entry(StreamEntry),
     Group(Group),
@@ -69,7 +71,7 @@ pub(crate) struct Pending {
     pub(super) deliveries: u64,
 }
 
-/// What a stream knows about the entries that are gone.
+/// A stream's metadata about entries that no longer exist.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Past {
     pub(super) last_id: String,
@@ -78,7 +80,8 @@ pub(crate) struct Past {
 }
 
 impl DumpedElement {
-    /// A copy of `element`. `expiry_here` gives what the cluster gets in place of an expiry.
+    /// Copies `element`, mapping each field's expiry time through `expiry_here` to the value that
+    /// the cluster should store.
     pub(super) fn of(element: Element<'_>, expiry_here: fn(u64) -> u64) -> Self {
         let text = |bytes: &[u8]| Text(bytes.to_vec());
         match element {
@@ -123,12 +126,12 @@ impl DumpedElement {
         }
     }
 
-    /// About its size in a request.
+    /// Returns the element's approximate size in a request.
     pub(super) fn bytes(&self) -> usize {
         ELEMENT_BYTES + self.texts().iter().map(|text| text.len()).sum::<usize>()
     }
 
-    /// Its names and values.
+    /// Returns the element's names and values.
     pub(crate) fn texts(&self) -> Vec<&Text> {
         match self {
             DumpedElement::Member(one) | DumpedElement::Scored(one, _) => vec![one],
@@ -143,7 +146,7 @@ impl DumpedElement {
         }
     }
 
-    /// As [`DumpedElement::texts`].
+    /// Like [`DumpedElement::texts`], but returns mutable references.
     pub(super) fn texts_mut(&mut self) -> Vec<&mut Text> {
         match self {
             DumpedElement::Member(one) | DumpedElement::Scored(one, _) => vec![one],
@@ -158,7 +161,8 @@ impl DumpedElement {
         }
     }
 
-    /// The command that it needs for itself: all of a stream's, and a field's expiry.
+    /// Returns the separate command that this element needs, if any. Every stream element needs
+    /// one, as does a hash field that expires.
     pub(super) fn own_command(&self, key: &[u8]) -> Option<Op> {
         let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
         let command = |words: &[&[u8]]| Some(Op::command(words));
@@ -198,10 +202,10 @@ impl DumpedElement {
     }
 }
 
-/// The operations after which [`add`] begins a new collection under `key`.
+/// Returns the operations that prepare `key` so that [`add`] starts a new collection.
 pub(super) fn begin(key: &[u8], item_type: ItemType) -> Vec<Op> {
     let mut operations = vec![Op::delete(key)];
-    // A stream may be empty. Only `XGROUP` creates one without using up an id.
+    // A stream may be empty, and only `XGROUP` can create one without using up an id.
     if item_type == ItemType::Stream {
         operations.push(Op::command([b"xgroup", &b"create"[..], key, b"", b"0", b"mkstream"]));
         operations.push(Op::command([b"xgroup", &b"destroy"[..], key, b""]));
@@ -209,7 +213,7 @@ pub(super) fn begin(key: &[u8], item_type: ItemType) -> Vec<Op> {
     operations
 }
 
-/// The operations that add elements to the collection under `key`.
+/// Returns the operations that add `elements` to the collection under `key`.
 pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[DumpedElement]) -> Vec<Op> {
     let name = match item_type {
         ItemType::Hash => Some("hset"),

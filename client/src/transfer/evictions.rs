@@ -1,7 +1,8 @@
-//! Notices that a store has evicted keys that were just copied into it.
+//! Detects whether a store has evicted keys that were just copied into it.
 //!
-//! Its counter of evictions cannot tell: a cache may have evicted only older items, and a new leader
-//! counts anew. So the keys are put aside, and looked up at the end if the store may have evicted.
+//! The store's eviction counter is not enough: a cache may have evicted only older items, and a new
+//! leader restarts the count. The copied keys are therefore recorded, and looked up at the end if
+//! the store may have evicted anything.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,26 +16,27 @@ use super::fetch::get_valid;
 use super::record::{Extended, exist, now};
 use super::spool::{Spool, spool_failed};
 
-/// Expiries are exact to this many seconds.
+/// The tolerance for expiry times, in seconds.
 const INEXACT_S: u64 = 2;
 
-/// In the spool, a byte comes before each key: its database, or this for a plain item.
+/// The prefix byte of a plain item's key in the spool. Other keys are prefixed with their database
+/// number.
 const PLAIN: u8 = u8::MAX;
 
-/// The items that are copied into a store. Clones share them.
+/// Tracks the items copied into a store. Clones share the same state.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Copied(Option<Arc<Mutex<Watched>>>);
 
 #[derive(Debug)]
 struct Watched {
     evictions_before: u64,
-    /// `None` if they could not be kept.
+    /// The copied keys, or `None` if they could not be recorded.
     keys: Option<Spool>,
     /// The size of the largest item.
     largest: u64,
 }
 
-/// The memory of a store.
+/// A store's memory statistics.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryStats {
     pub(crate) evictions: u64,
@@ -53,19 +55,20 @@ impl MemoryStats {
         Ok(MemoryStats { evictions: number("evictions"), bytes, limit })
     }
 
-    /// The bytes that are left, if it has a limit.
+    /// Returns the number of free bytes, if the store has a memory limit.
     pub(super) fn room(self) -> Option<u64> {
         (self.limit > 0).then(|| self.limit.saturating_sub(self.bytes))
     }
 
-    /// Whether it is as full as it would be after evicting for an item of `bytes`.
+    /// Returns whether the store is about as full as it would be after evicting to make space for
+    /// an item of `bytes`.
     fn is_full(self, bytes: u64) -> bool {
         self.limit > 0 && self.bytes + bytes + self.limit / 16 >= self.limit
     }
 }
 
 impl Copied {
-    /// Begins to watch a store, if it says that it evicts.
+    /// Starts tracking, if the store reports that eviction is enabled.
     pub(crate) async fn watch(store: &Cluster) -> Result<Self, Error> {
         let settings = match store.stats("settings").await {
             Err(error) if error.is_refusal() => Vec::new(),
@@ -79,12 +82,12 @@ impl Copied {
         Ok(Copied(Some(Arc::new(Mutex::new(watched)))))
     }
 
-    /// Notes that the store has this plain item now.
+    /// Records that a plain item has been stored.
     pub(super) fn note(&self, key: &[u8], bytes: usize, expires: Option<u64>) {
         self.note_in(PLAIN, key, bytes, expires);
     }
 
-    /// Notes that the store has this item now.
+    /// Records that an item of any type or database has been stored.
     pub(super) fn note_extended(&self, item: &Extended) {
         self.note_in(item.db, &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
     }
@@ -94,11 +97,12 @@ impl Copied {
         let mut watched = locked(watched);
         watched.largest = watched.largest.max(bytes as u64);
         let listed = Listed { key: [&[db], key].concat(), bytes, expires };
-        // That is no reason to end the copying.
+        // Failing to record the keys is no reason to abort the copy.
         watched.keys.take_if(|keys| keys.push(&listed).is_err());
     }
 
-    /// How many of the items the store has evicted. Without their keys, all its evictions count.
+    /// Returns how many of the copied items the store has evicted. If their keys could not be
+    /// recorded, all of the store's evictions are counted.
     pub(crate) async fn evicted(self, store: &Cluster) -> Result<u64, Error> {
         let Some(watched) = self.0 else { return Ok(0) };
         let (before, keys, largest) = {
@@ -122,7 +126,7 @@ impl Copied {
     }
 }
 
-/// How many of these items are gone before their time.
+/// Returns how many of these items are missing even though they have not expired.
 async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error> {
     let (mut plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| it.key[0] == PLAIN);
     for listed in &mut plain {

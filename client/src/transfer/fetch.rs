@@ -1,4 +1,4 @@
-//! Reads the items of known keys, without disturbing those that clients have invalidated.
+//! Reads items by key without disturbing items that clients have invalidated.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{self, Item, MetaDelete, MetaGet};
@@ -7,10 +7,12 @@ use client_core::error::Error;
 
 use super::record::{Entry, now};
 
-/// Reads the items with these keys. `None`: it no longer exists, or has no valid value.
+/// Reads the items with these keys. An entry is `None` if the item no longer exists or has no valid
+/// value.
 ///
-/// An invalidated item tells its first reader to make a new value, and no other one. Only a client
-/// can do that, so this reader gives the order back.
+/// The first reader of an invalidated item, and only that reader, is told to recompute the value.
+/// Only a real client can do that, so if this function wins that right, it invalidates the item
+/// again to pass the right on.
 pub(super) async fn get_valid(
     cluster: &Cluster,
     keys: &[Listed],
@@ -21,7 +23,8 @@ pub(super) async fn get_valid(
     let found: Vec<_> = answers.into_iter().map(|answer| answer.and_then(meta::item)).collect();
     let mut orders = Vec::new();
     for (listed, item) in keys.iter().zip(&found) {
-        // A memcached without tokens (`-C`) reports 0. There, this could invalidate a new value.
+        // A memcached server without cas tokens (`-C`) reports 0. Skip that case, because the
+        // request could invalidate a newer value.
         if let Ok(Some(Item { wins: true, cas: cas @ 1.., .. })) = item {
             let (compare, invalidate) = (Some(*cas), Some(None));
             let back = MetaDelete { compare, invalidate, ..MetaDelete::default() };
@@ -36,22 +39,22 @@ pub(super) async fn get_valid(
     found.into_iter().map(|item| item.map(|item| item.filter(is_valid))).collect()
 }
 
-/// Whether clients may use the value. It may be invalidated, or the empty place of a value that one
-/// of them is still making.
+/// Returns whether clients may use the item's value. They may not if it has been invalidated or is
+/// the empty placeholder for a value that a client is still computing.
 fn is_valid(item: &Item) -> bool {
     let is_place = item.is_claimed && item.value.is_empty();
     !item.is_stale && !is_place
 }
 
-/// Reads the items with these keys that still exist.
+/// Reads those of the listed items that still exist.
 pub(super) async fn fetch(cluster: &Cluster, keys: Vec<Listed>) -> Result<Vec<Entry>, Error> {
     let found = get_valid(cluster, &keys).await?;
     let now = now();
     let mut entries = Vec::with_capacity(keys.len());
     for (listed, item) in keys.into_iter().zip(found) {
         let Some(item) = item else { continue };
-        // Computed from the seconds left, the expiry would vary with each read. So the listed one
-        // counts, unless the item got another expiry meanwhile.
+        // An expiry time computed from the remaining seconds would vary between reads, so prefer
+        // the listed time unless the item's expiry has changed since the listing.
         let expires = item.ttl.map(|ttl| now + ttl.as_secs());
         let listed_at =
             listed.expires.filter(|at| expires.is_some_and(|now| now.abs_diff(*at) <= 2));

@@ -1,4 +1,4 @@
-//! Items as text, one per line:
+//! The dump format, which has one item per line:
 //!
 //! ```text
 //! {"key":"greeting","value":"hello"}
@@ -6,13 +6,14 @@
 //! {"key":"photo","value_base64":"/9j/4AAQSkZJRg=="}
 //! ```
 //!
-//! Each line is a JSON object. `expires` is in seconds since 1970, and absent or 0 if the item never
-//! expires. Keys and values that are not UTF-8 are in base64, under other names. An item always has
-//! the same line, so sorted files can be compared. `client get --json` prints the same lines
-//! without `expires`; `gets` adds `cas`, which is ignored when the lines are read.
+//! Each line is a JSON object. `expires` is a Unix timestamp in seconds, and is absent or 0 if the
+//! item never expires. Keys and values that are not UTF-8 are encoded in base64 and use different
+//! member names. The same item always produces the same line, so sorted dumps can be compared.
+//! `client get --json` prints the same lines without `expires`, and `gets` adds `cas`, which is
+//! ignored on input.
 //!
-//! Items that meta commands cannot carry have further members. [`parse`] refuses these lines, and
-//! `client load` reads them:
+//! Items that meta commands cannot carry have additional members. [`parse`] rejects such lines, but
+//! `client load` accepts them:
 //!
 //! ```text
 //! {"db":3,"key":"user:7","hash":{"name":"Ada"},"expires_ms":1767225600250}
@@ -22,7 +23,7 @@
 //! {"key":"jobs","part":2,"parts":2,"list":["c"]}
 //! ```
 //!
-//! `docs/reference/commands.md` has all members.
+//! `docs/reference/commands.md` lists all members.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -40,7 +41,7 @@ use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry}
 use super::record::{Contents, Entry, Extended, Part, Record};
 use super::text::{Pairs, Text};
 
-/// The members of a line.
+/// The JSON members of one line.
 #[derive(Serialize, Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Line<'a> {
@@ -91,7 +92,7 @@ pub(crate) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// An item of any type, without its database and expiry.
+    /// Creates a line for an item of any type, without its database and expiry time.
     pub(crate) fn of_content(
         key: &'a [u8],
         content: &'a Content,
@@ -111,7 +112,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    /// A page of a collection whose number of parts is not known.
+    /// Creates a line for one page of a collection whose total number of parts is unknown.
     pub(crate) fn of_page(
         key: &'a [u8],
         page: &'a Contents,
@@ -151,7 +152,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// The names of its members that hold the contents. A valid line has one.
+    /// Returns the names of the members that hold contents. A valid line has exactly one.
     fn holders(&self) -> impl Iterator<Item = &'static str> + use<> {
         let members = [
             ("value", self.value.is_some()),
@@ -219,13 +220,13 @@ impl<'a> Line<'a> {
         self.holders().all(|name| name.starts_with("value"))
     }
 
-    /// A key without an item.
+    /// Creates a line for a key that has no item.
     pub(crate) fn of_key(key: &'a [u8]) -> Self {
         let (key, key_base64) = texts(key);
         Line { key, key_base64, ..Line::default() }
     }
 
-    /// The same line with this deadline, in milliseconds since 1970.
+    /// Sets the expiry time, in Unix milliseconds.
     pub(crate) fn expiring(self, expires_ms: Option<u64>) -> Self {
         Line { expires_ms, ..self }
     }
@@ -236,15 +237,16 @@ impl<'a> Line<'a> {
             let text = text.split(" at line").next().unwrap_or_default();
             format!("{text} (column {column})")
         })?;
-        // As wherever an expiry is given, 0 means never.
+        // As with every other expiry time, 0 means never.
         line.expires.take_if(|at| *at == 0);
         line.expires_ms.take_if(|at| *at == 0);
         line.field_expires_ms.iter_mut().for_each(|all| all.0.retain(|(_, at)| *at != 0));
         Ok(line)
     }
 
-    /// Refuses a deadline that was meant as a length of time, or in another unit: its item would be
-    /// left out as expired. Only 1 is a usual way to say "long ago".
+    /// Rejects an expiry time that was probably meant as a duration or in another unit, because the
+    /// item would be silently skipped as expired. The value 1 is allowed, because it is a common
+    /// way to say "long ago".
     fn check_deadlines(&self) -> Result<(), String> {
         let check = |name, unit, per_second: u64, at: u64| {
             if at == 1 || at / per_second >= FIRST_UNIX_TIME.unsigned_abs() {
@@ -266,7 +268,7 @@ impl<'a> Line<'a> {
         out.write_all(b"\n")
     }
 
-    /// Whether an [`Entry`] can hold it.
+    /// Returns whether the line can be represented as an [`Entry`].
     fn is_entry(&self) -> bool {
         let has_more = self.expires_ms.or(self.part).or(self.parts).is_some()
             || self.field_expires_ms.is_some();
@@ -279,7 +281,7 @@ fn is_zero(flags: &u32) -> bool {
     *flags == 0
 }
 
-/// As text if the bytes are UTF-8, otherwise in base64.
+/// Returns the bytes as text if they are UTF-8, and in base64 otherwise.
 fn texts(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
@@ -302,7 +304,7 @@ fn bytes(
     }
 }
 
-/// The name and value of the key's field.
+/// Returns the name and value of the JSON member for `key`.
 pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
     match texts(key) {
         (Some(text), _) => ("key", text.into()),
@@ -310,10 +312,10 @@ pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
     }
 }
 
-/// Writes an item as a line, with its token if that is known.
+/// Writes an item as one line, including its cas token if one is given.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()> {
     let (key, key_base64) = texts(&entry.key);
     let (value, value_base64) = texts(&entry.value);
@@ -321,7 +323,7 @@ pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()>
     Line { key, key_base64, value, value_base64, flags, expires, cas, ..Line::default() }.write(out)
 }
 
-/// Writes an item of any type and database as a line.
+/// Writes an item of any type and database as one line.
 pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
     match record {
         Record::Plain(entry) => print(entry, None, out),
@@ -335,7 +337,7 @@ pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
     }
 }
 
-/// A line with nothing but these contents.
+/// Encodes a line that contains only `contents`.
 pub(super) fn print_contents(contents: &Contents) -> io::Result<Vec<u8>> {
     Ok(serde_json::to_vec(&Line::of_contents(contents))?)
 }
@@ -345,10 +347,10 @@ pub(super) fn parse_contents(line: &[u8]) -> Result<Contents, String> {
     Line::read(line)?.into_contents()
 }
 
-/// Parses a line, with or without its line end.
+/// Parses one line, with or without its line ending.
 ///
 /// # Errors
-/// The reason why the line is invalid.
+/// Returns a description of the problem if the line is invalid.
 pub fn parse(line: &[u8]) -> Result<Entry, String> {
     let line = Line::read(line)?;
     if !line.is_entry() {
@@ -363,7 +365,8 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
     })
 }
 
-/// As [`parse`], for an item of any type and database. It is in line `number` of its file.
+/// Like [`parse`], but for an item of any type and database. `number` is the line number in the
+/// file.
 pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     let mut line = Line::read(line)?;
     line.check_deadlines()?;
@@ -386,7 +389,8 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     })
 }
 
-/// A dump has scores as strings, because JSON has no infinity, and its readers round numbers.
+/// A sorted set's score. Dumps write scores as strings, because JSON has no infinity and JSON
+/// parsers round numbers.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, expecting = "a score must be a number or a string")]
 enum Score {
@@ -413,7 +417,7 @@ struct Stream {
     max_deleted_id: Option<String>,
 }
 
-/// Elements by their kinds. Only those of one type are filled.
+/// A collection's elements, grouped by kind. Only the fields for one collection type are filled.
 #[derive(Default)]
 struct Sorted {
     is_base64: bool,
@@ -425,7 +429,7 @@ struct Sorted {
 }
 
 impl Sorted {
-    /// As text if all names and values are UTF-8, otherwise all in base64.
+    /// Groups the elements. If any name or value is not UTF-8, all of them are encoded in base64.
     fn of(mut elements: Vec<DumpedElement>) -> Sorted {
         let is_base64 =
             elements.iter().flat_map(DumpedElement::texts).any(|it| str::from_utf8(it).is_err());
@@ -460,7 +464,7 @@ impl Sorted {
     }
 }
 
-/// Turns the texts of these elements from base64 into bytes.
+/// Decodes the base64 names and values of these elements in place.
 fn decode_collection(elements: &mut [DumpedElement]) -> Result<(), base64::DecodeError> {
     for text in elements.iter_mut().flat_map(DumpedElement::texts_mut) {
         text.0 = STANDARD.decode(&text.0)?;
@@ -480,7 +484,8 @@ fn of_scores(scores: Pairs<Score>) -> Vec<DumpedElement> {
     scores.0.into_iter().map(element).collect()
 }
 
-/// An error says why they are no hash.
+/// Converts fields and their expiry times to elements, or explains why they do not form a valid
+/// hash.
 fn of_fields(
     fields: Pairs<Text>,
     expiries: Option<Pairs<u64>>,
@@ -500,7 +505,7 @@ fn of_fields(
     Ok(fields.0.into_iter().map(element).collect())
 }
 
-/// An error says why it is no stream.
+/// Converts a stream to elements, or explains why it is invalid.
 fn of_stream(stream: Stream) -> Result<Vec<DumpedElement>, String> {
     let Stream { entries_added, max_deleted_id, .. } = stream;
     if stream.last_id.is_none() && (entries_added.is_some() || max_deleted_id.is_some()) {

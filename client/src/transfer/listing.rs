@@ -1,8 +1,9 @@
-//! Lists the keys of any store, each once.
+//! Lists the keys of any store, returning each key once.
 //!
-//! A cluster is asked page by page with `ml`. Each page is a request of its own, which any server can
-//! answer, so a failover is only a pause. A memcached lacks that command, and older servers of this
-//! store its flags `x` and `e`. These send all their keys at once: see `metadump`.
+//! A cluster is listed page by page with `ml`. Each page is a separate request that any server can
+//! handle, so a failover only causes a pause. memcached lacks that command, and older servers of
+//! this store lack its `x` and `e` flags. Those servers send all their keys at once instead; see
+//! `receive_metadump`.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -23,15 +24,17 @@ use super::parts::is_staging;
 use super::record::select;
 use super::spool::{Spool, Spooled, spool_failed};
 
-/// How often a listing of all keys at once may break off. It then begins anew.
+/// The maximum number of attempts at a listing of all keys at once. An interrupted listing starts
+/// over.
 const ATTEMPTS: usize = 5;
 
 pub(super) struct Listing<'a> {
     cluster: &'a Cluster,
     prefix: &'a [u8],
-    /// The keys that are received, but not returned yet.
+    /// The keys that have been received but not yet returned.
     received: Received,
-    /// The last key of the pages so far. A failover to an older server ends the paging.
+    /// The last key of the pages received so far. If a failover to an older server ends paging, the
+    /// listing continues after this key.
     last: Vec<u8>,
 }
 
@@ -65,11 +68,11 @@ impl<'a> Listing<'a> {
     }
 
     async fn receive(&mut self, cursor: Option<&[u8]>) -> Result<Received, Error> {
-        // No request can carry a longer prefix.
+        // A request cannot carry a longer prefix, so `next` filters by the full prefix.
         let asked = &self.prefix[..self.prefix.len().min(ENCODED_KEY_BYTES)];
         let mut attempts = 0;
         loop {
-            // After a broken listing, this also finds a server that answers.
+            // After an interrupted listing, this request also finds a responsive server.
             match self.cluster.prompt_page(SHORT_PAGE_KEYS, asked, "s x", cursor).await {
                 Ok(page) => {
                     if let Some(last) = page.items.last() {
@@ -90,18 +93,19 @@ impl<'a> Listing<'a> {
     }
 }
 
-// Lists the keys of a cluster by `SCAN`. Items that are being loaded are left out.
+// Listing a cluster's keys with `SCAN`. Items that are still being loaded are omitted.
 
-/// The number of items that one `SCAN` examines. So many of the longest keys fit into a reply.
+/// The number of items that one `SCAN` examines. This many keys of the maximum length fit in one
+/// reply.
 const SCAN_COUNT: &[u8] = b"2000";
 
-/// The keys of one database. At a new leader, they begin anew.
+/// A scan over the keys of one database. The scan starts over if the leader changes.
 pub(super) struct Keys<'a> {
     store: &'a Cluster,
     db: u8,
     pub(super) pattern: Vec<u8>,
     pub(super) item_type: Option<ItemType>,
-    /// `None` at the end.
+    /// The next cursor, or `None` once the scan is complete.
     cursor: Option<Vec<u8>>,
 }
 
@@ -122,7 +126,7 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// The next cursor, and the keys.
+/// Splits a reply to `SCAN` into the next cursor and the keys.
 fn page(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bytes(cursor), Reply::Array(keys)] = <[_; 2]>::try_from(parts).ok()? else {
@@ -132,12 +136,12 @@ fn page(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     Some((cursor, keys.into_iter().map(key).collect::<Option<_>>()?))
 }
 
-/// The keys or names that have come so far, in 16 bytes each.
+/// The set of keys or names seen so far, stored as 16-byte fingerprints.
 #[derive(Default, Debug)]
 pub(super) struct Known(HashSet<u128>);
 
 impl Known {
-    /// Returns whether it is new.
+    /// Adds `name` and returns whether it was new.
     pub(super) fn insert(&mut self, name: &[u8]) -> bool {
         self.0.insert(fingerprint(name))
     }
@@ -147,9 +151,10 @@ impl Known {
     }
 }
 
-/// The databases that have items. All of them for a user who may not count the items of others.
+/// Returns the databases that contain items, or all databases if the user is not permitted to count
+/// other users' items.
 pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
-    // `DBSIZE` is refused for such a user.
+    // `DBSIZE` is included because it is refused for such a user.
     let sizes = [Op::command(["dbsize"]), Op::command(["info", "keyspace"])];
     match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
         Ok(done) => {
@@ -164,7 +169,8 @@ pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// The last database that can be selected, which depends on the cluster's release and its settings.
+/// Returns the highest database that can be selected, which depends on the cluster's release and
+/// settings.
 pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionError> {
     let mut possible = 0..=u8::MAX;
     let mut db = u8::MAX;
@@ -179,7 +185,7 @@ pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionEr
     Ok(*possible.end())
 }
 
-// Receives all keys of a store at once, with memcached's command:
+// Receiving all keys of a store at once, using memcached's command:
 //
 // ```text
 // > lru_crawler metadump hash
@@ -187,17 +193,19 @@ pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionEr
 // < END
 // ```
 //
-// `exp` is -1 if the item never expires. `metadump all` would miss items that memcached is moving
-// between its lists: 14 of 200,000 that had just been stored.
+// `exp` is -1 if the item never expires. `metadump all` is not used, because it misses items that
+// memcached is moving between its lists (14 of 200,000 freshly stored items in one test).
 //
-// **The source never waits for us.** memcached 1.6.18 holds the lock of some items while its listing
-// is not read, so its clients would stand still, and so would we, when we ask for one of these
-// items. Therefore the whole listing goes to a `Spool` before anything else is done.
+// **The source must never wait for this reader.** memcached 1.6.18 holds the lock on some items
+// while its listing is not being read. That would stall its clients, and also this program as soon
+// as it requested one of those items. The entire listing is therefore written to a `Spool` before
+// anything else is done.
 
-/// Longest wait for a line. memcached scans all of its memory.
+/// The timeout for one line of the listing. It is long because memcached scans all of its memory.
 const LINE_WAIT: Duration = Duration::from_secs(60);
 
-/// The pause before the next attempt, if another client lists keys or memcached's own crawler runs.
+/// The pause before retrying while another client is listing keys or memcached's own crawler is
+/// running.
 const BUSY_AGAIN: Duration = Duration::from_millis(100);
 const BUSY_FOR: Duration = Duration::from_secs(60);
 
@@ -208,7 +216,7 @@ fn parse(line: &[u8]) -> Option<Listed> {
         let (name, value) = (&word[..at], &word[at + 1..]);
         match name {
             b"key" => listed.key = base::input::percent_decoded(value)?,
-            // `-1` does not parse as a number.
+            // `-1`, which means no expiry, does not parse and becomes `None`.
             b"exp" => listed.expires = parse_number(value),
             b"size" => listed.bytes = usize::try_from(parse_number(value)?).ok()?,
             _ => {}
@@ -217,7 +225,8 @@ fn parse(line: &[u8]) -> Option<Listed> {
     (!listed.key.is_empty()).then_some(listed)
 }
 
-/// Receives the wanted keys. The inner error says why the listing broke off; another one may succeed.
+/// Receives the keys for which `is_wanted` returns true. The inner error explains why the listing
+/// was interrupted, in which case another attempt may succeed.
 async fn receive_metadump(
     cluster: &Cluster,
     is_wanted: impl Fn(&[u8]) -> bool,
@@ -235,7 +244,7 @@ async fn receive_metadump(
         match parse(&line) {
             Some(listed) if is_wanted(&listed.key) => spool.push(&listed).map_err(spool_failed)?,
             Some(_) => {}
-            // Such as a cluster that has no leader.
+            // A temporary refusal, for example from a cluster that has no leader.
             None if refusal_of_line(&line).is_some() => return Ok(Err(said.to_string())),
             None if is_first => {
                 return Err(Error::ServerError(format!(
@@ -250,7 +259,7 @@ async fn receive_metadump(
     }
 }
 
-/// Asks for the listing, and returns its first line.
+/// Requests the listing and returns its first line.
 async fn begin(connection: &mut Connection) -> Result<Vec<u8>, NoReply> {
     let until = Instant::now() + BUSY_FOR;
     loop {

@@ -1,4 +1,4 @@
-//! Makes items the same in another store, also if they are gone.
+//! Makes items in one store match those in another, including deletions.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{self, MetaDelete, MetaSet};
@@ -14,13 +14,15 @@ use super::read::{Which, list};
 use super::record::{Entry, now};
 use super::written::Written;
 
-/// Gives `to` the items that `from` has: value, flags, expiry and cas token. Deletes those that
-/// `from` does not have, and those that `to` refuses: clients notice that an item is missing, but not
-/// that its value is an old one. Items whose keys no meta command can carry count as refused. Calls
-/// `progress` with the number of further items that are done.
+/// Copies the selected items from `from` to `to`, including their values, flags, expiry times and
+/// cas tokens.
+///
+/// An item is deleted from `to` if `from` does not have it or `to` refuses it, because clients
+/// notice a missing item but not an outdated value. Items whose keys a meta command cannot carry
+/// count as refused. `progress` is called with the number of newly completed items.
 ///
 /// # Errors
-/// A store cannot be reached, or the outcome of a write is unknown.
+/// Fails if a store cannot be reached or the outcome of a write is unknown.
 pub(crate) async fn mirror(
     from: &Cluster,
     to: &Cluster,
@@ -29,7 +31,7 @@ pub(crate) async fn mirror(
     mut progress: impl FnMut(u64),
 ) -> Result<Written, Error> {
     let (keys, mut batches) = mpsc::channel::<Vec<Listed>>(WAITING);
-    // This owns `batches`, so the listing ends if writing fails.
+    // This future owns `batches`, so the listing stops if writing fails.
     let writing = async move {
         let mut written = Written::default();
         while let Some(batch) = batches.recv().await {
@@ -62,7 +64,7 @@ async fn mirror_batch(
         writes.push(match item {
             Some(item) => {
                 let exptime = item.ttl.map_or(0, |ttl| (now + ttl.as_secs()).cast_signed());
-                // A memcached without tokens (`-C`) reports 0.
+                // A memcached server without cas tokens (`-C`) reports 0.
                 let cas = Some(item.cas).filter(|token| *token != 0);
                 let how = MetaSet { flags: item.flags, exptime, cas, ..MetaSet::default() };
                 how.call(StoreVerb::Set, &listed.key, &item.value)?

@@ -1,4 +1,4 @@
-//! Reads items from a store and writes them into another one, for `client dump`, `client load` and
+//! Reads items from one store and writes them to another, for `client dump`, `client load` and
 //! `store migrate`.
 //!
 //! ```text
@@ -7,12 +7,13 @@
 //! migrate   read  ----------> write
 //! ```
 //!
-//! [`read()`] and [`write()`] exchange batches over a channel. So the slower side sets the pace,
-//! and few items are in memory. The stores may be any memcached from 1.6 on.
+//! [`read()`] and [`write()`] exchange batches over a bounded channel, so the slower side sets the
+//! pace and few items are held in memory. Either store may also be a memcached server, version 1.6
+//! or later.
 //!
-//! These functions carry plain items: strings in database 0, under keys that meta commands can name.
-//! `dump` and `load` also carry all others, by transactions, and so do [`redis`] and
-//! [`rebalance`]. They share one pipeline, in which a large item travels in parts:
+//! These two functions handle only *plain* items, meaning strings in database 0 whose keys a meta
+//! command can carry. `dump`, `load`, [`redis`] and [`rebalance`] also handle all other items,
+//! using transactions. They share one pipeline, which splits a large item into parts:
 //!
 //! ```text
 //! a cluster    pages ----------+                     +-> digest           check, compare
@@ -20,8 +21,8 @@
 //! an RDB file  redis::snapshot +   (a spool)         +-> write, staging   load, migrate, rebalance
 //! ```
 //!
-//! The items are not a snapshot: each one is as it was when it was read. Those that clients have
-//! invalidated count as absent.
+//! A transfer is not a snapshot: each item is copied as it was when it was read. Items that clients
+//! have invalidated are treated as absent.
 
 mod batch;
 mod digest;
@@ -64,6 +65,6 @@ pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};
 
-/// The time limit for a request while all keys are copied. A batch may take seconds on a busy server,
-/// and a failover must not end the copy halfway.
+/// The request timeout used while copying all keys. A batch may take seconds on a busy server, and
+/// a failover must not abort the copy halfway.
 pub(crate) const COPY_DEADLINE: std::time::Duration = std::time::Duration::from_secs(60);

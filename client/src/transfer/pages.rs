@@ -1,7 +1,7 @@
-//! Reads items of any type from a cluster, by `item.get` and `item.page`.
+//! Reads items of any type from a cluster with `item.get` and `item.page`.
 //!
-//! The pages of an item fit together if they have the same cas token. Tokens and cursors are valid
-//! at every server, so a failover is only a pause.
+//! The pages of an item are consistent if they have the same cas token. Tokens and cursors are
+//! valid on every server, so a failover only causes a pause.
 
 use base::os::time::unix_ms;
 use client_core::api::cluster::Cluster;
@@ -15,31 +15,32 @@ use super::record::{Contents, Extended};
 use super::text::{Pairs, Text};
 use super::whole::{Gathered, PART_BYTES, Purpose, STRING_PART_BYTES, Whole};
 
-/// The size of the pages in each attempt. A collection that fits into one page cannot be torn.
+/// The page size for each successive attempt. It grows because a collection that fits in one page
+/// cannot change between pages.
 const PAGE_BYTES: [usize; 4] = [2 * PART_BYTES, 2 * PART_BYTES, 8 * PART_BYTES, 32 * PART_BYTES];
 
-/// Most bytes of the first pages of several collections together.
+/// The maximum combined size of the first pages of the collections read in one request.
 const FIRST_PAGES_BYTES: usize = 8 * PART_BYTES;
 
-/// A longer value is read alone.
+/// Values longer than this are read individually.
 const SMALL_BYTES: usize = 4 * PART_BYTES;
 
-/// Why an item is not copied.
+/// The reason reported for an item that changed during every attempt to read it.
 pub(super) const KEEPS_CHANGING: &str = "clients keep changing it; stop them";
 
-/// What a read has found under a key.
+/// The result of reading a key.
 pub(super) enum FoundItem {
     Missing,
     /// An item with its cas token.
     Item(Box<Whole>, u64),
-    /// An item that has not come whole.
+    /// An item that has not been read completely.
     Unfinished(ItemType),
 }
 
 /// A reply to `item.get` or `item.page`.
 pub(crate) struct Page {
     pub(crate) item_type: ItemType,
-    /// `None` if the reply has only their size.
+    /// The contents, or `None` if the reply includes only their size.
     pub(crate) contents: Option<Contents>,
     /// The item without its contents.
     head: Extended,
@@ -48,13 +49,13 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// The operation that reads a page of a collection.
+    /// Returns the operation that reads one page of a collection.
     pub(crate) fn ask(key: &[u8], bytes: usize, cursor: Option<&[u8]>) -> Op {
         let bytes = bytes.to_string();
         Op::command([b"item.page", key, bytes.as_bytes()].into_iter().chain(cursor))
     }
 
-    /// `None` if there is no item.
+    /// Decodes a reply. Returns `None` if the item does not exist.
     pub(crate) fn of(db: u8, key: &[u8], output: Output) -> Result<Option<Page>, TransactionError> {
         let read = |mut parts: Vec<Reply>| {
             let next = parts.drain(parts.len().min(5)..).next().and_then(text).map(|it| it.0);
@@ -92,14 +93,16 @@ pub(super) struct Items<'a> {
 }
 
 impl Items<'_> {
-    /// The items under these keys, with the contents of strings and hashes of up to `bytes`.
+    /// Reads the items under `keys`, including the contents of strings and hashes of up to `bytes`
+    /// bytes.
     pub(super) async fn heads(
         self,
         keys: &[Vec<u8>],
         bytes: usize,
     ) -> Result<Vec<Option<Page>>, TransactionError> {
         let results = match self.run(keys.iter().map(|key| get(key, bytes)).collect()).await {
-            // An earlier release takes no bound, and has no values that need one.
+            // Earlier releases do not accept a size limit, but also have no values large enough to
+            // need one.
             Err(TransactionError::Failed(why)) if why.contains("wrong number of arguments") => {
                 self.run(keys.iter().map(|key| Op::command([b"item.get", &key[..]])).collect())
                     .await
@@ -109,12 +112,13 @@ impl Items<'_> {
         keys.iter().zip(results?).map(|(key, output)| Page::of(self.db, key, output)).collect()
     }
 
-    /// Reads the items under these keys, except for large ones.
+    /// Reads the items under `keys`. Large items are returned as `Unfinished`.
     pub(super) async fn read_small(
         self,
         keys: &[Vec<u8>],
     ) -> Result<Vec<FoundItem>, TransactionError> {
-        // Format 3 has no pages, and needs none.
+        // A cluster of format 3 does not support pages, but returns all of its items completely
+        // here.
         let mut all = self.heads(keys, SMALL_BYTES).await?;
         let is_open = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
         let open =
@@ -139,10 +143,11 @@ impl Items<'_> {
         all.into_iter().map(seen).collect()
     }
 
-    /// Reads an item that is [unfinished](FoundItem::Unfinished). It stays so if it keeps changing.
+    /// Reads the rest of an [unfinished](FoundItem::Unfinished) item. The item remains unfinished
+    /// if it keeps changing.
     ///
-    /// The removal of expired fields changes the token of a hash, too. Such a hash counts if two
-    /// passes differ only by those.
+    /// Removing expired fields also changes a hash's token. Such a hash is accepted if two passes
+    /// differ only in expired fields.
     pub(super) async fn finish(
         self,
         key: &[u8],
@@ -207,7 +212,8 @@ impl Items<'_> {
     }
 }
 
-/// An operation whose result has the [token](token_in) of a collection or a very large string.
+/// Returns an operation whose result includes the [token](token_in) of a collection or a very large
+/// string.
 pub(super) fn ask_token(item: &Extended) -> Op {
     match item.contents {
         Contents::String(_) => get(&item.key, 0),
@@ -215,7 +221,7 @@ pub(super) fn ask_token(item: &Extended) -> Op {
     }
 }
 
-/// The cas token in the result of [`ask_token`], or of storing a value.
+/// Extracts the cas token from the result of [`ask_token`] or of storing a value.
 pub(super) fn token_in(output: Output) -> Option<u64> {
     match output {
         Output::Stored { token } => Some(token),
@@ -289,7 +295,7 @@ fn text(reply: Reply) -> Option<Text> {
     if let Reply::Bytes(bytes) = reply { Some(Text(bytes)) } else { None }
 }
 
-/// `None` also for a negative number.
+/// Returns the reply's integer if it has one that is not negative.
 fn number(reply: &Reply) -> Option<u64> {
     if let Reply::Integer(number) = reply { (*number).try_into().ok() } else { None }
 }
@@ -302,7 +308,7 @@ mod tests {
 
     use super::*;
 
-    /// A page of a list with one element.
+    /// Returns a reply with one page of a list, holding one element.
     fn page(element: &str, token: i64, is_last: bool) -> Act {
         page_of("list", vec![Raw::bulk(element)], token, is_last)
     }

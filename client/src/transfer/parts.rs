@@ -1,4 +1,5 @@
-//! Stores the items that come in parts. Each counts once, and as stored only if it is whole.
+//! Stores items that arrive in parts. Each item is counted once, and counts as stored only if it is
+//! complete.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,24 +19,25 @@ use super::record::{Contents, Extended, Part, exist};
 use super::text::Text;
 use super::written::Written;
 
-/// The items whose last parts have not come yet, by database and key.
+/// The items whose last part has not arrived yet, by database and key.
 pub(super) struct Unfinished<'a> {
     store: &'a Cluster,
-    /// Whether existing items stay.
+    /// Whether existing items are kept rather than replaced.
     keep: bool,
     copied: &'a Copied,
     loads: HashMap<(u8, Vec<u8>), Load>,
 }
 
 struct Load {
-    /// `None` if the item is counted already. Its further parts are skipped.
+    /// The staged parts, or `None` if the item has already been counted and its remaining parts are
+    /// skipped.
     staging: Option<Staging>,
     next: Part,
-    /// The line of its latest part.
+    /// The line number of the item's most recent part.
     line: u64,
 }
 
-/// What has become of an item.
+/// The final outcome for an item.
 enum Outcome {
     Stored,
     Kept,
@@ -47,7 +49,7 @@ impl<'a> Unfinished<'a> {
         Unfinished { store, keep, copied, loads: HashMap::new() }
     }
 
-    /// Takes a part of an item.
+    /// Processes one part of an item.
     pub(super) async fn add(
         &mut self,
         item: &Extended,
@@ -83,7 +85,7 @@ impl<'a> Unfinished<'a> {
         Ok(())
     }
 
-    /// Refuses the items that still lack parts.
+    /// Reports every item that is still missing parts as refused.
     pub(super) async fn end(mut self, written: &mut Written) -> Result<(), Error> {
         for ((_, key), load) in std::mem::take(&mut self.loads) {
             self.give_up(&key, load, written).await?;
@@ -91,7 +93,7 @@ impl<'a> Unfinished<'a> {
         Ok(())
     }
 
-    /// Returns the outcome, if this part decides it.
+    /// Stores one part, and returns the item's outcome if this part decides it.
     async fn store_part(
         &self,
         staging: &mut Staging,
@@ -148,24 +150,24 @@ fn missing(Part { number, parts }: Part) -> Error {
     ))
 }
 
-// Builds an item that comes in parts under a key of its own, and renames it at the end.
+// Staging: an item that arrives in parts is built under a temporary key and renamed at the end.
 //
-// So no client sees a part of it under its key, and the item before it stays until then. The
-// temporary key begins like the final one, because a user's rights depend on that. It expires, so
-// a program that is killed leaves nothing behind.
+// Clients therefore never see a partial item, and the previous item stays in place until the
+// rename. The temporary key starts with the final key, because a user's permissions depend on the
+// key's prefix. It also expires, so a killed program leaves nothing behind.
 
-/// In a temporary key, this and a random number follow the final key.
+/// A temporary key consists of the final key, this marker and a random number.
 const MARK: &str = ":store-loading-";
 const DIGITS: usize = 16;
 
-/// The longest time between two parts.
+/// The TTL of a temporary key, which limits the time between two parts.
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
-/// Why an item is not stored.
+/// The reason reported when the staged parts of an item have disappeared.
 const VANISHED: &str =
     "its first parts were evicted or deleted, or have expired, before the last one came";
 
-/// Whether a key is that of an unfinished item.
+/// Returns whether `key` is the temporary key of an unfinished item.
 pub(super) fn is_staging(key: &[u8]) -> bool {
     let number = key.split_last_chunk::<DIGITS>().filter(|(key, _)| key.ends_with(MARK.as_bytes()));
     number.is_some_and(|(_, digits)| digits.iter().all(u8::is_ascii_hexdigit))
@@ -174,7 +176,8 @@ pub(super) fn is_staging(key: &[u8]) -> bool {
 pub(super) struct Staging {
     db: u8,
     key: Vec<u8>,
-    /// The end of the key. A hash has it as a field, too, which keeps it while its others expire.
+    /// The suffix of the temporary key. A staged hash also has it as a field, which keeps the hash
+    /// alive if all its other fields expire.
     suffix: Vec<u8>,
     has_begun: bool,
 }
@@ -191,7 +194,7 @@ impl Staging {
         }
     }
 
-    /// Adds the next part. After a refusal, nothing is left.
+    /// Adds the next part. If the store refuses it, the staged parts are deleted.
     pub(super) async fn add(
         &mut self,
         store: &Cluster,
@@ -220,8 +223,8 @@ impl Staging {
         Ok(())
     }
 
-    /// Adds the last part, and gives the item its key and its expiry if `conditions` are met.
-    /// `then` runs in the same step.
+    /// Adds the last part and, if `conditions` are met, gives the item its final key and expiry
+    /// time. `then` runs in the same transaction.
     pub(super) async fn finish(
         &mut self,
         store: &Cluster,
@@ -238,7 +241,8 @@ impl Staging {
         self.run(store, finish.then(then)).await
     }
 
-    /// Runs a step if the earlier parts are still there. Unless it takes effect, they are deleted.
+    /// Runs `step` if the earlier parts still exist. If the step does not take effect, the parts
+    /// are deleted.
     async fn run(&self, store: &Cluster, step: Transaction) -> Result<Done, TransactionError> {
         let step = step.when(self.has_begun.then(|| Condition::exists(&self.key)));
         match store.transact(&step.otherwise([Op::delete(&self.key)])).await {
@@ -249,12 +253,12 @@ impl Staging {
         }
     }
 
-    /// Deletes what was added.
+    /// Deletes the staged parts.
     pub(super) async fn discard(&self, store: &Cluster) -> Result<(), TransactionError> {
         let delete = Transaction::in_database(self.db).then([Op::delete(&self.key)]);
         match store.transact(&delete).await {
             Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),
-            // A store that refuses this has refused the parts, too.
+            // A store that refuses the deletion must have refused the parts too.
             _ => Ok(()),
         }
     }

@@ -1,11 +1,11 @@
-//! The progress of a transfer on a terminal.
+//! Displays the progress of a transfer on a terminal.
 
 use std::time::Instant;
 
 use client_core::progress::bar;
 use indicatif::ProgressBar;
 
-/// A bar on standard error, if that is a terminal.
+/// A progress bar that is drawn on standard error if that is a terminal.
 #[derive(Clone, Debug)]
 pub struct Progress {
     bar: ProgressBar,
@@ -13,12 +13,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A bar for `total` items or bytes. `None` if the total is unknown.
+    /// Creates a bar for `total` items or bytes. Pass `None` if the total is unknown.
     pub fn new(label: &'static str, total: Option<u64>) -> Self {
         Progress { bar: bar(label, total), began: Instant::now() }
     }
 
-    /// Shows the `position` within the total, and the number of items.
+    /// Updates the bar with the current `position` within the total and the number of items so far.
     pub fn show(&self, position: u64, items: u64) {
         if self.bar.is_hidden() {
             return;

@@ -1,4 +1,4 @@
-//! Reads items from a store: one task lists the keys, and several fetch the items.
+//! Reads items from a store. One task lists the keys while several others fetch the items.
 
 use std::sync::Arc;
 
@@ -19,49 +19,50 @@ use super::scan::read_extended;
 use super::support::has_transactions;
 use super::written::Written;
 
-/// The assumed size of an item of which only the key is known.
+/// The size assumed for an item when only its key is known.
 const UNKNOWN_BYTES: usize = 16 * 1024;
 
-/// The items to read.
+/// Selects the items to read.
 #[derive(Clone, Debug)]
 pub enum Which {
     /// All items that the server lists.
     Listed {
-        /// The prefix of their keys.
+        /// Only keys that begin with this prefix are read.
         prefix: Vec<u8>,
     },
     /// The items with these keys.
     Keys(Vec<Vec<u8>>),
 }
 
-/// What to do about items that no meta command can carry.
+/// How to handle items that a meta command cannot carry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OddKeys {
     Refuse,
-    /// Transactions read their items.
+    /// Skip them, because they are read with transactions instead.
     Skip,
 }
 
-/// The number of items, if the server reports it.
+/// Returns the number of items in the store, if the server reports it.
 ///
 /// # Errors
-/// The store cannot be reached.
+/// Fails if the store cannot be reached.
 pub async fn count(cluster: &Cluster) -> Result<Option<u64>, Error> {
     let stats = cluster.stats("").await?;
     let items = stats.iter().find(|(name, _)| name == "curr_items");
     Ok(items.and_then(|(_, number)| number.parse().ok()))
 }
 
-/// Reads items and sends them to `out`, until all are read or the receiver is gone. Returns those
-/// that cannot be read, as refused ones.
+/// Reads items and sends them to `out` until all have been read or the receiver is dropped. Items
+/// that cannot be read are reported as refused in the result.
 ///
 /// # Errors
-/// The store cannot be reached, or does not list its keys. The items sent before are valid.
+/// Fails if the store cannot be reached or does not support listing its keys. Items sent before the
+/// error are valid.
 pub async fn read(from: &Cluster, which: Which, out: Batches) -> Result<Written, Error> {
     Ok(read_plain(from, which, OddKeys::Refuse, out).await?.0)
 }
 
-/// As [`read()`], for the items of all types and databases whose keys begin with `prefix`.
+/// Like [`read()`], but reads the items of all types and databases whose keys begin with `prefix`.
 pub(crate) async fn read_records(
     from: &Cluster,
     prefix: &[u8],
@@ -75,7 +76,8 @@ pub(crate) async fn read_records(
     read_extended(from, prefix, large, out).await
 }
 
-/// Returns the items whose keys cannot be named, and the keys of those that are skipped as too large.
+/// Reads the plain items. Returns the items whose keys a meta command cannot carry, and the keys of
+/// the items skipped as too large.
 async fn read_plain<T: From<Entry> + Send + 'static>(
     from: &Cluster,
     which: Which,
@@ -107,7 +109,8 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
             Ok((Written::default(), large))
         });
     }
-    // Only the tasks keep the channels open. So the listing ends when nobody takes its keys.
+    // Leave only the tasks holding the channels, so that the listing stops once no task receives
+    // its keys.
     drop((out, batches));
     let mut unread = Written::default();
     let mut large = Vec::new();
@@ -118,7 +121,8 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
                 large.extend(keys);
             }
             Err(error) => {
-                // The runtime may not run again. Then `out` would stay open for ever.
+                // Stop the tasks now. The runtime may never run again, in which case they would
+                // keep `out` open forever.
                 tasks.shutdown().await;
                 return Err(error);
             }
@@ -127,7 +131,8 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
     Ok((unread, large))
 }
 
-/// Sends the items to read. Returns those whose keys no meta command can carry, as refused ones.
+/// Sends the keys of the selected items to `out`. Keys that a meta command cannot carry are
+/// reported as refused in the result.
 pub(super) async fn list(
     cluster: &Cluster,
     which: Which,
@@ -144,7 +149,7 @@ pub(super) async fn list(
                 if let Some(full) = batch.push(Listed { key, ..Listed::default() }, UNKNOWN_BYTES)
                     && out.send(full).await.is_err()
                 {
-                    // The receiver reports the reason.
+                    // The receiver has failed and reports the reason itself.
                     return Ok(unread);
                 }
             }

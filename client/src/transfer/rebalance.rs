@@ -1,7 +1,8 @@
 //! Moves items to the clusters that own their keys, for `store rebalance`.
 //!
-//! An item in any other cluster is *misplaced*. This file finds these items, and `mover` moves them.
-//! Nothing is remembered between runs: the clusters' contents say what is left to do.
+//! An item that is in a cluster other than its owner is *misplaced*. This module finds misplaced
+//! items and moves them. It keeps no state between runs, because the clusters' contents show what
+//! remains to be done.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -27,7 +28,7 @@ impl Plan {
     /// See [`RebalanceError`].
     ///
     /// # Panics
-    /// If `owner` returns an index that no cluster has.
+    /// Panics if `owner` returns an index that is out of range.
     pub async fn run(&self, owner: impl Fn(&[u8]) -> usize) -> Result<Report, RebalanceError> {
         let mut report = Report { items: self.check().await?, ..Report::default() };
         let mut copied = Vec::new();
@@ -44,7 +45,8 @@ impl Plan {
         for (at, copied) in copied.into_iter().enumerate() {
             report.evicted += copied.evicted(&self.clusters[at].1).await.map_err(self.blame(at))?;
         }
-        // A proxy with the old configuration may have written behind the scan.
+        // Scan again, because a proxy with the old configuration may have written keys that the
+        // first scan had already passed.
         for mut scan in self.scans() {
             while let Some(keys) = scan.next(self, &owner).await? {
                 report.misplaced += keys.len() as u64;
@@ -53,11 +55,13 @@ impl Plan {
         Ok(report)
     }
 
-    /// Makes sure that the clusters differ, and show all their items. Returns the number of items.
+    /// Checks that the clusters are distinct and that the user can see all their items. Returns the
+    /// total number of items.
     async fn check(&self) -> Result<u64, RebalanceError> {
         let (mut ids, mut items) = (Vec::new(), 0);
         for (at, (name, cluster)) in self.clusters.iter().enumerate() {
-            // This is refused for a user with a prefix, who would not see all keys.
+            // `DBSIZE` is refused for a user who is restricted to a prefix and so would not see all
+            // keys.
             for db in &self.databases {
                 let size = Transaction::in_database(*db).then([Op::command(["dbsize"])]);
                 let done = cluster.transact(&size).await.map_err(Error::from);
@@ -108,7 +112,7 @@ impl Plan {
     }
 }
 
-/// Lists the misplaced keys in one database of one cluster, each once.
+/// Lists the misplaced keys in one database of one cluster, returning each key once.
 struct Scan<'a> {
     at: usize,
     db: u8,
@@ -129,16 +133,17 @@ impl Scan<'_> {
     }
 }
 
-// What a rebalancing is asked to do, and what it reports.
+// The plan for a rebalancing run and its report.
 
-/// Most items that are reported with their reason.
+/// The maximum number of problem items that are described in the report.
 const PROBLEMS_SHOWN: usize = 10;
 
-/// Which item stays if the owner has another one with the key of a misplaced item.
+/// How to resolve a conflict, in which the owner already has a different item under a misplaced
+/// item's key.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum Prefer {
-    /// Both stay, and count as a conflict.
+    /// Both items are kept and counted as a conflict.
     #[default]
     Neither,
     /// The misplaced item is deleted.
@@ -147,58 +152,59 @@ pub enum Prefer {
     Misplaced,
 }
 
-/// What to move, and how.
+/// The clusters and databases to rebalance, and the options for the run.
 #[derive(Clone, Default, Debug)]
 #[non_exhaustive]
 pub struct Plan {
-    /// The clusters with their names for messages.
+    /// The clusters, each with a name to use in messages.
     pub clusters: Vec<(String, Cluster)>,
     /// The databases whose items are moved.
     pub databases: Vec<u8>,
     /// How conflicts are resolved.
     pub prefer: Prefer,
-    /// Only count.
+    /// Whether to only count the items without moving them.
     pub is_dry_run: bool,
 }
 
-/// What a run has done, or what a dry run would do.
+/// What a run did, or what a dry run would do.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// The items in all clusters at the beginning.
+    /// The total number of items in all clusters at the start.
     pub items: u64,
-    /// How many were moved from one cluster to another, by the indexes of the two.
+    /// The number of items moved, keyed by the indexes of the source and destination clusters.
     pub moved: BTreeMap<(usize, usize), u64>,
-    /// Conflicts that [`Plan::prefer`] has resolved by giving up one of the two items.
+    /// The number of conflicts that [`Plan::prefer`] resolved by discarding one of the two items.
     pub resolved: u64,
-    /// Conflicts of which both items stay.
+    /// The number of unresolved conflicts, in which both items were kept.
     pub conflicts: u64,
-    /// Items that were refused, or that clients have disturbed.
+    /// The number of items that were refused or that clients interfered with.
     pub failed: u64,
-    /// Moved items that their owners have evicted since.
+    /// The number of moved items that their owners have since evicted.
     pub evicted: u64,
-    /// The items that a last look has found misplaced. A dry run takes no such look.
+    /// The number of items that a final scan still found misplaced. A dry run skips that scan.
     pub misplaced: u64,
-    /// The first conflicts and failures, for people.
+    /// Human-readable descriptions of the first conflicts and failures.
     pub problems: Vec<String>,
 }
 
-/// The reason why a run has ended early. No key is lost, but some may be in two clusters.
+/// The reason why a run ended early. No key has been lost, but some keys may exist in two clusters.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RebalanceError {
-    /// A cluster cannot be reached, or refuses.
+    /// A cluster could not be reached or refused a request.
     #[error("cluster {name}: {error}")]
     Cluster {
-        /// Its name in the plan.
+        /// The cluster's name in the plan.
         name: String,
-        /// The reason.
+        /// The underlying error.
         error: Error,
     },
-    /// An item would count as its own copy, and be deleted.
+    /// Two names refer to the same cluster, so an item would be mistaken for its own copy and
+    /// deleted.
     #[error("{0} and {1} are the same cluster: name each cluster once")]
     SameCluster(String, String),
-    /// It cannot be told from the others.
+    /// The named store reports no cluster id, so it cannot be distinguished from the others.
     #[error("{0} reports no cluster id: name a load balancer of a running cluster")]
     NoCluster(String),
 }
@@ -212,13 +218,13 @@ impl Report {
 }
 
 impl Plan {
-    /// Names the cluster with this index in an error.
+    /// Returns a function that attributes an error to the cluster at index `at`.
     fn blame(&self, at: usize) -> impl Fn(Error) -> RebalanceError {
         move |error| RebalanceError::Cluster { name: self.clusters[at].0.clone(), error }
     }
 }
 
-// Moves items from one cluster to another.
+// Moving items from one cluster to another takes three steps:
 //
 // ```text
 // 1. read the keys in both clusters
@@ -226,13 +232,14 @@ impl Plan {
 // 3. at the source:  if all is as it was read, delete the originals
 // ```
 //
-// So an item is always in one of the two, and no write of a client is overwritten unseen. If a
-// condition fails, each half of the keys begins anew. An interruption after step 2 leaves two equal
-// items, and the next run deletes the original.
+// An item is therefore always in at least one of the two clusters, and no client's write is
+// overwritten unnoticed. If a condition fails, the keys are split in half and each half starts
+// over. An interruption after step 2 leaves two equal items, and the next run deletes the original.
 //
-// A large item moves alone. Its parts are staged before step 2, which renames them.
+// A large item is moved on its own. Its parts are staged under a temporary key, which step 2
+// renames.
 
-/// How often a single item is tried while clients change it.
+/// The maximum number of attempts to move a single item that clients keep changing.
 const ATTEMPTS: usize = 8;
 
 /// The error of a transaction, with the index of its cluster.
@@ -241,31 +248,31 @@ type Failed = (usize, TransactionError);
 /// An item with its cas token.
 type Found = (Box<Whole>, u64);
 
-/// A key whose original is to be deleted.
+/// An item whose original is to be deleted.
 struct Moving {
     original: Box<Whole>,
     token: u64,
-    /// The token of the owner's item.
+    /// The cas token of the owner's item, if it has one.
     owned: Option<u64>,
     step: Step,
 }
 
-/// What to do about a key.
+/// The action to take for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// The original has expired, or was deleted before it was copied.
+    /// Do nothing, because the original expired or was deleted before it was copied.
     Nothing,
-    /// Copy the original, and delete it.
+    /// Copy the original and then delete it.
     Move,
-    /// The same, over a different item of the owner.
+    /// Copy the original over the owner's different item, and then delete it.
     Replace,
     /// The owner has an equal item: delete the original.
     Finish,
     /// The owner has a different item: delete the original.
     Discard,
     Conflict,
-    /// The original is gone since it was copied. A client may have deleted it, or another run, for
-    /// which the copy is now the only item. So the copy stays.
+    /// The original disappeared after it was copied. Either a client deleted it, or another run did
+    /// and now relies on the copy as the only item, so the copy is kept.
     Orphaned,
 }
 
@@ -275,7 +282,7 @@ struct Mover<'a> {
     from: usize,
     to: usize,
     copied: &'a Copied,
-    /// The tokens of the copies whose originals are not deleted yet.
+    /// The cas tokens of the copies whose originals have not been deleted yet.
     copies: HashMap<Vec<u8>, u64>,
     keys_at_once: usize,
 }
@@ -329,8 +336,8 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Takes the three steps. Returns `false`, and counts nothing, if an item has changed
-    /// meanwhile, or a large item is not alone.
+    /// Runs the three steps once. Returns `false` without counting anything if an item changed in
+    /// the meantime or a large item shares the batch with others.
     async fn attempt(&mut self, keys: &[Vec<u8>], report: &mut Report) -> Result<bool, Failed> {
         let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
@@ -352,7 +359,8 @@ impl<'a> Mover<'a> {
         Ok(true)
     }
 
-    /// Step 1 in one cluster. `None` if a large item is not alone, or keeps changing.
+    /// Performs step 1, reading the keys, in one cluster. Returns `None` if a large item shares the
+    /// batch with others or keeps changing.
     async fn read(
         &self,
         at: usize,
@@ -374,7 +382,7 @@ impl<'a> Mover<'a> {
         Ok(all.into_iter().map(found).collect())
     }
 
-    /// Step 2. Returns whether its conditions were met.
+    /// Performs step 2, storing the copies. Returns whether its conditions were met.
     async fn copy(&mut self, moving: &mut [Moving]) -> Result<bool, Failed> {
         let conditions = moving.iter().map(|Moving { original, owned, .. }| {
             let key = &original.last.key;
@@ -388,7 +396,7 @@ impl<'a> Mover<'a> {
         {
             return self.copy_large(copy, large).await.map_err(|error| (self.to, error));
         }
-        // For each item, the index of the result that has its token.
+        // For each item, the index of the result that contains its token.
         let (mut count, mut tokens_at) = (0, Vec::new());
         for Whole { last: item, .. } in &wanted {
             let mut operations = item.put();
@@ -428,7 +436,7 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// Step 3. Returns whether its conditions were met.
+    /// Performs step 3, deleting the originals. Returns whether its conditions were met.
     async fn delete(&self, moving: &[Moving]) -> Result<bool, Failed> {
         let mut delete = self.begin();
         for Moving { original, token, .. } in moving {
@@ -438,7 +446,8 @@ impl<'a> Mover<'a> {
                 .then([Op::command([b"pexpiretime", &key[..]]), Op::delete(key)]);
         }
         let done = self.send(self.from, &delete).await?;
-        // A new expiry keeps the token, so the condition has not noticed it.
+        // Changing an expiry time does not change the token, so the condition cannot detect it.
+        // Apply any such change to the copy.
         for (moved, results) in moving.iter().zip(done.results.chunks(2)) {
             let item = &moved.original.last;
             let last_ms = results[0].number().and_then(|ms| u64::try_from(ms).ok());
@@ -514,7 +523,7 @@ fn are_equal(one: &Whole, other: &Whole) -> bool {
         && one.digest.equals_at(&other.digest, unix_ms())
 }
 
-/// Whether other keys would fare no better than these.
+/// Returns whether the error should end the run, because other keys would fail in the same way.
 fn ends_run(error: &TransactionError, keys: usize) -> bool {
     match error {
         TransactionError::Store(error) => !error.is_refusal(),
@@ -548,13 +557,14 @@ mod tests {
         packed(&Raw::Array(vec![Raw::Integer(0), Raw::Array(Vec::new())]))
     }
 
-    /// Moves `k` between two clusters that answer so. Returns the report and their writes, in order.
+    /// Moves the key `k` between two clusters that send these replies. Returns the report and the
+    /// writes that the clusters received, in order.
     async fn play(source: Vec<Act>, owner: Vec<Act>) -> (Report, Vec<String>) {
         let writes = Arc::new(Mutex::new(Vec::new()));
         let fakes = [("a", source), ("b", owner)].map(|(name, acts)| {
             let (mut acts, writes) = (acts.into_iter(), writes.clone());
             let fake = Fake::start(move |_, body| {
-                // A connection begins with an empty transaction.
+                // Each connection starts with an empty transaction as a probe.
                 let Some(last) = commands_of(body).pop() else { return met([]) };
                 if !last.starts_with("item.get") {
                     writes.lock().unwrap().push(format!("{name}: {last}"));

@@ -1,6 +1,7 @@
-//! Items of any type and database, on their way between stores and files.
+//! Items of any type and database in transit between stores and files.
 //!
-//! A server answers the transactions of a connection one by one. So each carries many items.
+//! A server handles a connection's transactions one at a time, so each transaction carries many
+//! items.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,30 +14,30 @@ use model::operation::ItemType;
 
 use super::element::{self, DumpedElement};
 
-/// Most keys in one transaction. So many of the longest ones fit into it.
+/// The maximum number of keys in one transaction. This many keys of the maximum length fit in one.
 pub(super) const MOST_KEYS: usize = 512;
 
-/// An item, by the way in which it is read and written.
+/// An item, classified by how it is read and written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
-    /// By meta commands, which any memcached has.
+    /// An item accessed with meta commands, which memcached also supports.
     Plain(Entry),
-    /// By a transaction.
+    /// An item accessed with transactions.
     Extended(Extended),
 }
 
-/// An item that may be a collection, be in another database, or have any key.
+/// An item that may be a collection, belong to any database, and have any key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Extended {
     pub(crate) db: u8,
     pub(crate) key: Vec<u8>,
     pub(crate) contents: Contents,
-    /// Which part of the item the contents are. `None` if they are all.
+    /// The part of the item that `contents` holds, or `None` if it holds the entire item.
     pub(crate) part: Option<Part>,
     pub(crate) flags: u32,
-    /// Expiry in milliseconds since 1970; `None` for never.
+    /// The expiry time in Unix milliseconds, or `None` if the item never expires.
     pub(crate) expires_ms: Option<u64>,
-    /// The line in its file; 0 if it is not from a file.
+    /// The item's line number in its file, or 0 if it did not come from a file.
     pub(crate) line: u64,
 }
 
@@ -48,7 +49,7 @@ pub(crate) enum Contents {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Part {
-    /// From 1 to `parts`.
+    /// The part's number, from 1 to `parts`.
     pub(crate) number: u64,
     pub(crate) parts: u64,
 }
@@ -70,7 +71,7 @@ impl From<Entry> for Record {
 
 impl From<Entry> for Extended {
     fn from(Entry { key, value, flags, expires, line }: Entry) -> Self {
-        // This is the last millisecond in which it exists.
+        // Convert to the last millisecond in which the item exists.
         let expires_ms = expires.map(|at| at.saturating_mul(1000).saturating_sub(1));
         let contents = Contents::String(value);
         Extended { contents, flags, expires_ms, line, ..Extended::new(0, key) }
@@ -99,7 +100,7 @@ impl Record {
         }
     }
 
-    /// Whether no further part of its item follows.
+    /// Returns whether this record is the last or only part of its item.
     pub(crate) fn ends_item(&self) -> bool {
         let Record::Extended(Extended { part: Some(part), .. }) = self else { return true };
         part.number == part.parts
@@ -107,13 +108,13 @@ impl Record {
 }
 
 impl Extended {
-    /// An empty string without flags that does not expire.
+    /// Creates an empty string with no flags and no expiry.
     pub(super) fn new(db: u8, key: Vec<u8>) -> Self {
         let contents = Contents::String(Vec::new());
         Extended { db, key, contents, part: None, flags: 0, expires_ms: None, line: 0 }
     }
 
-    /// About the size of its contents.
+    /// Returns the approximate size of the contents.
     pub(super) fn bytes(&self) -> usize {
         match &self.contents {
             Contents::String(value) => value.len(),
@@ -125,7 +126,8 @@ impl Extended {
         self.expires_ms.is_some_and(|at| at <= now_ms)
     }
 
-    /// When it is gone: also with its last field, if they all expire.
+    /// Returns when the item disappears, either because it expires or because it is a hash whose
+    /// fields all expire.
     pub(super) fn end_ms(&self) -> Option<u64> {
         let Contents::Collection(ItemType::Hash, fields) = &self.contents else {
             return self.expires_ms;
@@ -141,8 +143,8 @@ impl Extended {
         expiry_at(self.expires_ms)
     }
 
-    /// The operations that store it in the selected database. That is one `item.put` for whatever
-    /// format 3 has.
+    /// Returns the operations that store the item in the selected database. Any item that format 3
+    /// supports takes a single `item.put`.
     pub(super) fn put(&self) -> Vec<Op> {
         let (key, expiry) = (&self.key, self.expiry());
         let put = |item_type, value: &[u8]| Op::put(key, item_type, value, self.flags, expiry);
@@ -166,14 +168,14 @@ impl Extended {
     }
 }
 
-/// The expiry at these milliseconds since 1970.
+/// Converts an optional time in Unix milliseconds to an `Expiry`.
 pub(super) fn expiry_at(unix_ms: Option<u64>) -> Expiry {
     let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
     unix_ms.and_then(at).map_or(Expiry::Never, Expiry::At)
 }
 
-/// Stores items of one database, all or none. With `keep`, it stores none if a key has an item.
-/// Returns whether it has stored them.
+/// Atomically stores items that belong to one database, and returns whether they were stored. If
+/// `keep` is set and any of the keys already exists, none is stored.
 pub(super) async fn put_all(
     store: &Cluster,
     items: &[Extended],
@@ -186,8 +188,8 @@ pub(super) async fn put_all(
     Ok(store.transact(&transaction).await?.is_met)
 }
 
-/// The operations that store items with distinct keys. Bare strings share one `MSET`, for which the
-/// leader looks nothing up.
+/// Returns the operations that store items with distinct keys. Strings without flags or expiry
+/// share one `MSET`, for which the leader needs no lookups.
 fn put_each(items: &[Extended]) -> Vec<Op> {
     let mut bare = vec![&b"mset"[..]];
     let mut operations = Vec::new();
@@ -205,7 +207,7 @@ fn put_each(items: &[Extended]) -> Vec<Op> {
     operations
 }
 
-/// Whether each of these keys has an item in its database.
+/// Returns whether each of these keys exists in its database.
 pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<bool>, Error> {
     let mut found = Vec::with_capacity(keys.len());
     for keys in keys.chunks(MOST_KEYS) {
@@ -216,35 +218,35 @@ pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<b
     Ok(found)
 }
 
-/// The operation after which the others use this database.
+/// Returns the operation that selects `db` for the operations after it.
 pub(super) fn select(db: u8) -> Op {
     Op::command(["select", &db.to_string()])
 }
 
-/// An item outside of a store.
+/// A plain item in transit between stores and files.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Entry {
-    /// Its key, any bytes.
+    /// The key, which may contain any bytes.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The bytes stored under the key.
     pub value: Vec<u8>,
-    /// Flags, which mean nothing to the store.
+    /// The item's flags, which the store does not interpret.
     pub flags: u32,
-    /// Expiry in seconds since 1970; `None` for never.
+    /// The expiry time as a Unix timestamp, or `None` if the item never expires.
     pub expires: Option<u64>,
-    /// The line in its file; 0 if it is not from a file.
+    /// The item's line number in its file, or 0 if it did not come from a file.
     pub line: u64,
 }
 
 impl From<&Value> for Entry {
-    /// The expiry is unknown.
+    /// Converts a value that was read. Its expiry time is unknown, so `expires` is `None`.
     fn from(found: &Value) -> Self {
         let Value { key, flags, value, .. } = found.clone();
         Entry { key, value, flags, expires: None, line: 0 }
     }
 }
 
-/// The current time in seconds since 1970.
+/// Returns the current Unix time in seconds.
 pub fn now() -> u64 {
     unix_ms() / 1000
 }

@@ -1,4 +1,5 @@
-//! Finds out what would not work in the cluster, and changes nothing.
+//! Predicts what would not work after moving from a Redis server to the cluster, without changing
+//! anything.
 
 use base::input::size_text;
 use client_core::api::cluster::Cluster;
@@ -18,36 +19,36 @@ use crate::transfer::evictions::MemoryStats;
 use crate::transfer::spool::{MEMORY_BYTES, check_room};
 use crate::transfer::whole::{Whole, Wholes};
 
-/// The commands of operators and replicas, and those whose refusal clients expect.
+/// The commands that only operators and replicas use, or that clients expect may be refused.
 const OF_OPERATORS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
     client|unpause cluster command commandlog config debug failover \
     lastsave latency lolwut memory module monitor psync replconf replicaof save script|kill \
     shutdown slaveof sync";
 
-/// What a copying would meet.
+/// The predicted result of a copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Forecast {
     /// The number of items that can be copied.
     pub items: u64,
-    /// About the memory that they take at each server.
+    /// The approximate memory that the items would use on each server, in bytes.
     pub bytes: u64,
-    /// What would not work.
+    /// Descriptions of what would not work.
     pub problems: Vec<String>,
-    /// What would work in another way.
+    /// Descriptions of what would work differently.
     pub notes: Vec<String>,
 }
 
-/// The sum of the items of a source.
+/// Summary statistics over a source's items.
 #[derive(Default)]
 pub(super) struct Survey {
     items: u64,
     bytes: u64,
-    /// A stream with a name that the cluster keeps for its watches.
+    /// A stream whose name the cluster reserves for watches, if one was found.
     reserved: Option<String>,
     /// The size of the largest item that needs a temporary file.
     spooled_bytes: usize,
-    /// The least and the greatest key. A prefix that both have is that of all.
+    /// The smallest and largest key. Any prefix that these two share is shared by all keys.
     ends: Option<[Vec<u8>; 2]>,
 }
 
@@ -64,10 +65,10 @@ impl Survey {
     fn add(&mut self, Whole { last: item, bytes, .. }: &Whole) {
         let is_of = |wanted| item.contents.item_type() == wanted;
         self.items += 1;
-        // A large sorted set has each member in two indexes.
+        // A large sorted set stores each member in two indexes.
         let stored_bytes = *bytes << u8::from(is_of(ItemType::SortedSet));
         self.bytes += item_bytes(item.key.len() + stored_bytes, true);
-        // A spool has more than the bytes of the elements.
+        // Use half the threshold, because a spool holds more than just the elements' bytes.
         if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
             self.spooled_bytes = self.spooled_bytes.max(*bytes);
         }
@@ -113,7 +114,7 @@ impl Survey {
 }
 
 impl Forecast {
-    /// Adds what `INFO all` shows.
+    /// Adds the problems and notes that follow from the output of `INFO all`.
     pub(super) fn add_usage(&mut self, info: &Info) {
         for (name, counts) in info.with_prefix("cmdstat_") {
             let calls = count_in(counts, "calls");
@@ -145,9 +146,9 @@ impl Forecast {
     }
 }
 
-// Compares what programs notice of the settings of a Redis and of a cluster.
+// Comparing the settings of a Redis server and a cluster, as far as they affect applications.
 
-/// Adds the differences to a forecast. `info` has all sections.
+/// Adds the differences in settings to `forecast`. `info` must contain all sections.
 pub(super) async fn compare_settings(
     link: &mut Link,
     info: &Info,
@@ -211,7 +212,8 @@ pub(super) async fn compare_settings(
     Ok(())
 }
 
-/// Whether the flags `ours` publish all that `theirs` do, except the events of modules.
+/// Returns whether the notification flags `ours` publish every event that `theirs` do, ignoring
+/// module events.
 fn covers(ours: &str, theirs: &str) -> bool {
     let [ours, theirs] = [ours, theirs].map(|it| it.replace('A', "g$lshzxet").replace('d', ""));
     let is_on = theirs.contains(['K', 'E']) && theirs.contains(|flag| !"KE".contains(flag));

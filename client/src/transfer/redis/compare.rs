@@ -1,5 +1,5 @@
-//! Compares the items of a Redis with those of a cluster. It reads both by ordinary commands, so it
-//! does not depend on the reading of snapshots or on the replication.
+//! Compares the items of a Redis server with those of a cluster. Both are read with ordinary
+//! commands, so the check is independent of snapshot parsing and replication.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use super::target::Limit;
 use crate::transfer::pages::{FoundItem, Items};
 use crate::transfer::whole::{Outlet, Purpose, Whole, Wholes};
 
-/// Expiries count as equal within this time. Those of the Redis are read as remaining times.
+/// Expiry times that differ by no more than this count as equal. A tolerance is needed because
+/// Redis's expiry times are read as remaining durations.
 const TOLERANCE_MS: u64 = 5000;
 
 const MAX_EXAMPLES: usize = 10;
@@ -25,11 +26,11 @@ const MAX_EXAMPLES: usize = 10;
 pub struct Comparison {
     /// The number of items that were compared.
     pub items: u64,
-    /// Whether the time has ended before the last item.
+    /// Whether the time limit was reached before all items were compared.
     pub is_sample: bool,
     /// The number of differences.
     pub differences: u64,
-    /// The first of them.
+    /// Descriptions of the first few differences.
     pub examples: Vec<String>,
 }
 
@@ -45,9 +46,9 @@ impl Comparison {
 pub(super) struct Comparer<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) limit: Limit,
-    /// What the cluster has in place of an expiry.
+    /// Maps a Redis expiry time to the value that the cluster stores for it.
     pub(super) expiry_here: fn(u64) -> u64,
-    /// What is tolerated besides [`TOLERANCE_MS`].
+    /// Extra tolerance in addition to [`TOLERANCE_MS`].
     pub(super) slack_ms: u64,
     pub(super) time_limit: Option<Duration>,
 }
@@ -66,7 +67,7 @@ impl Comparer<'_> {
         let began = Instant::now();
         let mut comparison = Comparison::default();
         while let Some(batch) = batches.recv().await {
-            // A batch has items of one database.
+            // All items in a batch belong to the same database.
             let Some(db) = batch.first().map(|it| it.last.db) else { continue };
             if self.time_limit.is_some_and(|limit| began.elapsed() >= limit) {
                 return Ok(Comparison { is_sample: true, ..comparison });
@@ -87,7 +88,7 @@ impl Comparer<'_> {
     fn difference(&self, wanted: &Whole, seen: FoundItem) -> Option<&'static str> {
         let here = self.expiry_here;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;
-        // What expires before this time may be gone on one side.
+        // Anything that expires before this time may already be gone on one side.
         let soon_ms = unix_ms() + tolerance_ms;
         let found = match seen {
             FoundItem::Item(found, _) => found,

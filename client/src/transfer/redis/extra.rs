@@ -1,7 +1,8 @@
-//! Finds the keys that only the cluster has after a copy.
+//! Finds the keys that exist only in the cluster after a copy.
 //!
-//! Such a key is *stale* if an earlier copy has brought it, like a queue that the source has drained
-//! since. Then the cluster's data are wrong. Any other may be there on purpose.
+//! Such a key is *stale* if an earlier copy created it, for example a queue that the source has
+//! since drained. A stale key means that the cluster's data is wrong. Any other extra key may be
+//! there on purpose.
 
 use std::collections::BTreeMap;
 
@@ -17,32 +18,32 @@ use crate::transfer::pages::{Items, Page};
 use crate::transfer::record::{Contents, Extended, MOST_KEYS};
 use crate::transfer::whole::Purpose;
 
-/// The value of a lock is shorter.
+/// An upper bound on the size of a lock's value.
 const LOCK_BYTES: usize = 4096;
 
-/// What a copy does about the keys that only the cluster has.
+/// How a copy handles keys that exist only in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, clap::ValueEnum)]
 #[non_exhaustive]
 pub enum ExtraKeys {
-    /// Count them, and fail if an earlier copy has brought any
+    /// Count them, and fail if any came from an earlier copy
     #[default]
     Report,
     /// Do not look for them
     Ignore,
-    /// Remove those that an earlier copy has brought
+    /// Remove those that came from an earlier copy
     RemoveStale,
     /// Remove them all
     Remove,
 }
 
-/// Accompanies a copy.
+/// Tracks the keys of a copy in order to find extra keys at the end.
 #[derive(Default)]
 pub(super) struct Sweeper {
     wish: ExtraKeys,
     journal: Journal,
-    /// The keys of the source, in the databases in which the cluster had any before.
+    /// The source's keys, for each database in which the cluster already had keys before the copy.
     copied: BTreeMap<u8, Known>,
-    /// The databases in which other clients have added keys meanwhile.
+    /// The databases to which other clients added keys during the copy.
     shared: Vec<u8>,
 }
 
@@ -74,7 +75,8 @@ impl Sweeper {
         }
     }
 
-    /// Completes the report. Only a whole copy shows which keys the source lacks.
+    /// Adds the extra keys to the report. They are looked for only after a complete copy, because
+    /// only that shows which keys the source lacks.
     pub(super) async fn end(
         mut self,
         to: &Cluster,
@@ -102,7 +104,7 @@ impl Sweeper {
         report: &mut Report,
     ) -> Result<(), CopyError> {
         let Items { store, db, .. } = items;
-        // By whether they are stale: their number, and the first one.
+        // The count and first example of the extra keys, grouped by whether they are stale.
         let mut found = BTreeMap::new();
         let mut is_shared = false;
         let mut known = Known::default();
@@ -137,7 +139,8 @@ impl Sweeper {
         Ok(())
     }
 
-    /// `None` for an item that is gone, or is a lock of `client lock`, which no flush removes either.
+    /// Returns each key's cas token, or `None` if the item is gone or is a lock of `client lock`,
+    /// which a flush would not remove either.
     async fn tokens(
         &self,
         items: Items<'_>,

@@ -1,4 +1,4 @@
-//! What a Redis tells about itself.
+//! Parses the information that a Redis server reports about itself.
 
 use base::os::time::unix_ms;
 use client_core::api::transaction::printable;
@@ -6,10 +6,11 @@ use client_core::api::transaction::printable;
 use super::link::{Link, Reply, SourceError};
 use super::replies::{MAX_PAGE_BYTES, named};
 
-/// A primary pings its replicas every ten seconds.
+/// The time without contact after which a replica's link counts as down. A primary pings its
+/// replicas every ten seconds.
 const MAX_SILENCE_S: u64 = 15;
 
-/// Lines of the form `name:value`.
+/// A server's information as lines of the form `name:value`.
 #[derive(Clone, Debug)]
 pub(super) struct Info {
     text: String,
@@ -18,7 +19,7 @@ pub(super) struct Info {
 }
 
 impl Info {
-    /// The reply to `INFO`, with these arguments.
+    /// Sends `INFO` for these sections.
     pub(super) async fn ask(link: &mut Link, sections: &[&[u8]]) -> Result<Info, SourceError> {
         let asked_ms = unix_ms();
         match link.ask(&[&[&b"INFO"[..]], sections].concat(), MAX_PAGE_BYTES).await? {
@@ -31,7 +32,7 @@ impl Info {
         }
     }
 
-    /// The little that `HELLO` tells, which needs no rights.
+    /// Builds the information from `HELLO`, which reports little but needs no permissions.
     pub(super) async fn of_greeting(link: &mut Link) -> Result<Info, SourceError> {
         let Reply::Array(pairs) = link.ask(&[b"HELLO", b"2"], MAX_PAGE_BYTES).await? else {
             let why =
@@ -48,7 +49,7 @@ impl Info {
         Ok(Info { text, asked_ms: 0, answered_ms: 0 })
     }
 
-    /// The lines whose names begin with `prefix`: the rest of each name, and the value.
+    /// Returns the rest of the name and the value of each line whose name begins with `prefix`.
     pub(super) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
         self.text.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(':'))
     }
@@ -61,12 +62,13 @@ impl Info {
         self.field(name)?.parse().ok()
     }
 
-    /// One of the counts in a line such as `db0:keys=7,expires=2`. 0 if it is missing.
+    /// Returns one of the counts in a line such as `db0:keys=7,expires=2`, or 0 if it is missing.
     pub(super) fn count(&self, line: &str, name: &str) -> u64 {
         self.field(line).map_or(0, |counts| count_in(counts, name))
     }
 
-    /// Whether it is this version of `redis` or `valkey`, or a later one.
+    /// Returns whether the server runs at least this version of `server`, which is `redis` or
+    /// `valkey`.
     pub(super) fn is_at_least(&self, server: &str, least: [u32; 2]) -> bool {
         let version = self.field(&format!("{server}_version")).unwrap_or_default();
         version.split('.').map(|part| part.parse::<u32>().unwrap_or(0)).ge(least)
@@ -80,19 +82,19 @@ impl Info {
         self.field("role").is_some_and(|role| role != "master")
     }
 
-    /// By how much its clock differs from this machine's, at least.
+    /// Returns a lower bound on the difference between the server's clock and this machine's.
     pub(super) fn skew_ms(&self) -> u64 {
         let Some(its_ms) = self.number("server_time_usec").map(|us| us / 1000) else { return 0 };
         its_ms.saturating_sub(self.answered_ms).max(self.asked_ms.saturating_sub(its_ms))
     }
 
-    /// Whether it has certainly had no write since it has told `earlier`.
+    /// Returns whether the server has definitely had no writes since it reported `earlier`.
     pub(super) fn is_unchanged_since(&self, earlier: &Info) -> bool {
         let names = ["rdb_changes_since_last_save", "rdb_last_save_time", "rdb_saves", "run_id"];
         self.field(names[0]).is_some() && names.iter().all(|it| self.field(it) == earlier.field(it))
     }
 
-    /// Fails if its data may be outdated or incomplete.
+    /// Fails if the server's data may be outdated or incomplete.
     pub(super) fn check_current(&self) -> Result<(), SourceError> {
         let is_silent = self.number("master_last_io_seconds_ago") > Some(MAX_SILENCE_S);
         let why = match self.field("master_link_status") {
@@ -110,7 +112,7 @@ impl Info {
     }
 }
 
-/// As [`Info::count`], in the value of a line.
+/// Like [`Info::count`], but takes the value of a line.
 pub(super) fn count_in(counts: &str, name: &str) -> u64 {
     let found = counts.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
     found.and_then(|count| count.parse().ok()).unwrap_or(0)

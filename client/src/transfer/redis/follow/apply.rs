@@ -1,7 +1,8 @@
-//! Takes the backlog into the cluster.
+//! Applies the backlog to the cluster.
 //!
-//! A transaction has many whole units, and one is under way at a time. Like any write of this
-//! library, it takes effect once, also if the leader changes.
+//! Each transaction contains many complete units, where a unit is one Redis command or one `MULTI`
+//! block. Only one transaction is in flight at a time. Like any write made by this library, it
+//! takes effect exactly once even if the leader changes.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -20,7 +21,7 @@ use crate::transfer::redis::report::{CopyError, place, shown};
 use crate::transfer::redis::snapshot::Loader;
 use crate::transfer::spool::spool_failed;
 
-/// Applies until that is impossible.
+/// Applies the backlog until an error occurs.
 pub(super) async fn apply(
     shared: &Shared,
     progress: impl Fn(u64) + Clone + Send + 'static,
@@ -75,7 +76,8 @@ async fn load(
     why.map_or(Ok(()), |why| Err(CopyError::Unfit(why.to_owned())))
 }
 
-/// A refused transaction has no effect. Then each half is tried, down to the unit that is the cause.
+/// Applies `units`. A refused transaction has no effect, so it is split in half and retried until
+/// the unit that causes the refusal is found.
 async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
     let mut parts = vec![units];
     while let Some(part @ [.., last]) = parts.pop() {

@@ -1,7 +1,7 @@
-//! What has come from the Redis, and is not in the cluster yet.
+//! The backlog of data that has been received from Redis but not yet applied to the cluster.
 //!
-//! A Redis drops a replica that reads too slowly. So everything is read at once, and waits here: up
-//! to a mebibyte in memory, and the rest in temporary files.
+//! Redis drops a replica that reads too slowly, so everything is read immediately and queued here.
+//! Up to 1 MiB is kept in memory, and the rest goes to temporary files.
 
 use std::fs::File;
 use std::io;
@@ -15,10 +15,10 @@ use crate::transfer::spool::Spool;
 
 pub(super) use model::commands::replication::Words;
 
-/// Commands that take effect together, each with its database.
+/// A group of commands that take effect atomically, each with its database.
 #[derive(Default)]
 pub(super) struct Unit {
-    /// The offset of its end in the stream of the Redis.
+    /// The offset of the unit's end in Redis's replication stream.
     pub(super) offset: u64,
     pub(super) commands: Vec<(u8, Words)>,
 }
@@ -48,9 +48,9 @@ impl Unit {
 
 #[derive(Default, Debug)]
 pub(super) struct Waiting {
-    /// A snapshot with its offset.
+    /// A snapshot and its replication offset.
     pub(super) snapshot: Option<(File, u64)>,
-    /// The units after it.
+    /// The units that follow the snapshot, if any.
     pub(super) units: Option<Spool>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// A snapshot takes the place of everything before it.
+    /// Replaces the entire backlog with a snapshot.
     pub(super) fn begin(&self, snapshot: File, offset: u64) {
         *locked(&self.waiting) = Waiting { snapshot: Some((snapshot, offset)), units: None };
         self.has_grown.notify_one();
@@ -73,7 +73,7 @@ impl Backlog {
         Ok(())
     }
 
-    /// Waits until it has grown, and takes all of it.
+    /// Waits until something has been added, then takes the entire backlog.
     pub(super) async fn take(&self) -> Waiting {
         self.has_grown.notified().await;
         std::mem::take(&mut locked(&self.waiting))

@@ -1,7 +1,9 @@
-//! The mark by which a cluster knows that its expiries are held, and the repair if it stays behind.
+//! The hold on a cluster's expiry times, and its repair after a crash.
 //!
-//! The holder renews it each second, and with each transaction. So one that was only frozen cannot
-//! apply its backlog after a repair.
+//! While the cluster follows a Redis server, expiry times are *held* so that nothing expires in the
+//! cluster by itself. The follower records this with a mark in the cluster, which it renews every
+//! second and with every transaction. A follower that was merely frozen therefore cannot apply its
+//! backlog after a repair has taken the mark.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +28,7 @@ pub(super) struct Hold {
     cluster: Cluster,
     databases: RangeInclusive<u8>,
     id: i64,
-    /// A cluster of format 4 has no marks.
+    /// Whether this holder has set the mark. A cluster of format 4 does not support marks.
     is_marked: AtomicBool,
 }
 
@@ -35,7 +37,8 @@ impl Hold {
         Hold { cluster: cluster.clone(), databases, id: rand::random(), is_marked: false.into() }
     }
 
-    /// Sets the mark. If another holder has it, this waits to see whether that one is alive.
+    /// Sets the mark. If another holder has it, this waits long enough to see whether that holder
+    /// is still alive.
     pub(super) async fn take(&self) -> Result<(), CopyError> {
         self.take_by(Instant::now() + HOLD_LEASE + RENEW_EVERY).await
     }
@@ -51,12 +54,13 @@ impl Hold {
         }
     }
 
-    /// The operation that makes a transaction fail if the mark is lost.
+    /// Returns the operation that renews the mark, which makes its transaction fail if the mark has
+    /// been lost.
     pub(super) fn renewal(&self) -> Option<Op> {
         self.is_marked.load(Ordering::Relaxed).then(|| self.operation("renew"))
     }
 
-    /// Renews the mark until `work` is done, or the mark is lost.
+    /// Runs `work` while renewing the mark, and fails if the mark is lost.
     pub(super) async fn during<T, E: Into<CopyError>>(
         &self,
         work: impl Future<Output = Result<T, E>>,
@@ -64,7 +68,7 @@ impl Hold {
         let renewing = async {
             loop {
                 sleep(RENEW_EVERY).await;
-                // The work itself notices an outage, if that concerns it.
+                // Ignore outages here, because `work` notices any that affect it.
                 if let Err(lost @ CopyError::Unfit(_)) = self.send("renew").await {
                     return lost;
                 }
@@ -91,20 +95,24 @@ impl Hold {
     }
 }
 
-/// The error of a move, if this one is about its mark.
+/// Converts `error` to a `CopyError` if it reports that another holder has the mark.
 pub(super) fn taken_by_other(error: &TransactionError) -> Option<CopyError> {
     let TransactionError::Failed(text) = error else { return None };
     let (_code, why) = text.split_once(' ').filter(|_| text.starts_with(HELD_BY_OTHER))?;
     Some(CopyError::Unfit(why.to_owned()))
 }
 
-/// Lets the items expire again that a [`Follower`](super::Follower) has left when it was killed.
-/// It examines all databases, because a follower of an earlier release has left no mark.
+/// Releases the held expiry times that a killed [`Follower`](super::Follower) left behind, so that
+/// the items expire again.
+///
+/// All databases are examined, because a follower from an earlier release leaves no mark.
 ///
 /// # Errors
-/// The cluster cannot be reached, or a follower still runs. Its databases then stay as they are.
+/// Fails if the cluster cannot be reached or a follower is still running. That follower's databases
+/// are left unchanged.
 pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
-    // A user with a prefix would repair only a part. This changes nothing, and is refused for those.
+    // Reject a user who is restricted to a prefix and would repair only some keys. This transaction
+    // changes nothing, but is refused for such a user.
     cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
     let deadline = Instant::now() + HOLD_LEASE + RENEW_EVERY;
     let mut outcome = Ok(());
@@ -113,7 +121,7 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
         let hold = Hold::new(cluster, databases.clone());
         match hold.take_by(deadline).await {
             Ok(()) => hold.during(release(cluster, databases, true)).await?,
-            // The follower may have only some of them.
+            // The running follower may hold only some of these databases, so try each half.
             Err(CopyError::Unfit(_)) if databases.len() > 1 => {
                 let (first, last) = databases.into_inner();
                 let middle = first.midpoint(last);
@@ -129,9 +137,10 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
     outcome
 }
 
-// Lets the items of the cluster expire again.
+// Releasing held expiry times, so that the cluster's items expire again.
 
-/// Releases the held expiries. Without `of_fields`, it skips the databases in which no key has one.
+/// Releases the held expiry times. Databases in which no key has an expiry time are skipped, unless
+/// `of_fields` is set, in which case their hashes are checked for fields that expire.
 pub(super) async fn release(
     cluster: &Cluster,
     databases: RangeInclusive<u8>,
@@ -153,7 +162,7 @@ pub(super) async fn release(
     Ok(())
 }
 
-/// Lists each page while it releases the one before.
+/// Releases the keys of one database, fetching each page while the previous one is being released.
 async fn sweep(cluster: &Cluster, db: u8, item_type: Option<ItemType>) -> Result<(), Error> {
     let mut all = Keys::new(cluster, db);
     all.item_type = item_type;
@@ -164,7 +173,7 @@ async fn sweep(cluster: &Cluster, db: u8, item_type: Option<ItemType>) -> Result
     Ok(())
 }
 
-/// Takes fewer keys at once if they are too much for a transaction.
+/// Releases `keys`, splitting them into smaller groups if they do not fit in one transaction.
 async fn release_keys(cluster: &Cluster, db: u8, keys: &[Vec<u8>]) -> Result<(), Error> {
     let mut parts = vec![keys];
     while let Some(part @ [_, ..]) = parts.pop() {

@@ -1,11 +1,12 @@
-//! Follows a Redis as its replica does, until its programs move to the cluster.
+//! Follows a Redis server as a replica until its applications switch to the cluster.
 //!
 //! ```text
 //! Redis --> wire --> receive, translate --> backlog --> apply --> cluster
 //! ```
 //!
-//! The switch needs a Redis that no client writes to. Then both sides are compared, and the held
-//! expiries are released. The Redis itself is never changed or paused.
+//! The switch requires that no client is writing to Redis. It compares both sides and then releases
+//! the expiry times, which are held back in the cluster while it follows. The Redis server itself
+//! is never modified or paused.
 
 mod apply;
 mod backlog;
@@ -38,43 +39,44 @@ use shared::{FollowerProgress, Shared};
 pub use hold::repair;
 pub use shared::Event;
 
-/// The cluster is in step if it gets a write of the Redis within this time.
+/// The cluster counts as caught up if it receives a Redis write within this time.
 const IN_STEP: Duration = Duration::from_secs(1);
 
-/// The least time without a write before a switch.
+/// The minimum time without writes before a switch.
 const QUIET: Duration = Duration::from_millis(250);
 
-/// How far the cluster is behind the Redis.
+/// How far the cluster lags behind the Redis server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Lag {
-    /// It does not have the snapshot yet.
+    /// The cluster has not loaded the snapshot yet.
     Snapshot,
-    /// By more than a second, and by so many bytes of commands.
+    /// The cluster is more than a second behind, by this many bytes of commands.
     Bytes(u64),
-    /// By this time, which is short enough for a switch.
+    /// The cluster is behind by this time, which is short enough for a switch.
     InStep(Duration),
 }
 
-/// Keeps the databases of a cluster equal to those of a Redis.
+/// Keeps a cluster's databases in sync with those of a Redis server.
 #[derive(Debug)]
 pub struct Follower {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
-    /// For `INFO`, unless it has broken.
+    /// The connection used for `INFO`, or `None` if it has failed.
     link: Option<Link>,
     keys: u64,
-    /// The values of the Redis's `rename-command` directives.
+    /// The arguments of the Redis server's `rename-command` directives.
     renames: Vec<String>,
 }
 
-/// A moment at which the cluster had all writes of the Redis.
+/// A point at which the cluster had applied all of the Redis server's writes.
 struct Level {
     info: Info,
     offset: u64,
     /// See [`FollowerProgress::last_write`].
     last_write: u64,
-    /// The calls of the commands that a replica cannot tell from expiries.
+    /// The total number of calls of the deletion commands that a replica cannot distinguish from
+    /// expirations.
     deletions: u64,
 }
 
@@ -85,7 +87,8 @@ impl Level {
 }
 
 impl Follower {
-    /// Checks that the Redis can be followed into this cluster, and changes nothing.
+    /// Checks that the Redis server can be followed into this cluster, without changing anything.
+    /// Returns the follower and a receiver for its events.
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -108,10 +111,10 @@ impl Follower {
         ))
     }
 
-    /// Adds to the forecast of a copy all that would keep the Redis from being followed.
+    /// Adds to `forecast` every problem that would prevent following the Redis server.
     ///
     /// # Errors
-    /// One side cannot be reached.
+    /// Fails if either side cannot be reached.
     pub async fn check(
         url: &Url,
         access: Access,
@@ -120,7 +123,7 @@ impl Follower {
     ) -> Result<(), CopyError> {
         let mut link = Link::open(url, access.clone()).await?;
         let (shared, _) = Shared::new(url, access, &mut link, to).await?;
-        // A snapshot has all databases.
+        // A snapshot contains all databases, even if only one is followed.
         let all_bytes = Info::ask(&mut link, &[]).await?.number("used_memory_dataset");
         let bytes = all_bytes.filter(|_| url.db.is_some()).unwrap_or(forecast.bytes);
         let mut found = Vec::from_iter(
@@ -136,20 +139,23 @@ impl Follower {
         Ok(())
     }
 
-    /// The number of keys that the Redis had at first.
+    /// Returns the number of keys that the Redis server had when the follower was prepared.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// Declares that the Redis has the directive `rename-command` with these arguments, and so
-    /// replicates `command` as `name`. Call it for each directive in order, before
-    /// [`Follower::start`].
+    /// Declares that the Redis server has a `rename-command` directive with these arguments, and
+    /// therefore replicates `command` as `name`.
+    ///
+    /// Call this once for each directive, in order, before [`Follower::start`].
     pub fn rename_command(&mut self, command: &str, name: &str) {
         self.renames.push(format!("{command} {name}").to_ascii_lowercase());
     }
 
-    /// Begins to follow, unless it has. Calls `progress` with the number of further items of a
-    /// snapshot. Nothing expires in the cluster until a switch or [`Follower::abandon`].
+    /// Starts following, unless already started. `progress` is called with the number of newly
+    /// loaded items while a snapshot is loading.
+    ///
+    /// Nothing expires in the cluster until a switch or [`Follower::abandon`].
     pub fn start(&mut self, progress: impl Fn(u64) + Clone + Send + 'static) {
         if !self.tasks.is_empty() {
             return;
@@ -167,10 +173,11 @@ impl Follower {
         });
     }
 
-    /// Measures the lag, which takes up to a second. `None` if the Redis does not answer now.
+    /// Measures the lag, which takes up to a second. Returns `None` if the Redis server is not
+    /// currently responding.
     ///
     /// # Errors
-    /// The following has failed.
+    /// Fails if following has failed.
     pub async fn lag(&mut self) -> Result<Option<Lag>, CopyError> {
         let Ok(copied) = timeout(IN_STEP, self.until(|state| state.applied.is_some())).await else {
             return Ok(Some(Lag::Snapshot));
@@ -186,12 +193,14 @@ impl Follower {
         Ok(Some(applied.map_or(Lag::Snapshot, |it| Lag::Bytes(offset.saturating_sub(it)))))
     }
 
-    /// Waits for the last writes, and compares both sides: all values, or those for which
-    /// `time_limit` is enough. If they are equal, the following ends, and the cluster is ready for
-    /// the programs. `None` if clients still write to the Redis. The following goes on then.
+    /// Waits for the last writes and compares both sides, checking either all values or as many as
+    /// `time_limit` allows.
+    ///
+    /// If the sides are equal, following ends and the cluster is ready for the applications. If
+    /// clients are still writing to Redis, this returns `None` and following continues.
     ///
     /// # Errors
-    /// The following has failed.
+    /// Fails if following has failed.
     pub async fn switch(
         &mut self,
         time_limit: Option<Duration>,
@@ -199,7 +208,7 @@ impl Follower {
         let first = self.level().await?;
         let sizes = self.shared.in_each("dbsize").await?;
         let mut reader = Reader::new(self.shared.connect().await?, self.shared.url.db).await?;
-        // The times of Redis 6 count from their arrival.
+        // Redis 6 replicates relative expiry times, which count from when they arrive.
         let is_relative = !first.info.is_at_least("redis", [7, 0]);
         let late_ms = if is_relative { self.shared.state.borrow().longest_gap_ms } else { 0 };
         let comparer = Comparer {
@@ -210,7 +219,8 @@ impl Follower {
             time_limit,
         };
         let compared = async {
-            // The deletions of what expires meanwhile wait, so the cluster's items stand still.
+            // Hold back the deletions of keys that expire in the meantime, so that the cluster's
+            // items do not change during the comparison.
             let _writing = self.shared.writing.lock().await;
             tokio::join!(comparer.run(&mut reader), sleep(QUIET)).0
         };
@@ -224,7 +234,7 @@ impl Follower {
             return Ok(None);
         }
         for (db, items) in sizes {
-            // Keys may have expired in between.
+            // Keys may have expired between the two readings, so accept any count in that range.
             let keys = keys_in(&second.info, db);
             if !(keys..=keys_in(&first.info, db)).contains(&items) {
                 comparison.note(format!("database {db} has {items} keys in place of {keys}"));
@@ -243,20 +253,22 @@ impl Follower {
         Ok(Some(comparison))
     }
 
-    /// Ends the following without a switch. The copied items stay, and expire again.
+    /// Stops following without switching. The copied items remain and start to expire again.
     ///
     /// # Errors
-    /// The cluster cannot be reached.
+    /// Fails if the cluster cannot be reached.
     pub async fn abandon(mut self) -> Result<(), CopyError> {
         self.stop().await;
         let Shared { hold, cluster, .. } = &*self.shared;
-        // A repair may have taken the mark away, and a snapshot may have come after that.
+        // Take the mark again, because a repair may have removed it and a snapshot may have been
+        // loaded after that.
         hold.take().await?;
         hold.during(release(cluster, self.shared.databases(), true)).await?;
         self.shared.end(false).await
     }
 
-    /// Lets a transaction end first, so that it cannot come after the writes of the programs.
+    /// Stops the tasks after any in-flight transaction has finished, so that it cannot land after
+    /// the applications' writes.
     async fn stop(&mut self) {
         let _writing = self.shared.writing.lock().await;
         self.tasks.shutdown().await;
@@ -266,20 +278,21 @@ impl Follower {
         let info = loop {
             self.until(|state| state.applied.is_some()).await?;
             match self.info(b"all").await {
-                // If that lasts, the replica's own link fails, too.
+                // Retrying cannot loop forever, because a lasting outage also fails the replication
+                // link.
                 Err(SourceError::Connection(_)) => sleep(QUIET).await,
                 info => break info?,
             }
         };
         let last_write = self.reach(&info).await?;
-        // The counts are for all databases, so they say nothing about a single one.
+        // These counts cover all databases, so they are ignored when following only one.
         let names = "del unlink hdel getdel hgetdel delex delifeq".split(' ');
         let calls = names.map(|name| info.count(&format!("cmdstat_{name}"), "calls"));
         let deletions = calls.filter(|_| self.shared.url.db.is_none()).fold(0, u64::wrapping_add);
         Ok(Level { offset: offset_in(&info)?, info, last_write, deletions })
     }
 
-    /// Waits until the cluster has all that the Redis had when it told this.
+    /// Waits until the cluster has applied everything that Redis had when it reported `info`.
     async fn reach(&self, info: &Info) -> Result<u64, CopyError> {
         check_primary(info)?;
         let offset = offset_in(info)?;
@@ -288,7 +301,8 @@ impl Follower {
             .await
     }
 
-    /// Waits for a state, and returns the offset of its last write.
+    /// Waits until `is_reached` is true of the follower's progress, and returns the offset of the
+    /// last write.
     async fn until(
         &self,
         is_reached: impl Fn(&FollowerProgress) -> bool,

@@ -1,4 +1,4 @@
-//! Finds out why a Redis cannot be followed into a cluster, and changes neither.
+//! Finds the reasons why a Redis server cannot be followed into a cluster, without changing either.
 
 use model::commands::RELEASE_EXPIRIES;
 
@@ -10,7 +10,8 @@ use crate::transfer::redis::link::{Link, Reply, SourceError};
 use crate::transfer::redis::report::CopyError;
 use crate::transfer::spool::check_room;
 
-/// All that would fail. The snapshot has up to `bytes`.
+/// Returns every problem that would make following fail. `bytes` is the maximum size of the
+/// snapshot.
 pub(super) async fn obstacles(
     shared: &Shared,
     link: &mut Link,
@@ -18,7 +19,8 @@ pub(super) async fn obstacles(
 ) -> Result<Vec<CopyError>, CopyError> {
     let mut found = Vec::new();
     let refused = |why| CopyError::from(SourceError::Refused(format!("{why}; {NEEDED_RIGHTS}")));
-    // A user with a pattern such as `a*`, `*:cache` or `*b*` cannot read this key.
+    // This key detects a user restricted to a pattern such as `a*`, `*:cache` or `*b*`, who cannot
+    // read it.
     let probe = "TYPE \x01\x02\x03";
     for line in ["INFO", "REPLCONF capa eof", "SCAN 0", probe] {
         if let Reply::Error(text) = link.ask_line(line).await?
@@ -41,7 +43,7 @@ pub(super) async fn obstacles(
         }
     }
     found.extend(check_room(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
-    // An earlier release refuses this, and so does a user without full rights.
+    // This harmless command is refused by earlier releases and for users without full permissions.
     let release =
         shared.cluster.command_in_database(shared.url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]);
     let sizes = shared.in_each("dbsize").await;
@@ -63,10 +65,11 @@ pub(super) async fn obstacles(
     Ok(found)
 }
 
-/// Sends `PSYNC` in a way that costs the Redis no snapshot.
+/// Checks whether Redis permits `PSYNC`, without making it create a snapshot.
 async fn refusal_of_psync(shared: &Shared, info: &Info) -> Result<Option<String>, SourceError> {
     let mut link = shared.connect().await?;
-    // Redis 6 answers a malformed offset with a snapshot, but checks a command as it queues it.
+    // Redis 6 responds to a malformed offset with a snapshot. It checks a command when queuing it,
+    // though, so send the probe inside `MULTI`.
     if !info.is_at_least("redis", [7, 0])
         && matches!(link.ask_line("MULTI").await?, Reply::Error(_))
     {
@@ -75,13 +78,14 @@ async fn refusal_of_psync(shared: &Shared, info: &Info) -> Result<Option<String>
     let why = match link.ask_line("PSYNC ? probe").await {
         Ok(Reply::Error(text)) if !text.contains("not an integer") => text,
         Ok(_) => return Ok(None),
-        // A proxy hangs up.
+        // A proxy closes the connection instead of replying.
         Err(error) => error.to_string(),
     };
     Ok(Some(format!("it refuses PSYNC: {why}")))
 }
 
-/// Only a primary can tell that no write is missing.
+/// Checks that the server is a standalone primary, because only a primary can confirm that no write
+/// is missing.
 pub(super) fn check_primary(info: &Info) -> Result<(), CopyError> {
     if info.is_replica() {
         let [host, port] = ["master_host", "master_port"].map(|it| info.field(it).unwrap_or("?"));

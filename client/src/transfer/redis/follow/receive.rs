@@ -1,7 +1,9 @@
-//! The replica that the Redis sees. It fills the backlog, and never waits for the cluster.
+//! The side of the follower that acts as a Redis replica. It fills the backlog and never waits for
+//! the cluster.
 //!
-//! Its offset moves only at the end of a unit. So after a broken link, it asks for a `MULTI` from its
-//! beginning, and gets no command twice.
+//! The replica's offset advances only at the end of a unit, meaning a command or a complete `MULTI`
+//! block. After a broken link, it therefore requests an interrupted `MULTI` from its beginning and
+//! never applies a command twice.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -25,15 +27,17 @@ use crate::transfer::redis::link::{SourceError, within};
 use crate::transfer::redis::report::CopyError;
 use crate::transfer::spool::{cannot_write, nameless_file};
 
-/// After a diskless snapshot, the Redis waits for an acknowledgement before it sends commands.
+/// The interval between acknowledgements. After a diskless snapshot, Redis waits for one before it
+/// sends any commands.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(100);
 
-/// The Redis keeps only a mebibyte of missed writes by default, so it is asked again soon.
+/// The delay before reconnecting. It is short because Redis keeps only 1 MiB of missed writes by
+/// default.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 const GIVE_UP_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// Each snapshot costs the Redis a fork.
+/// The maximum number of snapshots to request, each of which costs Redis a fork.
 const MAX_SNAPSHOTS: u32 = 4;
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -43,18 +47,19 @@ pub(super) const NEEDED_RIGHTS: &str = "to be followed, it must allow the user +
 
 struct Replica<'a> {
     shared: &'a Shared,
-    /// The end of the last unit in the backlog. `None` without a whole snapshot.
+    /// The offset at the end of the last unit in the backlog, or `None` until a complete snapshot
+    /// has arrived.
     offset: Option<u64>,
-    /// As it was at that offset.
+    /// The translator's state as of `offset`.
     translator: Translator,
     renames: Renames,
     snapshots: u32,
-    /// When the last unit has come.
+    /// The time at which the last unit arrived.
     heard: Instant,
     lost: Option<Instant>,
 }
 
-/// Receives until that is impossible.
+/// Receives from Redis until an unrecoverable error occurs.
 pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infallible, CopyError> {
     let mut translator = Translator::new(shared.url.db);
     translator.last_db = shared.limit.last_db;
@@ -79,7 +84,8 @@ pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infalli
 impl Replica<'_> {
     async fn use_one_link(&mut self) -> Result<Infallible, CopyError> {
         let mut link = self.shared.connect().await?;
-        // Only Valkey knows `version`. Without it, it cannot send the expiries of fields.
+        // Only Valkey understands `version`, and it needs this option to send the expiry times of
+        // hash fields.
         for line in ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"] {
             link.ask_line(line).await?;
         }
@@ -104,7 +110,7 @@ impl Replica<'_> {
         }
     }
 
-    /// Takes the reply to `PSYNC`. Returns the offset after which the commands begin.
+    /// Processes the reply to `PSYNC`, and returns the offset after which the commands begin.
     async fn synchronize(
         &mut self,
         wire: &mut Wire<impl AsyncBufRead + Unpin>,
@@ -133,7 +139,7 @@ impl Replica<'_> {
     }
 
     fn begin_anew(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
-        // The copy may be the only one that is left, so it is not replaced.
+        // The cluster may now hold the only remaining copy of the data, so do not replace it.
         if self.shared.state.borrow().history.as_ref().is_some_and(|known| known != id) {
             let why = "the Redis was restarted or replaced, and may have lost what the copy has";
             return Err(CopyError::Unfit(why.to_owned()));
@@ -190,7 +196,8 @@ impl Replica<'_> {
     }
 }
 
-/// Tells the Redis only of what the cluster has, because its `WAIT` counts this replica.
+/// Periodically acknowledges only the offset that the cluster has applied, because Redis's `WAIT`
+/// counts this replica.
 async fn acknowledge(
     shared: &Shared,
     mut output: impl AsyncWrite + Unpin,
@@ -205,23 +212,23 @@ async fn acknowledge(
     }
 }
 
-// What a Redis sends to a replica.
+// Parsing the stream that Redis sends to a replica.
 //
 // ```text
 // +FULLRESYNC id offset, a snapshot, commands   |   +CONTINUE [id], commands
 // snapshot   $length bytes   |   $EOF:mark bytes mark           from its disk, or diskless
 // ```
 //
-// While it prepares a snapshot, it sends empty lines.
+// Redis sends empty lines while it prepares a snapshot.
 
-/// The link counts as broken after so long, as by Redis's `repl-timeout`.
+/// The link is considered broken after this much silence, matching Redis's `repl-timeout`.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
 const MARK_BYTES: usize = 40;
 
 pub(super) struct Wire<R> {
     input: R,
-    /// It grows with each byte of a line or a command.
+    /// The replication offset, which advances with each byte of a line or command.
     pub(super) offset: u64,
 }
 
@@ -234,7 +241,7 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
         Wire { input, offset: 0 }
     }
 
-    /// The next line that is not empty.
+    /// Reads the next non-empty line.
     pub(super) async fn text(&mut self) -> Result<String, SourceError> {
         loop {
             if let line @ [_, ..] = within(MAX_SILENCE, self.line()).await?.trim_ascii() {
@@ -254,7 +261,8 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
         let mut file = nameless_file(&folder).map_err(failed)?;
         let mut tail = Vec::new();
         let mut received = 0;
-        // Nothing follows a mark until the replica has acknowledged.
+        // The mark is always at the end of the input, because Redis sends nothing after it until
+        // the replica acknowledges.
         while received < length && mark.is_none_or(|mark| tail != mark.as_bytes()) {
             let buffer = within(MAX_SILENCE, self.input.fill_buf()).await?;
             let count = (length - received).min(buffer.len() as u64) as usize;
@@ -271,7 +279,8 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
         Ok(file)
     }
 
-    /// The next command, which has at least one word. `None` if it would end after `last_offset`.
+    /// Reads the next command, which is never empty. Returns `None` if the command would extend
+    /// past `last_offset`.
     pub(super) async fn command(&mut self, last_offset: u64) -> Result<Option<Words>, SourceError> {
         within(MAX_SILENCE, async { Ok(self.words(last_offset).await) }).await?
     }

@@ -1,4 +1,4 @@
-//! What the parts of a follower have in common.
+//! The state shared between a follower's tasks.
 
 use std::ops::RangeInclusive;
 
@@ -16,30 +16,32 @@ use crate::transfer::redis::link::{Link, SourceError, Url};
 use crate::transfer::redis::report::{CopyError, Report};
 use crate::transfer::redis::target::{Limit, databases};
 
-/// What a follower tells while it works.
+/// An event that a follower reports while it runs.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// A snapshot is stored. If it is not whole, the following fails.
+    /// A snapshot has been loaded. If it was not copied completely, following fails.
     Copied(Report),
-    /// The link to the Redis is broken. The follower keeps trying.
+    /// The link to Redis has broken. The follower keeps trying to reconnect.
     LinkLost(SourceError),
-    /// The Redis goes on where the link had broken.
+    /// Replication has resumed from where the link broke.
     Resumed,
-    /// The Redis no longer has the missed writes, so everything is copied again.
+    /// Redis no longer has the missed writes, so everything is being copied again.
     Restarted,
 }
 
-/// How far a follower is.
+/// A follower's progress.
 #[derive(Clone, Default, Debug)]
 pub(super) struct FollowerProgress {
-    /// The id of the history that the offsets belong to.
+    /// The Redis replication id that the offsets belong to.
     pub(super) history: Option<String>,
-    /// The offset up to which the cluster has everything. `None` until it has the snapshot.
+    /// The offset up to which the cluster has applied everything, or `None` until the snapshot is
+    /// loaded.
     pub(super) applied: Option<u64>,
-    /// The offset of the last snapshot, or of the last unit that no expiry can have caused.
+    /// The offset of the last snapshot, or of the last unit that cannot have been caused by an
+    /// expiration.
     pub(super) last_write: u64,
-    /// The longest time in which writes could not be received.
+    /// The longest period during which writes could not be received.
     pub(super) longest_gap_ms: u64,
     pub(super) failure: Option<CopyError>,
 }
@@ -53,7 +55,7 @@ pub(super) struct Shared {
     pub(super) hold: Hold,
     journal: Mutex<Journal>,
     pub(super) backlog: Backlog,
-    /// Locked while a transaction with units is under way.
+    /// Held while a transaction that applies units is in flight.
     pub(super) writing: Mutex<()>,
     pub(super) state: watch::Sender<FollowerProgress>,
     pub(super) events: mpsc::UnboundedSender<Event>,
@@ -67,7 +69,8 @@ impl Shared {
         to: &Cluster,
     ) -> Result<(Shared, mpsc::UnboundedReceiver<Event>), CopyError> {
         let mut limit = Limit::of(to).await?;
-        // Each transaction renews the hold on each database, so it spares those that the Redis lacks.
+        // Every transaction renews the hold on every database, so leave out the databases that
+        // Redis does not have.
         if let Some(Ok(count)) = link.parameter("databases").await?.map(|it| it.parse::<u8>()) {
             limit.last_db = limit.last_db.min(count.max(FIRST_HIGH_DB) - 1);
         }
@@ -87,12 +90,12 @@ impl Shared {
         Ok((shared, receiver))
     }
 
-    /// The databases that are followed.
+    /// Returns the databases being followed.
     pub(super) fn databases(&self) -> RangeInclusive<u8> {
         databases(self.url.db, self.limit.last_db)
     }
 
-    /// Tells the cluster of the move, before it gets any item.
+    /// Records the start of the move in the cluster, before any item is written.
     pub(super) async fn begin(&self) -> Result<(), CopyError> {
         let _writing = self.writing.lock().await;
         self.hold.take().await?;
@@ -101,7 +104,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Tells it of the end, once the expiries are released.
+    /// Records the end of the move in the cluster, after the expiry times have been released.
     pub(super) async fn end(&self, is_whole: bool) -> Result<(), CopyError> {
         self.hold.end().await?;
         let journal = std::mem::take(&mut *self.journal.lock().await);
@@ -113,7 +116,7 @@ impl Shared {
     }
 
     pub(super) fn tell(&self, event: Event) {
-        // Nobody has to listen.
+        // The receiver may have been dropped, which is fine.
         let _ = self.events.send(event);
     }
 
@@ -121,7 +124,8 @@ impl Shared {
         self.state.send_modify(|state| _ = state.failure.get_or_insert(error));
     }
 
-    /// Runs a command in each database that is followed. Returns each with the number in its reply.
+    /// Runs `command` in each followed database, and returns each database with the number in its
+    /// reply.
     pub(super) async fn in_each(&self, command: &str) -> Result<Vec<(u8, u64)>, TransactionError> {
         let all = self.databases().flat_map(|db| [select(db), Op::command([command])]);
         let done =
