@@ -1,11 +1,12 @@
-//! Configuration: a service reads its settings from a local copy, which follows the cluster.
+//! Shows how a service can read its configuration from a local mirror that follows the cluster.
 //!
 //! ```text
 //! store up
 //! cargo run -p store-client --example configuration [-- LOAD_BALANCER]
 //! ```
 //!
-//! An operator changes two settings in one transaction. The service never sees only one of them.
+//! An operator changes two settings in one transaction, so the service never sees one change
+//! without the other.
 
 use std::error::Error;
 
@@ -29,26 +30,26 @@ pub(crate) async fn run(
 ) -> Result<(), Box<dyn Error>> {
     configure(store, "db-1", "5432").await?;
 
-    // Reads of the mirror need no request, and also work while the cluster is out of reach.
+    // Reading the mirror sends no request, and works even while the cluster is unreachable.
     let mut settings = store.mirror(PREFIX).await?;
     say(format!("the service starts with {}", database(&settings.snapshot())));
 
     configure(store, "db-2", "6432").await?;
     say(format!("the service changes to {}", database(&settings.changed().await)));
 
-    // A read that must not be out of date asks the cluster first.
+    // For a read that must be up to date, `sync` checks with the cluster first.
     store.delete_prefix(PREFIX).await?;
     say(format!("without settings, it uses {}", database(&settings.sync().await?)));
     Ok(())
 }
 
-/// What the operator does.
+/// Changes both settings atomically, as an operator would.
 async fn configure(store: &Cluster, host: &str, port: &str) -> Result<(), Box<dyn Error>> {
     store.transact(&Transaction::new().then([Op::set(HOST, host), Op::set(PORT, port)])).await?;
     Ok(())
 }
 
-/// Both settings are from one snapshot, so they belong together.
+/// Formats the database address. Both settings come from one snapshot, so they are consistent.
 fn database(settings: &Snapshot) -> String {
     let text = |key| str::from_utf8(settings.get(key)?.value()?).ok();
     format!("{}:{}", text(HOST).unwrap_or("localhost"), text(PORT).unwrap_or("5432"))

@@ -1,8 +1,8 @@
-//! Measures puts, transactions and linearizable ranges against etcd v3, with the options and the
-//! report of `client bench`, so that the results can be compared.
+//! Benchmarks puts, transactions and linearizable range reads against etcd v3. It uses the same
+//! options and report as `client bench`, so that the results are comparable.
 //!
-//! Each client has one pending request, as in etcd's own `benchmark put --conns C --clients N`. etcd
-//! has no TTLs for keys, so keys with the same kind of value share a lease.
+//! Each client has one request in flight, as in etcd's own `benchmark put --conns C --clients N`.
+//! etcd has no per-key TTLs, so keys with the same kind of value share a lease.
 //!
 //! ```text
 //! cargo run --release -p store-client --example etcd_load -- \
@@ -25,21 +25,21 @@ use tokio::task::JoinSet;
 
 use grpc::{Failure, call, field_bytes, field_number, leader, open, push_field};
 
-/// The prefill sends transactions of at most this many puts and about this many bytes. By default,
-/// etcd takes 128 and 1.5 MiB.
+/// The maximum number of puts in a prefill transaction, and its approximate maximum size. etcd's
+/// default limits are 128 operations and 1.5 MiB.
 const PREFILL_PUTS: usize = 100;
 const PREFILL_BYTES: usize = 256 << 10;
 
-/// Measures etcd like `client bench` measures the store
+/// Benchmark etcd in the same way that `client bench` benchmarks the store
 #[derive(Parser)]
 struct Arguments {
-    /// Client address of an etcd server; connections are spread over all that are given
+    /// Client address of an etcd server; if repeated, connections are spread across all of them
     #[arg(long, default_value = "127.0.0.1:2379")]
     endpoint: Vec<SocketAddr>,
-    /// Find the leader, and use only that one
+    /// Find the leader and send all requests to it
     #[arg(long)]
     target_leader: bool,
-    /// Clients that share one connection, each with one pending request
+    /// Number of clients that share a connection, each with one request in flight
     #[arg(long, default_value_t = 1)]
     clients_per_connection: usize,
     /// Make each write a transaction of two puts, like `client bench --redis --workload multi`
@@ -106,7 +106,7 @@ async fn run(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One handle per client.
+/// Opens the connections and returns one handle per client.
 async fn connect(
     plan: &Plan,
     endpoints: &[SocketAddr],
@@ -122,14 +122,16 @@ async fn connect(
     Ok(clients)
 }
 
-/// For each kind of value, the fields of a `PutRequest` after the key: 2 value, 3 lease.
+/// Encodes the `PutRequest` fields that follow the key, value (2) and lease (3), for each kind of
+/// value.
 async fn values(sampler: &Sampler, handle: &SendRequest<Bytes>) -> Result<Vec<BytesMut>, Failure> {
     let mut values = Vec::new();
     for kind in sampler.value_kinds() {
         let mut fields = BytesMut::new();
         push_field(&mut fields, 2, &vec![b'x'; kind.bytes]);
         if let Some(ttl) = kind.ttl_s {
-            // LeaseGrantRequest: 1 TTL. LeaseGrantResponse: 2 ID.
+            // In `LeaseGrantRequest`, field 1 is the TTL. In `LeaseGrantResponse`, field 2 is the
+            // ID.
             let mut grant = BytesMut::new();
             push_number(&mut grant, 1, ttl);
             let reply = call(handle, "/etcdserverpb.Lease/LeaseGrant", &grant).await?;
@@ -140,7 +142,7 @@ async fn values(sampler: &Sampler, handle: &SendRequest<Bytes>) -> Result<Vec<By
     Ok(values)
 }
 
-/// A protobuf field with a varint.
+/// Appends a varint protobuf field.
 fn push_number(out: &mut BytesMut, field: u8, mut number: u64) {
     out.extend_from_slice(&[field << 3]);
     while number >= 0x80 {
@@ -150,7 +152,7 @@ fn push_number(out: &mut BytesMut, field: u8, mut number: u64) {
     out.extend_from_slice(&[number as u8]);
 }
 
-/// Puts every key once. Single puts would take longer than most measurements.
+/// Puts every key once, in transactions, because individual puts would take longer than most runs.
 async fn prefill(
     plan: &Plan,
     mut requests: Requests,
@@ -178,7 +180,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// The next request. `None` once the measurement is over.
+    /// Returns the next request, or `None` once the run is over.
     fn next(&mut self) -> Option<Request> {
         if self.stop || self.plan.requests.is_some_and(|requests| self.issued >= requests) {
             return None;
@@ -239,7 +241,7 @@ async fn one_client(handle: SendRequest<Bytes>, shared: Rc<RefCell<Shared>>) {
         let now = Instant::now();
         let tally = &mut shared.borrow_mut().tally;
         match reply {
-            // RangeResponse: 2 kvs, absent if there is no such key.
+            // Field 2 of `RangeResponse` is `kvs`, which is absent if the key does not exist.
             Ok(reply) if is_get => {
                 tally.get(now - since, field_bytes(&reply, 2).is_some());
                 tally.mark(now);
@@ -264,11 +266,11 @@ struct Request {
     message: BytesMut,
 }
 
-/// Generates the requests, with the keys and draws of `client bench`.
+/// Generates requests with the same keys and random draws as `client bench`.
 #[derive(Clone)]
 struct Requests {
     sampler: Sampler,
-    /// See [`values`].
+    /// The encoded fields for each kind of value. See [`values`].
     values: Vec<BytesMut>,
     seed: u64,
     is_txn: bool,
@@ -280,7 +282,7 @@ impl Requests {
         let (key, is_get) = (self.key(number), self.sampler.is_get());
         let mut message = BytesMut::new();
         let path = if is_get {
-            // RangeRequest: 1 key; linearizable by default.
+            // Field 1 of `RangeRequest` is the key. Reads are linearizable by default.
             push_field(&mut message, 1, key.as_bytes());
             "/etcdserverpb.KV/Range"
         } else if self.is_txn {
@@ -298,7 +300,7 @@ impl Requests {
         format!("bench:{}:{number:08}", self.seed)
     }
 
-    /// A `PutRequest`: 1 key, then a value.
+    /// Encodes a `PutRequest` with the key (field 1) and a randomly drawn kind of value.
     fn put(&mut self, key: &str) -> BytesMut {
         let value = &self.values[self.sampler.value_kind()];
         let mut put = BytesMut::with_capacity(value.len() + 48);
@@ -307,7 +309,8 @@ impl Requests {
         put
     }
 
-    /// Adds a put to a `TxnRequest`: 2 success, for each `RequestOp` { 2 request_put }.
+    /// Appends a put to a `TxnRequest`. Its field 2, `success`, holds a `RequestOp` whose field 2
+    /// is `request_put`.
     fn push_put(&mut self, txn: &mut BytesMut, key: &str) {
         let mut operation = BytesMut::new();
         push_field(&mut operation, 2, &self.put(key));

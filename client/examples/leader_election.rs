@@ -1,12 +1,13 @@
-//! Leader election: the leader is the candidate that holds a lock, and observers watch that lock.
+//! Shows leader election with a lock. The candidate that holds the lock is the leader, and
+//! observers watch the lock to learn who that is.
 //!
 //! ```text
 //! store up
 //! cargo run -p store-client --example leader_election [-- LOAD_BALANCER]
 //! ```
 //!
-//! The first leader resigns, and the next one takes over at once. If a leader crashes instead, the
-//! next one takes over when the lock expires.
+//! When the first leader resigns, the next one takes over immediately. If a leader crashes instead,
+//! the next one takes over when the lock expires.
 
 use std::error::Error;
 
@@ -16,7 +17,8 @@ use tokio::sync::oneshot;
 
 const ELECTION: &str = "example/scheduler";
 
-/// The item of the lock. Its value is the holder's description, a blank, `#` and a number.
+/// The key of the lock's item. Its value is the holder's description, followed by a space, `#` and
+/// a number.
 const KEY: &str = "example/scheduler.lock";
 
 #[tokio::main(flavor = "current_thread")]
@@ -48,8 +50,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Waits for its turn, and leads until it resigns or loses the lock. Returns its fencing token,
-/// which a leader sends with its writes to other systems.
+/// Waits to become the leader, then leads until it resigns or loses the lock. Returns the fencing
+/// token, which a leader should attach to its writes to other systems.
 async fn candidate(
     store: Cluster,
     name: &str,
@@ -59,14 +61,15 @@ async fn candidate(
     let mut lock = Lock::acquire(&store, ELECTION, options).await?;
     let token = lock.token();
     tokio::select! {
-        // The leader's work belongs here. It is dropped if the lock is lost.
+        // A real leader would do its work in this branch, which is cancelled if the lock is lost.
         _ = resigns => drop(lock.release().await?),
         () = lock.lost() => eprintln!("{name} no longer leads"),
     }
     Ok(token)
 }
 
-/// Follows who leads. Unlike a mirror, a watch shows each leader, however briefly it has led.
+/// Tracks the current leader. Unlike a mirror, a watch reports every leader, however briefly it
+/// led.
 struct Observer {
     watch: Watch,
     leader: Option<String>,
@@ -81,7 +84,7 @@ impl Observer {
             };
             let value = last.value().map(String::from_utf8_lossy);
             let leader = value.and_then(|value| Some(value.rsplit_once(" #")?.0.to_owned()));
-            // A renewal stores the same value again.
+            // Ignore renewals, which store the same value again.
             if leader != self.leader {
                 self.leader = leader;
                 return Ok(format!("{} leads", self.leader.as_deref().unwrap_or("nobody")));

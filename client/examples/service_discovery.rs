@@ -1,11 +1,12 @@
-//! Service discovery: each instance keeps a key with a TTL alive, and clients mirror these keys.
+//! Shows service discovery. Each instance keeps refreshing a key that has a TTL, and clients mirror
+//! these keys.
 //!
 //! ```text
 //! store up
 //! cargo run -p store-client --example service_discovery [-- LOAD_BALANCER]
 //! ```
 //!
-//! One instance leaves and deletes its key. The other one crashes, and its key expires.
+//! One instance shuts down cleanly and deletes its key. The other crashes, and its key expires.
 
 use std::error::Error;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use tokio::time::sleep;
 
 const PREFIX: &str = "example/services/web/";
 
-/// An instance counts as dead this long after its last sign of life. It must be longer than a
-/// failover of the cluster.
+/// The time after its last refresh at which an instance is considered dead. It must be longer than
+/// a cluster failover.
 const TTL: Duration = Duration::from_secs(3);
 
 #[tokio::main(flavor = "current_thread")]
@@ -47,7 +48,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// What an instance does. It stores the whole item each time, so it returns if its key has expired.
+/// Keeps an instance registered. Each refresh stores the entire item, so the instance reappears
+/// even if its key has expired.
 async fn stay_registered(store: Cluster, name: &str, address: &str) {
     let register = Op::set_with(format!("{PREFIX}{name}"), address, 0, Expiry::In(TTL));
     let register = Transaction::new().then([register]);
@@ -59,7 +61,8 @@ async fn stay_registered(store: Cluster, name: &str, address: &str) {
     }
 }
 
-/// What a client does: it reads the addresses, here as soon as there are so many.
+/// Waits until exactly `count` instances are registered, and returns their addresses as a client
+/// would read them.
 async fn addresses(instances: &mut Mirror, count: usize) -> Vec<String> {
     let mut snapshot = instances.snapshot();
     while snapshot.items().len() != count {

@@ -1,7 +1,9 @@
-//! This crate as it was in release b67f1a9, as thin wrappers around today's.
+//! This crate's API as it was in release b67f1a9, implemented as thin wrappers around the current
+//! API.
 //!
-//! Most programs for that release compile without this module. It is for those that use a name
-//! which has another shape today, such as `Cluster::another()`. They need one more line:
+//! Most programs written for that release compile without this module. It exists for programs that
+//! use an item whose signature has since changed, such as `Cluster::another()`. They need one extra
+//! line:
 //!
 //! ```
 //! # #![allow(deprecated)]
@@ -11,12 +13,12 @@
 //! let beside = cluster.another();
 //! ```
 //!
-//! | in `v0` | today |
+//! | in `v0` | in the current API |
 //! | --- | --- |
-//! | `cluster.another()` | `cluster.clone()`, or `cluster.another(options)` |
-//! | `Options`, `Console` and `Tried` with all their fields | also `connections` and `access`; `is_process`; `kind` for `role` |
-//! | a `match` of all variants of `Error` | also `Busy`, `ListingBroken` and `Locked` |
-//! | `bench::Plan`, `bench::run(plan, targets)`, `Targets::fixed(servers)` | other fields; a third argument `&Ends::new()`; a second one, `Access` |
+//! | `cluster.another()` | `cluster.clone()` or `cluster.another(options)` |
+//! | `Options`, `Console` and `Tried` with all their fields | `Options` adds `connections` and `access`, `Console` adds `is_process`, and `Tried` has `kind` instead of `role` |
+//! | an exhaustive `match` on `Error` | `Error` adds `Busy`, `ListingBroken` and `Locked` |
+//! | `bench::Plan`, `bench::run(plan, targets)`, `Targets::fixed(servers)` | `Plan` has different fields, `run` also takes `&Ends::new()`, and `fixed` also takes an `Access` |
 
 #![allow(deprecated, reason = "this module provides them")]
 
@@ -30,19 +32,19 @@ use crate::StoreVerb;
 
 pub use crate::{Outcome, Role, Value, race};
 
-/// The input and output of the command.
+/// The standard streams that the `client` command uses.
 pub struct Console<'a> {
     /// Standard input.
     pub stdin: &'a mut dyn BufRead,
-    /// Results.
+    /// Standard output, which receives results.
     pub stdout: &'a mut dyn Write,
-    /// Messages and errors.
+    /// Standard error, which receives messages and errors.
     pub stderr: &'a mut dyn Write,
     /// Whether standard input is a terminal.
     pub interactive: bool,
 }
 
-/// Runs `client` within this process, as [`crate::run`] does.
+/// Runs `client` within this process, like [`crate::run`].
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let Console { stdin, stdout, stderr, interactive } = console;
     let (interactive, is_process) = (*interactive, false);
@@ -57,17 +59,18 @@ pub mod bench {
     pub use client_core::bench::v0::{BenchArgs, Limit, Plan, Progress, Report};
     pub use client_core::bench::{Latency, Operation, Stopwatch, Tally};
 
-    /// The servers under load.
+    /// The servers that a benchmark sends its load to.
     #[derive(Debug)]
     pub struct Targets(client_core::bench::Targets);
 
     impl Targets {
-        /// Fixed servers.
+        /// Targets a fixed list of servers.
         pub fn fixed(servers: Vec<SocketAddr>) -> Self {
             Targets(client_core::bench::Targets::fixed(servers, crate::Access::default()))
         }
 
-        /// The leader from a load balancer. With `spread`, all servers that it lists.
+        /// Targets the leader reported by a load balancer, or all servers that it lists if `spread`
+        /// is set.
         pub fn discovered(
             lbs: Vec<SocketAddr>,
             options: &Options,
@@ -91,16 +94,16 @@ pub mod bench {
     }
 }
 
-/// The limits of a client. See [`crate::Options`].
+/// A client's timeouts and limits. See [`crate::Options`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Time limit for a request with all its repetitions.
+    /// The timeout for a request, including all of its retries.
     pub deadline: Duration,
-    /// Time limit for one attempt.
+    /// The timeout for a single attempt.
     pub attempt_timeout: Duration,
-    /// Time limit for connecting to one address.
+    /// The timeout for connecting to one address.
     pub connect_timeout: Duration,
-    /// Largest value to send or accept, in bytes.
+    /// The maximum size of a value to send or accept, in bytes.
     pub max_value_bytes: usize,
 }
 
@@ -123,7 +126,7 @@ impl From<Options> for crate::Options {
 #[derive(Debug)]
 pub struct Cluster(crate::Cluster);
 
-/// Defines methods that call today's of the same name, and convert the error.
+/// Defines methods that call the current method of the same name and convert its error.
 macro_rules! requests {
     ($($name:ident($($argument:ident: $type:ty),*) -> $answer:ty;)*) => {$(
         #[doc = concat!("As [`crate::Cluster::", stringify!($name), "`].")]
@@ -134,22 +137,22 @@ macro_rules! requests {
 }
 
 impl Cluster {
-    /// As [`crate::Cluster::new`].
+    /// See [`crate::Cluster::new`].
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
         Cluster(crate::Cluster::new(lbs, options.into()))
     }
 
-    /// As [`crate::Cluster::with_servers`].
+    /// See [`crate::Cluster::with_servers`].
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
         Cluster(crate::Cluster::with_servers(servers, options.into()))
     }
 
-    /// As [`crate::Cluster::another`], with the options of this client.
+    /// Like [`crate::Cluster::another`], but reuses this client's options.
     pub fn another(&self) -> Self {
         Cluster(self.0.another(self.0.options().clone()))
     }
 
-    /// As [`crate::Cluster::connected_to`].
+    /// See [`crate::Cluster::connected_to`].
     pub fn connected_to(&self) -> Option<SocketAddr> {
         self.0.connected_to()
     }
@@ -173,19 +176,19 @@ impl Cluster {
     }
 }
 
-/// The reason why a request failed. See [`crate::Error`] for what each one means.
+/// The reason why a request failed. See [`crate::Error`] for details on each variant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
-    /// No server answered. The request was not executed.
+    /// No server replied. The request was not executed.
     Unreachable {
         /// The addresses that were tried.
         tried: Vec<Tried>,
-        /// Advice for the user.
+        /// A suggestion for how the user can fix the problem.
         advice: &'static str,
     },
-    /// A write may have taken effect.
+    /// A write got no reply and may have taken effect.
     OutcomeUnknown {
-        /// What happened instead of an answer.
+        /// A description of why there was no reply.
         cause: String,
     },
     /// The text after `SERVER_ERROR`.
@@ -194,28 +197,28 @@ pub enum Error {
     ClientError(String),
     /// The key is invalid.
     InvalidKey {
-        /// The key, escaped and shortened.
+        /// The key, escaped and truncated for display.
         key: String,
-        /// The rule that it violates.
+        /// The rule that the key violates.
         why: &'static str,
     },
     /// The value is too large.
     TooLarge {
-        /// Its size.
+        /// The size of the value in bytes.
         bytes: usize,
         /// The limit, if this client knows it.
         limit: Option<usize>,
     },
 }
 
-/// An address that was tried.
+/// An address that the client tried, with the result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tried {
-    /// The address.
+    /// The address that was tried.
     pub address: SocketAddr,
-    /// What is there.
+    /// The kind of node at the address.
     pub role: Role,
-    /// The result of the last attempt.
+    /// A description of the result of the last attempt.
     pub said: String,
 }
 
@@ -232,7 +235,8 @@ impl From<crate::Error> for Error {
             crate::Error::ClientError(text) => Error::ClientError(text),
             crate::Error::InvalidKey { key, why } => Error::InvalidKey { key, why },
             crate::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
-            // This module has no listings and no locks, and sends one request at a time.
+            // These cannot occur, because this module has no listings or locks and sends one
+            // request at a time.
             crate::Error::Busy { .. }
             | crate::Error::ListingBroken { .. }
             | crate::Error::Locked { .. } => Error::ClientError(error.to_string()),

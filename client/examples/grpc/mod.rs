@@ -1,7 +1,7 @@
-//! As much of gRPC as the load generators for etcd need.
+//! A minimal gRPC client for the etcd load generators.
 //!
-//! They encode their messages themselves, because those are a few bytes of protobuf, and a
-//! generated client would need a compiler for them.
+//! The generators encode their messages by hand, because each is only a few bytes of protobuf and a
+//! generated client would require a protobuf compiler.
 
 use std::net::SocketAddr;
 
@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 
 pub(crate) type Failure = Box<dyn std::error::Error>;
 
-/// A message comes after one flag byte (not compressed) and four bytes of length.
+/// The size of a message's header: a one-byte compression flag and a four-byte length.
 pub(crate) const HEADER_BYTES: usize = 5;
 
-/// So much may be on its way to a client. HTTP/2's default of 64 KiB would hold etcd's events back.
+/// The flow control window. HTTP/2's default of 64 KiB would throttle etcd's events.
 const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 pub(crate) async fn open(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, Failure> {
@@ -30,18 +30,19 @@ pub(crate) async fn open(endpoint: SocketAddr) -> Result<SendRequest<Bytes>, Fai
         .handshake(stream)
         .await?;
     tokio::task::spawn_local(async move {
-        // The clients notice the end of the connection in their own requests.
+        // Ignore the result, because the clients see a closed connection in their own requests.
         let _ = connection.await;
     });
     Ok(handle)
 }
 
-/// Asks each endpoint for its status. The leader names itself.
+/// Finds the leader by asking each endpoint for its status until one reports itself as the leader.
 pub(crate) async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failure> {
     for endpoint in endpoints {
         let handle = open(*endpoint).await?;
         let reply = call(&handle, "/etcdserverpb.Maintenance/Status", &[]).await?;
-        // StatusResponse: 1 header { 2 member_id }, 4 leader.
+        // In `StatusResponse`, field 1 is the header, whose field 2 is `member_id`, and field 4 is
+        // `leader`.
         let header = field_bytes(&reply, 1).unwrap_or_default();
         let (member, leads) = (field_number(header, 2), field_number(&reply, 4));
         if member.is_some() && member == leads {
@@ -51,7 +52,7 @@ pub(crate) async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failu
     Err("no endpoint says that it leads; give all endpoints, each with --endpoint".into())
 }
 
-/// Begins a call with its first message.
+/// Starts a call and sends its first message.
 pub(crate) async fn begin(
     handle: &SendRequest<Bytes>,
     path: &'static str,
@@ -72,7 +73,7 @@ pub(crate) async fn begin(
     Ok((response, stream))
 }
 
-/// One unary call. Returns the message of the reply.
+/// Makes a unary call and returns the reply message.
 pub(crate) async fn call(
     handle: &SendRequest<Bytes>,
     path: &'static str,
@@ -99,7 +100,7 @@ pub(crate) async fn call(
     Ok(reply.freeze())
 }
 
-/// A length-delimited protobuf field.
+/// Appends a length-delimited protobuf field.
 pub(crate) fn push_field(out: &mut BytesMut, number: u8, content: &[u8]) {
     out.extend_from_slice(&[number << 3 | 2]);
     let mut length = content.len();
@@ -116,7 +117,7 @@ pub(crate) enum Field<'a> {
     Content(&'a [u8]),
 }
 
-/// The fields of a message with their numbers, up to the first one that is malformed.
+/// Iterates over a message's fields and their numbers, stopping at the first malformed field.
 pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
     std::iter::from_fn(move || {
         let tag = varint(&mut rest)?;
@@ -131,7 +132,7 @@ pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> 
     })
 }
 
-/// The first field with this number.
+/// Returns the first field with this number, if it is a varint.
 pub(crate) fn field_number(message: &[u8], wanted: u64) -> Option<u64> {
     match fields(message).find(|(number, _)| *number == wanted)?.1 {
         Field::Number(number) => Some(number),
@@ -139,7 +140,7 @@ pub(crate) fn field_number(message: &[u8], wanted: u64) -> Option<u64> {
     }
 }
 
-/// The first field with this number.
+/// Returns the bytes of the first field with this number, unless it is a varint.
 pub(crate) fn field_bytes(message: &[u8], wanted: u64) -> Option<&[u8]> {
     match fields(message).find(|(number, _)| *number == wanted)?.1 {
         Field::Content(content) => Some(content),

@@ -1,5 +1,5 @@
-//! Reads the items of a cluster that meta commands cannot read: collections, items in the databases
-//! from 1 on, very large strings, and those whose keys are empty or too long for a line.
+//! Reads the items of a cluster that meta commands cannot read: collections, items outside database
+//! 0, very large strings, and items whose keys are empty or too long for a request line.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{ENCODED_KEY_BYTES, check_any_key};
@@ -13,7 +13,8 @@ use super::record::{MOST_KEYS, Record};
 use super::whole::{Outlet, Purpose, send_parts};
 use super::written::Written;
 
-/// The wanted size of a reply with items. It arrives within one attempt, also over a slow network.
+/// The target size of a reply that carries items. It is small enough to arrive within one attempt,
+/// even over a slow network.
 const REPLY_BYTES: usize = 512 * 1024;
 
 /// Reads one database.
@@ -21,17 +22,18 @@ struct Scanner<'a> {
     items: Items<'a>,
     out: &'a mut Outlet,
     known: Known,
-    /// How many items the next transaction reads. Their sizes are not known before.
+    /// The number of items to read in the next transaction. It adapts, because the items' sizes are
+    /// not known in advance.
     keys_at_once: usize,
     unread: &'a mut Written,
 }
 
-/// Sends the items whose keys begin with `prefix` to `out`, each once, until all are read or the
-/// receiver is gone. `large` are the keys of the plain ones among them. Returns those that cannot be
-/// read, as refused ones.
+/// Sends each item whose key begins with `prefix` to `records` once, until all have been read or
+/// the receiver is dropped. `large` lists the keys of the plain items that were too large for meta
+/// commands. Items that cannot be read are reported as refused in the result.
 ///
 /// # Errors
-/// The store cannot be reached, or does not list its keys.
+/// Fails if the store cannot be reached or does not support listing its keys.
 pub(super) async fn read_extended(
     store: &Cluster,
     prefix: &[u8],
@@ -63,7 +65,8 @@ pub(super) async fn read_extended(
 }
 
 impl Scanner<'_> {
-    /// If the type is that of strings, it takes only those that no meta command can name.
+    /// Scans for keys of `item_type` and sends their items. For strings, only keys that a meta
+    /// command cannot carry are included.
     async fn scan(&mut self, prefix: &[u8], item_type: Option<ItemType>) -> Result<(), Error> {
         let is_for_odd = item_type == Some(ItemType::String);
         let mut all = Keys::new(self.items.store, self.items.db);
@@ -78,7 +81,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Sends the items with these keys that still exist, unless they were sent before.
+    /// Sends the items with these keys, skipping any that no longer exist or were already sent.
     async fn fetch(&mut self, mut keys: Vec<Vec<u8>>) -> Result<(), Error> {
         keys.retain(|key| self.known.insert(key));
         let mut rest = &keys[..];
@@ -86,7 +89,8 @@ impl Scanner<'_> {
             let keys = &rest[..rest.len().min(self.keys_at_once)];
             match self.items.read_small(keys).await.map_err(Error::from) {
                 Ok(all) => self.send(keys, all).await?,
-                // The reply may be too large for the server, or for the network.
+                // The reply may have been too large for the server or the network, so retry with a
+                // single key.
                 Err(_) if keys.len() > 1 => {
                     self.keys_at_once = 1;
                     continue;
@@ -99,7 +103,8 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Sends the items that were found, and takes their sizes for those of the next ones.
+    /// Sends the items that were found, and uses their sizes to choose the size of the next
+    /// request.
     async fn send(&mut self, keys: &[Vec<u8>], all: Vec<FoundItem>) -> Result<(), Error> {
         let mut bytes = 0;
         for (key, seen) in keys.iter().zip(all) {
@@ -123,12 +128,13 @@ impl Scanner<'_> {
     }
 }
 
-/// The number of items to read next, after `keys` items had `bytes` and `before` were allowed.
+/// Returns how many items to read next, given that the last request read `keys` items totaling
+/// `bytes` under a limit of `before`.
 pub(super) fn keys_at_once(before: usize, keys: usize, bytes: usize) -> usize {
     (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MOST_KEYS.min(2 * before))
 }
 
-/// The pattern of `SCAN` for keys that begin with `prefix`, and have at least so many bytes.
+/// Returns a `SCAN` pattern for keys that begin with `prefix` and are at least `least_bytes` long.
 fn pattern(prefix: &[u8], least_bytes: usize) -> Vec<u8> {
     let mut pattern: Vec<_> = prefix.iter().flat_map(|byte| [b'\\', *byte]).collect();
     pattern.extend(std::iter::repeat_n(b'?', least_bytes.saturating_sub(prefix.len())));

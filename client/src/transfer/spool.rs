@@ -1,5 +1,7 @@
-//! Any number of keys, or parts of a collection, put aside to be read once. Beyond a mebibyte they
-//! are in a temporary file, which has no name, and so ends with the process.
+//! Temporary storage for any number of keys or collection parts, to be read back once.
+//!
+//! Data beyond 1 MiB goes to a temporary file. The file is unlinked, so it disappears when the
+//! process exits.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
@@ -10,25 +12,26 @@ use base::os::usage::free_bytes;
 use client_core::connection::protocol::Listed;
 use client_core::error::Error;
 
-/// Most bytes in memory.
+/// The maximum number of bytes kept in memory.
 pub(super) const MEMORY_BYTES: usize = 1024 * 1024;
 
-/// Each key follows three numbers of eight bytes: its item's size and expiry, and its length.
+/// A spool that is being written. Each key is preceded by three 8-byte numbers: its item's size,
+/// its item's expiry time and the key's length.
 #[derive(Debug)]
 pub(super) struct Spool {
     folder: PathBuf,
     file: Option<File>,
-    /// What follows the content of the file.
+    /// The data that follows the contents of the file.
     buffer: Vec<u8>,
 }
 
 impl Spool {
-    /// An empty spool in the folder for temporary files.
+    /// Creates an empty spool that uses the system's temporary directory.
     pub(super) fn new() -> Self {
         Spool { folder: std::env::temp_dir(), file: None, buffer: Vec::new() }
     }
 
-    /// Adds a key. An error says what to do.
+    /// Appends a key. An error's message tells the user how to fix the problem.
     pub(super) fn push(&mut self, listed: &Listed) -> io::Result<()> {
         for number in [listed.bytes as u64, listed.expires.unwrap_or(0)] {
             self.buffer.extend_from_slice(&number.to_le_bytes());
@@ -36,7 +39,7 @@ impl Spool {
         self.push_bytes(&listed.key)
     }
 
-    /// As [`Spool::push`], for a spool that has only bytes.
+    /// Like [`Spool::push`], but for a spool that holds only byte strings.
     pub(super) fn push_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.buffer.extend_from_slice(&(bytes.len() as u64).to_le_bytes());
         self.buffer.extend_from_slice(bytes);
@@ -56,7 +59,7 @@ impl Spool {
         Ok(())
     }
 
-    /// The keys in the order in which they were added.
+    /// Returns a reader that yields the entries in the order in which they were added.
     pub(super) fn read(self) -> io::Result<Spooled> {
         let rest = Cursor::new(self.buffer);
         Ok(Spooled(match self.file {
@@ -69,7 +72,7 @@ impl Spool {
     }
 }
 
-/// An empty file that ends with its handle.
+/// Creates an empty, unlinked file that disappears when its handle is closed.
 pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
     let path = folder.join(format!("store-keys-{:016x}", rand::random::<u64>()));
     let file =
@@ -77,7 +80,7 @@ pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
     fs::remove_file(&path).map(|()| file)
 }
 
-/// Fails unless the folder for temporary files can take so many bytes.
+/// Fails unless the temporary directory is writable and has `bytes` of free space.
 pub(super) fn check_room(bytes: u64) -> io::Result<()> {
     let folder = std::env::temp_dir();
     let written = nameless_file(&folder).and_then(|mut file| file.write_all(b"\n"));
@@ -92,7 +95,7 @@ pub(super) fn check_room(bytes: u64) -> io::Result<()> {
     fits.map_err(|error| cannot_write(&folder, &error))
 }
 
-/// Adds the remedy to an error of such a file.
+/// Adds advice to an error from writing a temporary file.
 pub(super) fn cannot_write(folder: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!(
         "cannot write a temporary file in {}: {error}; set TMPDIR to a directory with room",
@@ -100,7 +103,7 @@ pub(super) fn cannot_write(folder: &Path, error: &io::Error) -> io::Error {
     ))
 }
 
-/// The keys of a [`Spool`] that are not read yet.
+/// A reader over the remaining entries of a [`Spool`].
 pub(super) struct Spooled(Box<dyn BufRead + Send + Sync>);
 
 impl Spooled {
@@ -127,7 +130,7 @@ impl Spooled {
     }
 }
 
-/// The error of a transfer for one of its spool.
+/// Converts a spool's I/O error to a transfer error.
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` passes it so")]
 pub(super) fn spool_failed(error: io::Error) -> Error {
     Error::ListingBroken { cause: error.to_string() }

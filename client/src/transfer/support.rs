@@ -1,7 +1,9 @@
-//! Finds out whether a store can have other items than plain ones.
+//! Determines whether a store can hold items other than plain ones, meaning the strings in database
+//! 0 that meta commands can access.
 //!
-//! A load balancer of an earlier release has no transactions, but its servers may have hashes and
-//! databases already. A transfer through it would miss these without a word.
+//! A load balancer from an earlier release does not support transactions, but its servers may
+//! already have hashes and databases. A transfer through that load balancer would silently miss
+//! them.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Transaction, TransactionError};
@@ -12,10 +14,10 @@ use tokio::time::Instant;
 const OLD_LOAD_BALANCER: &str = "this load balancer is of an earlier release, and would hide the \
     cluster's hashes and databases: upgrade it, or name a server with --server";
 
-/// Whether the store has transactions. If not, all its items are plain.
+/// Returns whether the store supports transactions. If it does not, all of its items are plain.
 ///
 /// # Errors
-/// The store cannot be reached, or may have items that this client cannot get at.
+/// Fails if the store cannot be reached or may have items that this client cannot access.
 pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
     match store.transact(&Transaction::new()).await {
         Ok(_) => Ok(true),
@@ -33,7 +35,8 @@ pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
     }
 }
 
-/// The format of the cluster behind a load balancer. `None` if no server tells it.
+/// Returns the format version of the cluster behind a load balancer, or `None` if no server can be
+/// asked.
 async fn format_behind(lb: &Cluster) -> Option<u32> {
     let mut options = lb.options().clone();
     let servers = lb.open().await.ok()?.discover(Instant::now() + options.deadline).await.ok()?;
@@ -52,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks a node that answers `txn` and `stats` so, and lists `server`.
+    /// Probes a node that sends these replies to `txn` and `stats`, and that lists `server`.
     async fn ask(txn: &'static str, stat: &'static str, server: SocketAddr) -> Result<bool, Error> {
         let node = Fake::start(move |line, _| match line {
             "stats" => reply(format!("STAT {stat}\r\nEND\r\n")),

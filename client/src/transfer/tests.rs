@@ -68,7 +68,8 @@ async fn what_is_listed_is_read() {
     });
     let cluster = cluster(&store);
     let read = read_all(&cluster, everything()).await.unwrap();
-    // The listed expiry counts, unless the seconds left say more than two seconds later by now.
+    // The listed expiry time is used, unless enough time has passed that the remaining seconds
+    // imply one more than two seconds later.
     let expires = read[0].expires.unwrap();
     assert!(expires == hour || (hour + 3..=now() + 3599).contains(&expires), "{expires}, {hour}");
     let all =
@@ -117,7 +118,7 @@ fn everything() -> Which {
     Which::Listed { prefix: Vec::new() }
 }
 
-/// A store in which each item is there. `lists` answers the requests for keys.
+/// Starts a store in which every item exists. `lists` handles the requests that list keys.
 fn listing_by(mut lists: impl FnMut(&str) -> Act + Send + 'static) -> Fake {
     Fake::start(move |line, _| match line.starts_with("mg ") {
         true => reply("VA 1 f7 c1 t-1 h0 l0\r\nx\r\n"),
@@ -125,7 +126,7 @@ fn listing_by(mut lists: impl FnMut(&str) -> Act + Send + 'static) -> Fake {
     })
 }
 
-/// A memcached that answers `lru_crawler metadump` so.
+/// Starts a memcached server that responds to `lru_crawler metadump` with `dump`.
 fn dumping(mut dump: impl FnMut() -> Act + Send + 'static) -> Fake {
     listing_by(move |line| if line.starts_with("ml ") { reply("ERROR\r\n") } else { dump() })
 }
@@ -195,13 +196,13 @@ async fn a_prefix_that_no_request_can_carry_is_applied_here() {
     assert!(commands(&store, "ml")[0].split(' ').all(|word| word.len() <= 250));
 }
 
-/// More keys than the channels and the buffers of sockets hold.
+/// Returns a listing with more keys than the channels and socket buffers can hold.
 fn many_keys() -> String {
     (0..40_000).map(|n| format!("key={n:0200} exp=-1 size=70\n")).collect::<String>() + "END\r\n"
 }
 
-/// This source answers nothing else while it sends its listing, like a memcached whose crawler holds
-/// a lock.
+/// The source replies to nothing else while it sends its listing, like a memcached server whose
+/// crawler holds a lock.
 #[tokio::test]
 async fn the_listing_is_received_whole_before_an_item_is_asked_for() {
     use std::io::{BufRead, BufReader, Write};
@@ -272,8 +273,8 @@ async fn a_batch_may_take_longer_than_the_deadline_while_its_answers_come() {
     assert!(began.elapsed() > cluster.options().deadline);
 }
 
-/// How many of three items count as evicted, if the store has these statistics afterwards, and
-/// only the item `there`.
+/// Writes three items and returns how many count as evicted, if the store afterward reports these
+/// statistics and has only the item `there`.
 async fn evicted_by(evicts: &'static str, evictions: u64, bytes: u64) -> u64 {
     let mut stats = [(7, 0), (evictions, bytes)].into_iter();
     let store = Fake::start(move |line, _| {
@@ -333,7 +334,7 @@ async fn what_becomes_of_each_item_is_counted() {
     assert_eq!((written.stored, written.kept), (3, 0));
 }
 
-/// An old store with an item in each state.
+/// Starts a source store with one item in each invalidation state.
 fn with_invalidated() -> Fake {
     Fake::start(|line, _| {
         reply(match line.split(' ').nth(1) {

@@ -1,4 +1,4 @@
-//! Names and values of elements, as JSON has them.
+//! JSON representations of the names and values of elements.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,7 +7,7 @@ use std::ops::Deref;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Any bytes. To become a JSON string, they must be UTF-8.
+/// Arbitrary bytes that serialize as a JSON string. Serialization fails unless they are UTF-8.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Text(pub(super) Vec<u8>);
 
@@ -31,12 +31,13 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Names with their values, as a JSON object. They keep their order, and a name may come twice.
+/// Name-value pairs that serialize as a JSON object. Their order is preserved, and a name may occur
+/// more than once.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Pairs<V>(pub(super) Vec<(Text, V)>);
 
 impl Pairs<Text> {
-    /// From names and values in turn.
+    /// Builds pairs from alternating names and values.
     pub(super) fn of(texts: impl IntoIterator<Item = Text>) -> Self {
         let mut texts = texts.into_iter();
         Pairs(std::iter::from_fn(|| Some((texts.next()?, texts.next()?))).collect())

@@ -1,7 +1,7 @@
-//! Gathers an item from the pages of any source, and cuts it into parts.
+//! Assembles an item from the pages of any source, and splits it into parts.
 //!
-//! Only the last page shows whether the item has changed meanwhile. So no part is passed on before:
-//! they wait in a spool. That also keeps a slow receiver from prolonging the reading.
+//! Only the last page reveals whether the item changed while it was being read, so the parts wait
+//! in a spool until then. Spooling also keeps a slow receiver from prolonging the read.
 
 use std::mem::take;
 
@@ -17,21 +17,22 @@ use super::lines;
 use super::record::{Contents, Extended, Part, Record};
 use super::spool::{Spool, Spooled, spool_failed};
 
-/// A part of a collection ends once it has so many bytes.
+/// A part of a collection is closed once it reaches this size.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
 
-/// The size of all parts of a string but the last. Any string of an earlier release is one part.
+/// The size of every part of a string except the last. Any string from an earlier release fits in
+/// one part.
 pub(super) const STRING_PART_BYTES: usize = MAX_ITEM_BYTES;
 
-/// What items are read for.
+/// The reason for reading items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
     Copy,
-    /// Only their sizes and digests count, so they need no temporary file.
+    /// Only the items' sizes and digests are needed, so no temporary file is used.
     Measure,
 }
 
-/// The contents of an item so far.
+/// The contents of an item that have been read so far.
 pub(super) struct Gathered {
     purpose: Purpose,
     earlier: Option<Spool>,
@@ -52,7 +53,8 @@ impl Gathered {
         Gathered { purpose, earlier: None, parts: 1, last, last_bytes: 0, bytes: 0, digest }
     }
 
-    /// Adds a page. That of a string has at most [`STRING_PART_BYTES`], and only the last has less.
+    /// Adds a page. Every page of a string must have exactly [`STRING_PART_BYTES`], except that the
+    /// last may be shorter.
     pub(super) fn add(&mut self, page: Contents) -> Result<(), Error> {
         match page {
             Contents::Collection(_, all) => all.into_iter().try_for_each(|it| self.push(it))?,
@@ -76,7 +78,7 @@ impl Gathered {
         Ok(())
     }
 
-    /// Counts further bytes, and begins a new part for them if the last one is full.
+    /// Accounts for `bytes` more bytes, first starting a new part if the current one is full.
     fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
         if self.last_bytes >= PART_BYTES {
             let part = match &mut self.last {
@@ -99,7 +101,7 @@ impl Gathered {
         Ok(())
     }
 
-    /// The item that has these contents, and all else from `head`. An empty collection is none.
+    /// Combines the contents with the metadata in `head`. Returns `None` for an empty collection.
     pub(super) fn finish(self, head: Extended) -> Result<Option<Whole>, Error> {
         let Gathered { parts, digest, bytes, .. } = self;
         let exists = bytes > 0 || self.last.item_type() == ItemType::String;
@@ -110,19 +112,19 @@ impl Gathered {
     }
 }
 
-/// An item as it was at one moment.
+/// A complete item as it was at one point in time.
 pub(super) struct Whole {
-    /// Its last part, or all of it.
+    /// The item's last part, or the entire item if it has only one.
     pub(super) last: Extended,
     pub(super) digest: Digest,
     pub(super) bytes: usize,
-    /// The other parts, and how many of them were taken.
+    /// The parts before the last one. `taken` counts how many have been read back.
     earlier: Option<Spooled>,
     taken: u64,
 }
 
 impl Whole {
-    /// Takes the next of the parts before the last one.
+    /// Returns the next of the parts that precede the last one.
     pub(super) fn next_earlier(&mut self) -> Result<Option<Extended>, Error> {
         let Some(spooled) = &mut self.earlier else { return Ok(None) };
         let Some(packed) = spooled.next_bytes().map_err(spool_failed)? else { return Ok(None) };
@@ -136,9 +138,10 @@ impl Whole {
     }
 }
 
-// The channel from any source to what takes its whole items.
+// The channel that carries complete items from any source to their consumer.
 //
-// If a receiver is gone, it has failed, and reports the reason. So sending never fails.
+// Send errors are ignored, because a receiver that is gone has failed and reports the reason
+// itself.
 
 pub(super) type Wholes = mpsc::Receiver<Vec<Whole>>;
 
@@ -150,7 +153,7 @@ pub(super) struct Outlet {
 
 impl Outlet {
     pub(super) fn new(purpose: Purpose) -> (Outlet, Wholes) {
-        // Each waiting batch may keep a large temporary file.
+        // Queue only one batch, because each may hold a large temporary file open.
         let (out, wholes) = mpsc::channel(1);
         (Outlet { purpose, batch: Batch::new(), out }, wholes)
     }
@@ -171,7 +174,8 @@ impl Outlet {
     }
 }
 
-/// Passes items on as records, for a file or a store. `note` sees the last part of each.
+/// Converts items to records for a file or a store. `note` is called with the last part of each
+/// item.
 pub(super) async fn send_parts(
     mut wholes: Wholes,
     out: mpsc::Sender<Vec<Record>>,

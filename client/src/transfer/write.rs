@@ -20,12 +20,13 @@ use super::record::{Entry, Extended, MOST_KEYS, Record, exist, put_all};
 use super::support::has_transactions;
 use super::written::Written;
 
-/// Stores the items from the channel until it ends. Of several items with the same key, the last
-/// one counts. With `keep`, existing items stay. Calls `progress` with the number of further items
-/// that are done.
+/// Stores the items from `batches` until the channel is closed.
+///
+/// If `keep` is set, existing items are not replaced. Otherwise, when several items have the same
+/// key, the last one wins. `progress` is called with the number of newly completed items.
 ///
 /// # Errors
-/// The store cannot be reached, or the outcome of a write is unknown.
+/// Fails if the store cannot be reached or the outcome of a write is unknown.
 pub async fn write(
     to: &Cluster,
     batches: mpsc::Receiver<Vec<Entry>>,
@@ -36,11 +37,11 @@ pub async fn write(
     write_all(to, batches, existing, &Copied::default(), progress).await
 }
 
-/// As [`write()`]. It also returns how many of the items are gone again at the end, because the
-/// store is full and has evicted them.
+/// Like [`write()`], but also returns how many of the items the store has evicted by the end
+/// because it is full.
 ///
 /// # Errors
-/// Those of [`write()`].
+/// Fails for the same reasons as [`write()`].
 pub async fn write_and_check(
     to: &Cluster,
     batches: mpsc::Receiver<Vec<Entry>>,
@@ -50,7 +51,7 @@ pub async fn write_and_check(
     write_records(to, batches, keep, progress).await
 }
 
-/// As [`write_and_check`], for items of any type and database.
+/// Like [`write_and_check`], but for items of any type and database.
 pub(crate) async fn write_records(
     to: &Cluster,
     batches: mpsc::Receiver<Vec<impl Into<Record>>>,
@@ -102,7 +103,7 @@ async fn write_all(
             Ok::<_, Error>(written)
         });
     }
-    // All items with the same key use the same connection, so they stay in order.
+    // Route all items with the same key to the same connection, so that they stay in order.
     let hasher = RandomState::new();
     'all: while let Some(batch) = batches.recv().await {
         let mut parts = [const { Vec::new() }; LANES];
@@ -111,7 +112,7 @@ async fn write_all(
         }
         for (lane, part) in lanes.iter().zip(parts) {
             if lane.send(part).await.is_err() {
-                // If the receiver is gone, it has failed, and reports the reason.
+                // If the receiver is gone, its task has failed and reports the reason below.
                 break 'all;
             }
         }
@@ -124,12 +125,13 @@ async fn write_all(
     Ok(written)
 }
 
-/// What to do about keys that have an item.
+/// How to handle keys that already exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Existing {
     Replace,
     Keep,
-    /// The same in a store that may have collections. To memcached's `add`, those are no items.
+    /// Keep existing items in a store that may have collections, which memcached's `add` would
+    /// treat as missing.
     KeepAnyType,
 }
 
@@ -147,7 +149,8 @@ async fn store(
         written.kept += drop_existing(cluster, &mut records).await?;
     }
     for record in &mut records {
-        // A dump has the large strings of Redis's clients, which meta commands could not store.
+        // A dump may contain large strings written by Redis clients, which meta commands cannot
+        // store.
         if let Record::Plain(entry @ Entry { line: 1.., .. }) = record
             && entry.value.len() > DEFAULT_MAX_VALUE_BYTES
             && has_transactions(cluster).await == Ok(true)
@@ -172,8 +175,8 @@ async fn store(
     Ok(())
 }
 
-/// How many of the first records can be sorted by their kinds and databases: they end before a key
-/// comes again. Plain ones alone keep their order anyway.
+/// Returns how many leading records can safely be regrouped by kind and database, that is, the
+/// number before the first repeated key. If all records are plain, they keep their order anyway.
 fn reorderable(records: &[Record]) -> usize {
     if records.iter().all(|record| matches!(record, Record::Plain(_))) {
         return records.len();
@@ -222,8 +225,8 @@ async fn store_plain(
     Ok(())
 }
 
-/// Stores items of one database in one transaction. If that has no effect, each half is tried, down
-/// to the items that are the cause.
+/// Stores items of one database in a single transaction. If the transaction has no effect, the
+/// items are split in half and retried until the ones that cause this are found.
 async fn store_extended(
     cluster: &Cluster,
     items: &[Extended],
@@ -253,12 +256,12 @@ async fn store_extended(
     Ok(())
 }
 
-/// Whether any other items would get this error, too.
+/// Returns whether the error is about the store itself, so that any other items would get it too.
 fn is_about_store(error: &TransactionError) -> bool {
     matches!(error, TransactionError::Unsupported | TransactionError::NotUpgraded)
 }
 
-/// Drops the records whose keys have an item. Returns their number.
+/// Removes the records whose keys already exist, and returns how many were removed.
 async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u64, Error> {
     let keys: Vec<_> = records.iter().map(|record| (record.db(), record.key())).collect();
     let mut found = Vec::with_capacity(keys.len());
@@ -267,7 +270,7 @@ async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u
         match exist(cluster, part).await {
             Ok(answers) => found.extend(answers),
             Err(error) if !error.is_refusal() => return Err(error),
-            // The user may not use this key, so its write is refused, too.
+            // The user may not access this key, so the write will be refused as well.
             Err(_) if part.len() == 1 => found.push(false),
             Err(_) => parts.extend(part.chunks(1).rev()),
         }

@@ -1,4 +1,4 @@
-//! Counts what has become of the items of a transfer.
+//! Counts the outcomes of the items in a transfer.
 
 use std::fmt;
 
@@ -7,43 +7,44 @@ use serde::Serialize;
 
 use super::record::Entry;
 
-/// Most refused items that are reported with their reason.
+/// The maximum number of refused items that are reported with their reason.
 const REFUSED_SHOWN: usize = 10;
 
 /// The result of a transfer.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct Written {
-    /// Number of stored items.
+    /// The number of items that were stored.
     pub stored: u64,
-    /// Items that were not stored because the key exists, and existing items are to be kept.
+    /// The number of items that were skipped because their key already existed and existing items
+    /// were to be kept.
     pub kept: u64,
-    /// Items that had expired.
+    /// The number of items that were skipped because they had expired.
     pub expired: u64,
-    /// Items that the store refused.
+    /// The number of items that the store or the client refused.
     pub refused: u64,
-    /// The first refused items.
+    /// Details of the first few refused items.
     #[serde(skip)]
     pub first_refused: Vec<Refused>,
 }
 
-/// A refused item.
+/// An item that was refused, with the reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// Its line; 0 if it is not from a file.
+    /// The item's line number, or 0 if it did not come from a file.
     pub line: u64,
-    /// Its key.
+    /// The item's key.
     pub key: Vec<u8>,
-    /// The reason from the store, or from the client itself.
+    /// The error from the store or from the client itself.
     pub error: Error,
 }
 
 impl Written {
-    /// The number of all items.
+    /// Returns the total number of items, whatever their outcome.
     pub fn all(&self) -> u64 {
         self.stored + self.kept + self.expired + self.refused
     }
 
-    /// Adds the result of another part.
+    /// Merges in the result of another part of the transfer.
     pub fn add(&mut self, other: Written) {
         self.stored += other.stored;
         self.kept += other.kept;

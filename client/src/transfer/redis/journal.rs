@@ -1,7 +1,7 @@
-//! The cluster's notes about the copies into each of its databases.
+//! The journal in which the cluster records the copies made into each of its databases.
 //!
-//! Cas tokens only grow. So the tokens from the beginning of a copy to its end tell its items from
-//! those that other clients have written before or since.
+//! Cas tokens only increase, so the range of tokens between the start and end of a copy
+//! distinguishes its items from those that other clients wrote before or after it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::report::CopyError;
 use super::target::{databases, if_offered};
 
-/// So many copies, and so much of the end of a name, fit into a note.
+/// The maximum number of copies recorded in a note. Only the last `MAX_NAME_BYTES` bytes of the
+/// source's name are recorded.
 const MAX_COPIES: usize = 24;
 const MAX_NAME_BYTES: usize = 100;
 
@@ -20,13 +21,15 @@ const MAX_NAME_BYTES: usize = 100;
 #[serde(default)]
 struct Note {
     source: String,
-    /// Whether the last copy has succeeded.
+    /// Whether the last copy succeeded.
     is_whole: bool,
-    /// The first token of each copy that may have left keys, and the first one after it.
+    /// The token range of each copy that may have left keys behind: its first token and the first
+    /// token after it.
     copies: Vec<(u64, Option<u64>)>,
 }
 
-/// The notes during a copy. There are none before format 5, or for a user with a prefix.
+/// The journal's notes during a copy. It is empty for a cluster older than format 5 and for a user
+/// who is restricted to a prefix.
 #[derive(Default, Debug)]
 pub(super) struct Journal {
     notes: BTreeMap<u8, Note>,
@@ -34,7 +37,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Notes that a copy begins. The items of a whole copy from another source count as wanted.
+    /// Records the start of a copy. Items from a completed copy of a different source are
+    /// considered intentional rather than stale.
     pub(super) async fn begin(
         to: &Cluster,
         source: &str,
@@ -45,7 +49,7 @@ impl Journal {
         };
         let source = printable(&source.as_bytes()[source.len().saturating_sub(MAX_NAME_BYTES)..]);
         let mut journal = Journal { first_token, ..Journal::default() };
-        // The cluster has sent a text for each of its databases.
+        // The cluster sent one note per database, so `texts` shows which databases exist.
         for db in databases(only, u8::MAX).filter(|db| usize::from(*db) < texts.len()) {
             let Note { source: earlier, is_whole, mut copies } = match texts.get(usize::from(db)) {
                 Some(Reply::Bytes(text)) => serde_json::from_slice(text).unwrap_or_default(),
@@ -56,7 +60,7 @@ impl Journal {
             } else if copies.len() >= MAX_COPIES {
                 copies[0].1 = copies.remove(1).1;
             }
-            // One that was killed has no end yet.
+            // A copy that was killed has no end token yet.
             copies.iter_mut().for_each(|(_, end)| _ = end.get_or_insert(first_token));
             copies.push((first_token, None));
             journal.notes.insert(db, Note { source: source.clone(), is_whole: false, copies });
@@ -68,19 +72,19 @@ impl Journal {
         !self.notes.is_empty()
     }
 
-    /// Whether an item with this token was written during an earlier copy.
+    /// Returns whether an item with this token was written during an earlier copy.
     pub(super) fn is_of_earlier(&self, db: u8, token: u64) -> bool {
         let mut copies = self.notes.get(&db).into_iter().flat_map(|note| &note.copies);
         copies.any(|&(start, end)| end.is_some_and(|end| (start..end).contains(&token)))
     }
 
-    /// Whether it was written during this one.
+    /// Returns whether an item with this token was written during the current copy.
     pub(super) fn is_recent(&self, token: u64) -> bool {
         token >= self.first_token
     }
 
-    /// Notes the end of the copy. In the `shared` databases, other clients have written meanwhile, so
-    /// its tokens prove nothing there.
+    /// Records the end of the copy. The token range is not recorded for the `shared` databases,
+    /// because other clients wrote to them during the copy.
     pub(super) async fn end(
         mut self,
         to: &Cluster,
@@ -107,7 +111,7 @@ impl Journal {
     }
 }
 
-/// The next token, and the note of each database.
+/// Reads the next cas token and each database's note.
 async fn read(cluster: &Cluster) -> Result<(u64, Vec<Reply>), TransactionError> {
     if let Reply::Array(parts) = cluster.command(["move.notes"]).await?
         && let [Reply::Integer(last), texts @ ..] = &parts[..]

@@ -1,4 +1,5 @@
-//! Copies the libraries of functions. They belong to no database, so each copy takes all of them.
+//! Copies Redis function libraries. They do not belong to a database, so every copy includes all of
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,12 @@ use super::report::{CopyError, Left, Report, shown};
 
 const TOO_LARGE: &str = "larger than the store's limits for libraries";
 
-/// The libraries of one side.
+/// The function libraries of a source or of the cluster.
 #[derive(Default)]
 pub(super) struct Libraries {
     codes: BTreeSet<Vec<u8>>,
     bytes: usize,
-    /// How many more it has, and why they were not read.
+    /// The number of additional libraries that could not be read, and the reason.
     unread: (u64, String),
 }
 
@@ -31,7 +32,7 @@ impl Libraries {
         let read = match reader.link.ask(&[b"FUNCTION", b"DUMP"], MAX_LIBRARIES_BYTES).await? {
             link::Reply::Bytes(payload) => Libraries::of_payload(&payload),
             link::Reply::TooLarge => Err(TOO_LARGE.to_owned()),
-            // Nothing says that it has any.
+            // Nothing indicates that the server has any libraries, so ignore the error.
             link::Reply::Error(_) if count.is_none() => Ok(Libraries::default()),
             link::Reply::Error(why) => Err(format!("allow the user +function|dump ({why})")),
             other => return Err(other.unexpected("FUNCTION DUMP")),
@@ -40,7 +41,7 @@ impl Libraries {
         Ok(read.unwrap_or_else(unread))
     }
 
-    /// A cluster of an earlier release has none.
+    /// Reads the cluster's libraries. A cluster that runs an earlier release has none.
     pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Self, CopyError> {
         match ask(cluster, &[b"dump"]).await? {
             Ok(Reply::Bytes(payload)) => Libraries::of_payload(&payload).map_err(CopyError::Unfit),
@@ -59,7 +60,7 @@ impl Libraries {
         Ok(libraries)
     }
 
-    /// `None` is code that was too large to be read.
+    /// Adds a library. `None` stands for code that was too large to read.
     pub(super) fn add(&mut self, code: Option<Vec<u8>>) {
         match code.filter(|code| self.bytes + code.len() <= MAX_LIBRARIES_BYTES) {
             Some(code) => {
@@ -74,7 +75,8 @@ impl Libraries {
         self.codes.is_empty()
     }
 
-    /// Loads them. With `keep`, those that the cluster has under the same names stay.
+    /// Loads the libraries into the cluster. If `keep` is set, existing libraries with the same
+    /// names are kept.
     pub(super) async fn store(
         self,
         to: &Cluster,
@@ -84,7 +86,8 @@ impl Libraries {
         report.left.note_libraries(self.unread.0, self.unread.1);
         let load: &[&[u8]] = if keep { &[b"load"] } else { &[b"load", b"replace"] };
         let mut waiting = self.codes;
-        // A function may have moved since an earlier copy. Its old library must be replaced first.
+        // Make two passes. A function may have moved to another library since an earlier copy, and
+        // its old library must then be replaced first.
         for is_last_try in [false, true] {
             for code in std::mem::take(&mut waiting) {
                 match ask(to, &[load, &[&code[..]]].concat()).await? {
@@ -102,11 +105,12 @@ impl Libraries {
         Ok(())
     }
 
-    /// Notes those that a copy would leave.
+    /// Records in `left` the libraries that a copy would skip.
     pub(super) async fn check(self, to: &Cluster, left: &mut Left) -> Result<(), CopyError> {
         let missing = self.differences(to).await?.len() as u64;
         left.note_libraries(self.unread.0, self.unread.1);
-        // No library has this name, but the command needs the same release and rights as a load.
+        // No library has an empty name, so this changes nothing, but it requires the same release
+        // and permissions as loading one.
         if missing > 0
             && let Err(why) = ask(to, &[b"delete", b""]).await?
             && why != "ERR Library not found"
@@ -117,7 +121,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// A line for each that was read, and that the cluster does not have with the same code.
+    /// Returns a message for each library that was read but is missing or different in the cluster.
     pub(super) async fn differences(&self, cluster: &Cluster) -> Result<Vec<String>, CopyError> {
         if self.is_empty() {
             return Ok(Vec::new());
@@ -130,7 +134,7 @@ impl Libraries {
     }
 }
 
-/// Runs a subcommand of `FUNCTION`. The inner error is the text of a refusal.
+/// Runs a subcommand of `FUNCTION`. The inner error holds the message if the cluster refuses it.
 async fn ask(cluster: &Cluster, words: &[&[u8]]) -> Result<Result<Reply, String>, CopyError> {
     match cluster.command([&[&b"function"[..]], words].concat()).await {
         Ok(reply) => Ok(Ok(reply)),
@@ -140,7 +144,7 @@ async fn ask(cluster: &Cluster, words: &[&[u8]]) -> Result<Result<Reply, String>
     }
 }
 
-/// The first line, which has the library's name.
+/// Returns the first line of `code`, which contains the library's name.
 fn title(code: &[u8]) -> String {
     format!("`{}`", shown(code.split(|byte| *byte == b'\n').next().unwrap_or(code)))
 }

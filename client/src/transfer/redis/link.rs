@@ -1,4 +1,5 @@
-//! A connection to a Redis. It speaks RESP2, and keeps only as much of a reply as its caller allows.
+//! A RESP2 connection to a Redis server, which limits the memory used for each reply to what the
+//! caller allows.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -14,32 +15,32 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longest wait for a connection, with its TLS handshake.
+/// The timeout for connecting, including the TLS handshake.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
-/// Longest wait for a reply, or for requests to be taken.
+/// The timeout for receiving a reply or for sending requests.
 const REPLY_WAIT: Duration = Duration::from_secs(60);
 
-/// Most arrays within each other. The reply to `XINFO STREAM FULL` has so many.
+/// The maximum nesting depth of arrays, which the reply to `XINFO STREAM FULL` reaches.
 const MAX_DEPTH: usize = 7;
 
-/// What each part of a reply counts for beside its bytes.
+/// The overhead counted for each part of a reply, in addition to its bytes.
 const PART_BYTES: usize = 1;
 
-/// The reason why a Redis cannot be read. It never has the password.
+/// The reason why a Redis server cannot be read. The message never contains the password.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SourceError {
-    /// There is no connection, or it was lost.
+    /// The connection could not be established or was lost.
     #[error("{0}")]
     Connection(String),
-    /// The Redis wants a login, and there is none.
+    /// The server requires a login, but none was given.
     #[error("it demands a login")]
     NoLogin,
-    /// The Redis has refused the login or a command.
+    /// The server refused the login or a command.
     #[error("{0}")]
     Refused(String),
-    /// A large collection cannot be put aside in a temporary file.
+    /// Large data could not be written to a temporary file.
     #[error("{0}")]
     Spool(String),
 }
@@ -61,18 +62,18 @@ impl From<io::Error> for SourceError {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Reply {
-    /// A word or a value.
+    /// A simple string or a bulk string.
     Bytes(Vec<u8>),
     Error(String),
     Integer(i64),
     Nil,
     Array(Vec<Reply>),
-    /// It was read and dropped.
+    /// A reply that exceeded the size limit and was discarded.
     TooLarge,
 }
 
 impl Reply {
-    /// The error for a reply that `command` should not get.
+    /// Returns the error for receiving this reply to `command`.
     pub(super) fn unexpected(&self, command: &str) -> SourceError {
         SourceError::Refused(match self {
             Reply::Error(text) => format!("it refuses {command}: {text}"),
@@ -84,7 +85,7 @@ impl Reply {
 #[derive(Debug)]
 pub(super) struct Link {
     stream: BufReader<Stream>,
-    /// The requests that are not sent yet.
+    /// The requests that have not been sent yet.
     output: Vec<u8>,
     pub(super) has_logged_in: bool,
 }
@@ -113,14 +114,15 @@ impl Link {
         }
     }
 
-    /// Tries the `logins` in turn. It sends none before the peer has answered as a Redis does.
+    /// Tries each of the `logins` in order. No password is sent until the peer has replied like a
+    /// Redis server.
     async fn log_in(&mut self, logins: &[(String, String)]) -> Result<(), SourceError> {
         let greeting = self.ask(&[b"PING"], MAX_REPLY_LINE_BYTES).await?;
         match &greeting {
             Reply::Error(text) if logins.is_empty() && text.starts_with("NOAUTH") => {
                 return Err(SourceError::NoLogin);
             }
-            // A long script ends, so this is worth another try.
+            // A long-running script will end eventually, so report this as a retryable error.
             Reply::Error(text) if text.starts_with("BUSY") => {
                 return Err(SourceError::Connection(greeting.unexpected("PING").to_string()));
             }
@@ -141,19 +143,19 @@ impl Link {
                 return Ok(());
             }
         }
-        // The text of its error may quote the password.
+        // Do not include the server's error message, which may quote the password.
         Err(SourceError::Refused(match greeting {
             Reply::Error(_) => "the name or the password is wrong".into(),
             _ => "it refuses the login, and demands none".into(),
         }))
     }
 
-    /// The connection itself, for what is no reply.
+    /// Returns the underlying stream, for reading data other than replies.
     pub(super) fn into_stream(self) -> BufReader<Stream> {
         self.stream
     }
 
-    /// Adds a request for the next [`send`](Self::send).
+    /// Queues a request for the next [`send`](Self::send).
     pub(super) fn push(&mut self, words: &[&[u8]]) {
         put_redis_command(words, &mut self.output);
     }
@@ -167,14 +169,14 @@ impl Link {
         .await
     }
 
-    /// Reads the next reply. If its values have more than `most_bytes`, it is [`Reply::TooLarge`].
+    /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `most_bytes`.
     pub(super) async fn receive(&mut self, most_bytes: usize) -> Result<Reply, SourceError> {
         let mut room = Some(most_bytes.saturating_add(PART_BYTES));
         let reply = within(REPLY_WAIT, self.read(&mut room, 0)).await?;
         Ok(if room.is_some() { reply } else { Reply::TooLarge })
     }
 
-    /// Sends one request while no other is pending, and reads its reply.
+    /// Sends one request and reads its reply. No other request may be in flight.
     pub(super) async fn ask(
         &mut self,
         words: &[&[u8]],
@@ -185,12 +187,13 @@ impl Link {
         self.receive(most_bytes).await
     }
 
-    /// As [`Link::ask`], for words with blanks between them, and a reply of a moderate size.
+    /// Like [`Link::ask`], but takes space-separated arguments and limits the reply to 1 MiB.
     pub(super) async fn ask_line(&mut self, line: &str) -> Result<Reply, SourceError> {
         self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)), 1024 * 1024).await
     }
 
-    /// What `CONFIG GET` tells, unless the Redis refuses that or does not know the name.
+    /// Reads a parameter with `CONFIG GET`. Returns `None` if the server refuses the command or
+    /// does not know the name.
     pub(super) async fn parameter(&mut self, name: &str) -> Result<Option<String>, SourceError> {
         let Reply::Array(pair) = self.ask_line(&format!("CONFIG GET {name}")).await? else {
             return Ok(None);
@@ -198,7 +201,8 @@ impl Link {
         Ok(if let [_, Reply::Bytes(value)] = &pair[..] { Some(printable(value)) } else { None })
     }
 
-    /// Reads a reply or a part of one. `room` becomes `None` when it is used up.
+    /// Reads a reply or a nested part of one. `room` is the remaining byte budget, and becomes
+    /// `None` once it is exceeded.
     async fn read(&mut self, room: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
         let line = self.line().await?;
         let (code, rest) = line.split_first().ok_or_else(garbage)?;
@@ -210,7 +214,8 @@ impl Link {
         };
         match code {
             b'+' | b'-' | b':' => {
-                // A single line is short, and may be the error in place of a value.
+                // Do not count a top-level line. It is short, and may be an error sent in place of
+                // a value.
                 take(if depth == 0 { 0 } else { rest.len() });
                 Ok(match code {
                     b'+' => Reply::Bytes(rest.to_vec()),
@@ -277,28 +282,29 @@ fn garbage() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "its answer is not that of a Redis")
 }
 
-/// The URL of a Redis. It is printed without its login, and errors quote no part of it.
+/// The URL of a Redis server. It is displayed without its credentials, and parse errors never quote
+/// any part of it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Url {
     pub(super) address: Address,
-    /// The user, which may be empty, and the password.
+    /// The user name, which may be empty, and the password.
     pub(super) login: Option<(String, String)>,
     pub(super) db: Option<u8>,
     is_tls: bool,
 }
 
 impl Url {
-    /// Whether `text` begins with a scheme of Redis or Valkey.
+    /// Returns whether `text` begins with a Redis or Valkey URL scheme.
     pub fn is_meant(text: &str) -> bool {
         RedisUrl::is_meant(text)
     }
 
-    /// Whether the scheme asks for TLS.
+    /// Returns whether the URL's scheme requires TLS.
     pub fn is_tls(&self) -> bool {
         self.is_tls
     }
 
-    /// Whether it has a password.
+    /// Returns whether the URL includes a password.
     pub fn has_login(&self) -> bool {
         self.login.is_some()
     }

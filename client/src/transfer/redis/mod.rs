@@ -1,20 +1,20 @@
-//! Copies the items of a Redis or Valkey into a cluster, for `store migrate`.
+//! Copies the items of a Redis or Valkey server into a cluster, for `store migrate`.
 //!
-//! | file | contents |
+//! | module | purpose |
 //! | --- | --- |
-//! | `link` | the connection to it |
-//! | `reader` | lists its keys, and reads their items |
-//! | `pages` | reads one item |
-//! | `replies` | turns its replies into elements |
-//! | `queue` | the same connection for the queue of `store up --demo` |
-//! | `libraries` | copies its functions |
-//! | `info` | what it tells about itself |
-//! | `snapshot` | read an RDB file |
-//! | `follow` | follows its writes as a replica |
-//! | `check`, `compare` | what would not work, and what differs afterwards |
-//! | `extra`, `journal` | the keys that only the cluster has, and which of them earlier copies have brought |
-//! | `target` | the limits of the cluster |
-//! | `report` | how a copying has ended |
+//! | `link` | the connection to the source server |
+//! | `reader` | lists the source's keys and reads their items |
+//! | `pages` | reads a single item |
+//! | `replies` | converts the source's replies to elements |
+//! | `queue` | uses the same connection type for the job queue of `store up --demo` |
+//! | `libraries` | copies function libraries |
+//! | `info` | parses what the source reports about itself |
+//! | `snapshot` | reads an RDB file |
+//! | `follow` | follows the source's writes as a replica |
+//! | `check`, `compare` | predict what would not work, and find what differs afterward |
+//! | `extra`, `journal` | find the keys that only the cluster has, and which of them came from earlier copies |
+//! | `target` | the cluster's limits |
+//! | `report` | the result of a copy |
 
 mod check;
 mod compare;
@@ -59,7 +59,7 @@ pub use snapshot::RdbFile;
 #[doc(hidden)]
 pub use queue::Queue;
 
-/// A Redis that has let us in.
+/// An open, logged-in connection to a Redis server to copy from.
 #[derive(Debug)]
 pub struct Source {
     reader: Reader,
@@ -69,10 +69,11 @@ pub struct Source {
 }
 
 impl Source {
-    /// Connects, logs in, and finds the databases. A login in the URL replaces that of `access`.
+    /// Connects, logs in and finds the databases that have keys. Credentials in the URL take
+    /// precedence over those in `access`.
     ///
     /// # Errors
-    /// The Redis cannot be reached, refuses, or has outdated data.
+    /// Fails if the server cannot be reached, refuses access, or may have outdated data.
     pub async fn open(url: &Url, access: Access) -> Result<Self, SourceError> {
         let link = link::Link::open(url, access).await?;
         let reader = Reader::new(link, url.db).await?;
@@ -80,25 +81,29 @@ impl Source {
         Ok(Source { reader, opened: Instant::now(), name: url.to_string(), extra_keys })
     }
 
-    /// Sets what a copy does about the keys that only the cluster has. One that keeps existing items
-    /// ignores them, and so does that of a node of a Redis Cluster.
+    /// Sets how a copy handles keys that exist only in the cluster.
+    ///
+    /// Such keys are always ignored if the copy keeps existing items or the source is a node of a
+    /// Redis Cluster.
     #[must_use]
     pub fn with_extra_keys(self, extra_keys: ExtraKeys) -> Self {
         Source { extra_keys, ..self }
     }
 
-    /// The number of keys of all types, if the Redis tells it.
+    /// Returns the number of keys of all types, if the server reports it.
     pub fn keys(&self) -> Option<u64> {
         self.reader.keys
     }
 
-    /// Whether it is a node of a Redis Cluster, and so has only a part of the keys.
+    /// Returns whether the server is a node of a Redis Cluster, and therefore has only some of the
+    /// keys.
     pub fn is_cluster_node(&self) -> bool {
         self.reader.info.is_cluster_node()
     }
 
-    /// Copies each item into the database with the same number. With `keep`, existing items stay.
-    /// Calls `progress` with the number of further items that are done.
+    /// Copies each item into the cluster's database with the same number. If `keep` is set,
+    /// existing items are not replaced. `progress` is called with the number of newly completed
+    /// items.
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -127,7 +132,8 @@ impl Source {
         sweeper.end(to, copied).await
     }
 
-    /// Reads all items and the statistics of the commands, and says what would not work.
+    /// Reads all items and the server's command statistics, and reports what would not work in the
+    /// cluster. Nothing is changed.
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -148,8 +154,9 @@ impl Source {
         Ok(forecast)
     }
 
-    /// Why the copy of all listed keys is still not whole and current. With `keep`, the cluster's
-    /// items count for more, so they are not compared.
+    /// Returns the reason, if any, why the copy is incomplete or outdated even though all listed
+    /// keys were copied. If `keep` is set, the cluster's items take precedence and are therefore
+    /// not compared.
     async fn flaw_of_copy(
         self,
         cluster: &Cluster,

@@ -1,8 +1,8 @@
-//! Reads an item of a Redis page by page, so that a huge one does not stop it.
+//! Reads a Redis item page by page, so that a huge item does not block the server.
 //!
-//! Redis has no token that tells of a change, and `WATCH` misses those of consumer groups. So an
-//! item that takes several requests is read until two passes find the same, except for the fields
-//! that have expired since.
+//! Redis has no token that reveals a change, and `WATCH` misses changes to consumer groups. An item
+//! that takes several requests is therefore read repeatedly until two passes agree, apart from
+//! fields that expired in between.
 
 use base::os::time::unix_ms;
 use client_core::error::Error;
@@ -19,15 +19,16 @@ use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
 use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES};
 
-/// The elements that one request asks for in each pass. What fits into one page cannot be torn.
+/// The number of elements per request in each successive pass. It grows because an item that fits
+/// in one page cannot change between pages.
 const PASSES: [usize; 4] = [512, 512, 16 * 512, 128 * 512];
 
-/// Most bytes of a page that cannot be made smaller. `HSCAN` and `SSCAN` may return several of the
-/// largest elements where one is asked for.
+/// The maximum size of a page that cannot be made any smaller. `HSCAN` and `SSCAN` may return
+/// several maximum-size elements even when asked for one.
 const MAX_LEAST_PAGE_BYTES: usize = 16 * MAX_PAGE_BYTES;
 
-/// The request that reads all of an item of this length, if it is small: the name, and the words
-/// after the key. These go in a pipeline.
+/// Returns the command that reads an entire item of this length, if the item is small enough. The
+/// result is the command name and the arguments after the key. These requests are pipelined.
 pub(super) fn only_page(
     item_type: ItemType,
     length: usize,
@@ -43,7 +44,7 @@ pub(super) fn only_page(
     }
 }
 
-/// Why a pass ends early.
+/// The reason why a pass ended early.
 pub(super) enum Stop {
     Gone,
     Left(Reason),
@@ -52,7 +53,8 @@ pub(super) enum Stop {
 }
 
 impl Stop {
-    /// For a reply that has no value. An item may be gone, or have changed since it was listed.
+    /// Classifies a reply that contains no value. The item may have been deleted or changed since
+    /// it was listed.
     pub(super) fn of(reply: Reply, command: &str) -> Stop {
         match reply {
             Reply::TooLarge => Stop::PageTooLarge,
@@ -85,11 +87,11 @@ pub(super) struct Pages<'a> {
     pub(super) link: &'a mut Link,
     pub(super) key: &'a [u8],
     pub(super) item_type: ItemType,
-    /// Whether fields of hashes may expire.
+    /// Whether hash fields may have expiry times.
     pub(super) fields_expire: bool,
-    /// The size of the largest string or element that the cluster takes.
+    /// The maximum size of a string or element that the cluster accepts.
     pub(super) limit: usize,
-    /// By how much the clock of the Redis differs, as far as that is known.
+    /// The known difference between the Redis server's clock and this machine's.
     pub(super) skew_ms: u64,
     pub(super) purpose: Purpose,
 }
@@ -102,7 +104,7 @@ struct Pass<'p, 'a> {
 }
 
 impl Pages<'_> {
-    /// Takes the pending reply to the request for its [only page](only_page).
+    /// Receives the reply to the already sent request for the item's [only page](only_page).
     pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
         let is_string = self.item_type == ItemType::String;
         let most_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
@@ -118,7 +120,7 @@ impl Pages<'_> {
         Ok(pass.gathered)
     }
 
-    /// The item as it was at one moment.
+    /// Reads a consistent version of the item.
     pub(super) async fn read(mut self) -> Result<Gathered, Stop> {
         let (mut before, mut most, mut passes) = (None, usize::MAX, &PASSES[..]);
         while let [count, later @ ..] = passes {
@@ -159,7 +161,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
     }
 
-    /// Sends a command, in which the key follows `name`.
+    /// Sends the command `name` with the key and then `rest` as arguments.
     async fn ask(&mut self, name: &str, rest: &[&[u8]]) -> Result<Vec<Reply>, Stop> {
         let mut words: Vec<_> = name.split(' ').map(str::as_bytes).collect();
         words.push(self.pages.key);
@@ -172,7 +174,8 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
     }
 
-    /// Returns whether the elements are a full page, after which there may be another.
+    /// Adds a page of elements. Returns whether the page was full, in which case another may
+    /// follow.
     fn add(&mut self, elements: Vec<DumpedElement>) -> Result<bool, Stop> {
         let limit = self.pages.limit;
         if elements.iter().flat_map(DumpedElement::texts).any(|text| text.len() > limit) {
@@ -193,7 +196,8 @@ impl<'p, 'a> Pass<'p, 'a> {
                 Reply::Bytes(bytes) if at + bytes.len() > limit => {
                     Err(Stop::Left(Reason::TooLarge(limit)))
                 }
-                // It was long, and this is also the reply for a missing key.
+                // The string was long when it was listed, so an empty reply means that the key is
+                // gone.
                 Reply::Bytes(bytes) if at + bytes.len() == 0 => Err(Stop::Gone),
                 Reply::Bytes(bytes) => Ok(bytes),
                 other => Err(Stop::of(other, "GETRANGE")),
@@ -226,7 +230,7 @@ impl<'p, 'a> Pass<'p, 'a> {
             let reply = self.ask(name, &[&cursor, b"COUNT", count.as_bytes()]).await?;
             let (next, page) = replies::page(Reply::Array(reply), name)?;
             let mut page = elements(self.pages.item_type, page);
-            // Elements come twice while the table shrinks, as it does when fields expire.
+            // A scan repeats elements while the table shrinks, which happens when fields expire.
             page.retain(|element| known.insert(element.texts()[0]));
             if self.pages.item_type == ItemType::Hash && self.pages.fields_expire {
                 self.add_expiries(&mut page).await?;
@@ -252,13 +256,14 @@ impl<'p, 'a> Pass<'p, 'a> {
                 *expires_ms = at_ms.try_into().ok();
                 true
             }
-            // It is gone since the page was read.
+            // The field has been removed since the page was read.
             _ => false,
         });
         Ok(())
     }
 
-    /// One request has all of a small stream, and the beginning of each list of a large one.
+    /// Reads a stream. The first request returns all of a small stream, or the start of each list
+    /// in a large one.
     async fn stream(&mut self) -> Result<(), Stop> {
         let count = self.count.to_string();
         let info = self.ask("XINFO STREAM", &[b"FULL", b"COUNT", count.as_bytes()]).await?;
@@ -285,7 +290,8 @@ impl<'p, 'a> Pass<'p, 'a> {
         Ok(pending.ok_or_else(|| Reply::Nil.unexpected("XPENDING"))?)
     }
 
-    /// Adds a page of elements with ids. Returns the id at which the next page begins, if any.
+    /// Adds a page of elements that have ids. Returns the id at which the next page starts, if
+    /// there may be one.
     fn add_until(&mut self, page: Vec<DumpedElement>) -> Result<Option<Vec<u8>>, Stop> {
         let after = |id: &str| {
             let (ms, sequence) = id.split_once('-')?;

@@ -1,4 +1,5 @@
-//! A list as a job queue, used as a Redis library uses it: one connection, and no command twice.
+//! A job queue on a Redis list, accessed the way an ordinary Redis library would: over one
+//! connection and without retrying commands.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use client_core::connection::protocol::MAX_REPLY_LINE_BYTES;
 
 use super::link::{Link, Reply, SourceError, Url};
 
-/// A connection of a producer or a worker. A job is a number.
+/// A producer's or worker's connection to the queue. Each job is a number.
 #[derive(Debug)]
 pub struct Queue {
     link: Link,
@@ -19,7 +20,7 @@ impl Queue {
     /// Connects and logs in.
     ///
     /// # Errors
-    /// There is no connection, or no access.
+    /// Fails if the connection cannot be established or access is denied.
     pub async fn open(
         address: SocketAddr,
         access: &Access,
@@ -36,7 +37,7 @@ impl Queue {
     /// Removes all jobs.
     ///
     /// # Errors
-    /// The connection is lost, or the command is refused.
+    /// Fails if the connection is lost or the command is refused.
     pub async fn clear(&mut self) -> Result<(), SourceError> {
         match self.link.ask(&[b"DEL", self.key], MAX_REPLY_LINE_BYTES).await? {
             Reply::Integer(_) => Ok(()),
@@ -47,7 +48,7 @@ impl Queue {
     /// Adds a job.
     ///
     /// # Errors
-    /// As [`Queue::clear`].
+    /// Fails for the same reasons as [`Queue::clear`].
     pub async fn push(&mut self, job: usize) -> Result<(), SourceError> {
         let job = job.to_string();
         match self.link.ask(&[b"LPUSH", self.key, job.as_bytes()], MAX_REPLY_LINE_BYTES).await? {
@@ -56,10 +57,10 @@ impl Queue {
         }
     }
 
-    /// Takes the oldest job. `None` if there is none within `wait`.
+    /// Removes and returns the oldest job, or returns `None` if none arrives within `wait`.
     ///
     /// # Errors
-    /// As [`Queue::clear`].
+    /// Fails for the same reasons as [`Queue::clear`].
     pub async fn pop(&mut self, wait: Duration) -> Result<Option<usize>, SourceError> {
         let seconds = wait.as_secs_f64().to_string();
         let words = [b"BRPOP", self.key, seconds.as_bytes()];

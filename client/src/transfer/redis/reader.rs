@@ -1,8 +1,8 @@
-//! Lists the keys of a Redis page by page, and reads their items.
+//! Lists a Redis server's keys page by page and reads their items.
 //!
-//! For each page it asks for the types, then for the lengths, then for the values and TTLs. So it
-//! never requests a string that is too large, and neither side holds many values at once. All
-//! commands only read, and none takes long.
+//! For each page, the reader requests the types, then the lengths, and then the values and TTLs. It
+//! therefore never requests a string that is too large, and neither side holds many values at once.
+//! All commands are read-only, and none takes long.
 
 use std::collections::BTreeMap;
 
@@ -26,30 +26,31 @@ const SCAN_COUNT: &[u8] = b"500";
 /// The assumed size of an element.
 const ELEMENT_BYTES: usize = 1024;
 
-/// The fields of `INFO keyspace` that count hashes with expiring fields: Redis's, and Valkey's.
+/// The fields of `INFO keyspace` that count hashes with expiring fields, in Redis and Valkey
+/// respectively.
 const EXPIRING_FIELDS: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
 
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) link: Link,
-    /// What it has told at first.
+    /// The server's `INFO` at the time when the reader was created.
     pub(super) info: Info,
     pub(super) only: Option<u8>,
-    /// The databases to read, and whether fields of hashes expire in each.
+    /// The databases to read, and whether hash fields may expire in each.
     databases: BTreeMap<u8, bool>,
     pub(super) keys: Option<u64>,
     pub(super) lifetimes: Lifetimes,
     left: Left,
-    /// The current database.
+    /// The currently selected database.
     db: u8,
     limit: Limit,
     skew_ms: u64,
 }
 
-/// Counts the keys that were read, by the binary digits of their TTLs.
+/// A histogram of the TTLs of the keys that were read, in power-of-two buckets.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Lifetimes {
-    /// Those without a TTL.
+    /// The number of keys without a TTL.
     pub(super) lasting: u64,
     expiring: BTreeMap<Option<u32>, u64>,
 }
@@ -62,7 +63,7 @@ impl Lifetimes {
         }
     }
 
-    /// How many of them cannot have expired within this time.
+    /// Returns the number of keys that cannot have expired within `ms` milliseconds.
     pub(super) fn outliving(&self, ms: u128) -> u64 {
         let longer = self.expiring.iter().filter(|(digits, _)| **digits > ms.checked_ilog2());
         self.lasting + longer.map(|(_, count)| count).sum::<u64>()
@@ -73,7 +74,7 @@ impl Lifetimes {
 struct Wanted {
     key: Vec<u8>,
     item_type: ItemType,
-    /// The bytes of a string, or the elements of a collection.
+    /// The number of bytes in a string, or of elements in a collection.
     length: usize,
 }
 
@@ -91,7 +92,7 @@ impl Wanted {
 }
 
 impl Reader {
-    /// Finds the databases that have keys, unless `only` names one.
+    /// Creates a reader for the database `only`, or for all databases that have keys.
     pub(super) async fn new(mut link: Link, only: Option<u8>) -> Result<Self, SourceError> {
         let (info, has_counts) = match Info::ask(&mut link, &[]).await {
             Err(SourceError::Refused(why)) if only.is_none() => {
@@ -103,7 +104,8 @@ impl Reader {
         };
         info.check_current()?;
         let may_expire = info.is_at_least("redis", [7, 4]) || info.is_at_least("valkey", [9, 0]);
-        // A server that lists no database may be no data server at all. It then refuses SCAN.
+        // Always scan at least one database. A server that lists none may not be a data server at
+        // all, and then refuses `SCAN`.
         let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
         let (mut keys, mut left) = (0_u64, Left::default());
         for (db, counts) in info.with_prefix("db") {
@@ -134,7 +136,7 @@ impl Reader {
         })
     }
 
-    /// A reader of the Redis as it is now.
+    /// Returns a new reader on the same connection, based on the server's current state.
     pub(super) async fn renewed(self) -> Result<Self, SourceError> {
         Ok(Reader { db: self.db, ..Reader::new(self.link, self.only).await? })
     }
@@ -143,7 +145,8 @@ impl Reader {
         self.databases.values().any(|expire| *expire)
     }
 
-    /// How many keys cannot expire by the Redis's own count, at least.
+    /// Returns a lower bound on the number of keys that cannot expire, according to the server's
+    /// own counts.
     pub(super) fn counted_lasting(&self) -> u64 {
         let in_database = |db| {
             let count = |name| self.info.count(&format!("db{db}"), name);
@@ -153,7 +156,7 @@ impl Reader {
         self.databases.keys().map(in_database).fold(0, u64::saturating_add)
     }
 
-    /// Sends the items to `out`, until all are read or the receiver is gone.
+    /// Sends the items to `out` until all have been read or the receiver is dropped.
     pub(super) async fn read(
         &mut self,
         limit: Limit,
@@ -162,11 +165,11 @@ impl Reader {
         self.limit = limit;
         while let Some(last) = self.databases.last_entry().filter(|it| *it.key() > limit.last_db) {
             let keys = self.info.count(&format!("db{}", last.remove_entry().0), "keys");
-            // A Redis that refuses `INFO` tells no number.
+            // Count at least one key, because a server that refuses `INFO` reports no number.
             self.left.in_other_databases += keys.clamp(1, u32::MAX.into());
         }
         for db in self.databases.keys().copied().collect::<Vec<_>>() {
-            // A node of a Redis Cluster may refuse SELECT.
+            // Send `SELECT` only when needed, because a Redis Cluster node may refuse it.
             if db != self.db {
                 let reply = self.link.ask(&[b"SELECT", db.to_string().as_bytes()], 0).await?;
                 if reply != Reply::Bytes(b"OK".to_vec()) {
@@ -191,7 +194,7 @@ impl Reader {
         Ok(std::mem::take(&mut self.left))
     }
 
-    /// Sends the items of one page, in groups of a limited size.
+    /// Reads and sends the items for one page of keys, in groups of limited size.
     async fn copy(&mut self, keys: Vec<Vec<u8>>, out: &mut Outlet) -> Result<(), SourceError> {
         let wanted = self.with_types(keys).await?;
         let (mut group, mut groups) = (Batch::new(), Vec::new());
@@ -207,7 +210,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The keys of the types that the store has.
+    /// Looks up the keys' types and returns the keys whose types the store supports.
     async fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<Wanted>, SourceError> {
         keys.iter().for_each(|key| self.link.push(&[b"TYPE", key]));
         self.link.send().await?;
@@ -229,7 +232,7 @@ impl Reader {
         Ok(wanted)
     }
 
-    /// Adds the lengths, and leaves the strings that are too large.
+    /// Looks up the items' lengths and skips strings that are too large.
     async fn with_lengths(&mut self, all: Vec<Wanted>) -> Result<Vec<Wanted>, SourceError> {
         all.iter().for_each(|it| self.link.push(&[it.length_command().as_bytes(), &it.key]));
         self.link.send().await?;
@@ -281,7 +284,8 @@ impl Reader {
             }
             let _ttl = self.link.receive(0).await?;
         }
-        // While replies are pending, nothing else can be asked. So these come one by one.
+        // Paged items are read afterward, one at a time, because no other request can be made while
+        // pipelined replies are outstanding.
         for wanted in paged {
             match self.pages(&wanted, out).read().await {
                 Ok(gathered) => {
@@ -309,8 +313,8 @@ impl Reader {
         }
     }
 
-    /// Takes the pending reply to `PTTL`, and sends the item unless it is gone. Counted from
-    /// `asked_ms`, it never lives longer than in the Redis.
+    /// Receives the outstanding reply to `PTTL` and sends the item, unless it is gone. The TTL is
+    /// counted from `asked_ms`, so the copy never outlives the original.
     async fn send(
         &mut self,
         key: Vec<u8>,
@@ -327,7 +331,7 @@ impl Reader {
         if let Some(whole) =
             gathered.finish(Extended { expires_ms, ..Extended::new(self.db, key) })?
         {
-            // A hash also ends with its last field.
+            // A hash also disappears when its last field expires.
             let fields_ms =
                 whole.digest.end_ms().map(|at_ms| at_ms.saturating_sub(asked_ms + self.skew_ms));
             self.lifetimes.note(ttl_ms.into_iter().chain(fields_ms).min());

@@ -1,4 +1,4 @@
-//! Turns the replies of a Redis into keys and elements.
+//! Converts Redis replies to keys and elements.
 
 use model::collections::types::StreamId;
 use model::operation::ItemType;
@@ -8,10 +8,10 @@ use super::link::{Reply, SourceError};
 use crate::transfer::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
 use crate::transfer::text::{Pairs, Text};
 
-/// Most bytes of a page of keys or elements, or of the reply to `INFO`.
+/// The maximum size of a page of keys or elements, or of a reply to `INFO`.
 pub(super) const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
 
-/// The next cursor and the values in a reply to `SCAN` or its like.
+/// Splits a reply to `SCAN` or a similar command into the next cursor and the values.
 pub(super) fn page(reply: Reply, command: &str) -> Result<(Vec<u8>, Vec<Vec<u8>>), SourceError> {
     let Reply::Array(parts) = reply else { return Err(reply.unexpected(command)) };
     match <[_; 2]>::try_from(parts) {
@@ -28,7 +28,7 @@ pub(super) fn values(parts: Vec<Reply>, command: &str) -> Result<Vec<Vec<u8>>, S
     parts.into_iter().map(value).collect()
 }
 
-/// The elements of a collection that is no stream, from the values of a reply.
+/// Converts the values of a reply to the elements of a collection other than a stream.
 pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<DumpedElement> {
     let texts = values.into_iter().map(Text);
     let pair = |(first, second): (Text, Text)| match item_type {
@@ -43,7 +43,7 @@ pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<DumpedE
 
 /// The reply to `XINFO STREAM FULL`.
 pub(super) struct StreamInfo {
-    /// The first ones.
+    /// The stream's first entries.
     pub(super) entries: Vec<DumpedElement>,
     pub(super) groups: Vec<GroupInfo>,
     pub(super) past: DumpedElement,
@@ -51,13 +51,14 @@ pub(super) struct StreamInfo {
 
 pub(super) struct GroupInfo {
     pub(super) name: Text,
-    /// The group itself, then its consumers.
+    /// The group itself, followed by its consumers.
     pub(super) with_consumers: Vec<DumpedElement>,
-    /// The first ones.
+    /// The group's first pending entries.
     pub(super) pending: Vec<DumpedElement>,
 }
 
-/// `None`, here and below, if the reply has another form. Before Redis 7, the counters are missing.
+/// Parses a reply to `XINFO STREAM FULL`, or returns `None` if it is malformed. Before Redis 7, the
+/// reply has no counters.
 pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
     let past = Past {
         last_id: word(named(info, "last-generated-id")?)?,
@@ -74,7 +75,8 @@ pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
     })
 }
 
-/// A group's count. Before Redis 7, it is the one that later servers would give it.
+/// Returns a group's `entries-read` count. Before Redis 7, the count is estimated in the way that
+/// later versions would.
 fn entries_read(group: &[Reply], stream: &[Reply]) -> Option<u64> {
     if let Some(read) = named(group, "entries-read") {
         return number(read);
@@ -123,7 +125,8 @@ pub(super) fn entries(all: &[Reply]) -> Option<Vec<DumpedElement>> {
     all.iter().map(entry).collect()
 }
 
-/// The pending entries of a group. `unix_ms` turns the time of each into that of its delivery.
+/// Parses a group's pending entries. `unix_ms` converts each entry's time field to its delivery
+/// time.
 pub(super) fn pending(
     group: &Text,
     all: &[Reply],
@@ -142,7 +145,7 @@ pub(super) fn pending(
     all.iter().map(pending).collect()
 }
 
-/// The value after this name, among names and values in turn.
+/// Looks up `wanted` in a list of alternating names and values.
 pub(super) fn named<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
     let is_wanted = |name: &Reply| matches!(name, Reply::Bytes(name) if name == wanted.as_bytes());
     pairs.as_chunks().0.iter().find(|[name, _]| is_wanted(name)).map(|[_, value]| value)
@@ -160,7 +163,7 @@ fn word(reply: &Reply) -> Option<String> {
     String::from_utf8(text(reply)?.0).ok()
 }
 
-/// `None` also for a negative number.
+/// Returns the reply's integer if it has one that is not negative.
 fn number(reply: &Reply) -> Option<u64> {
     if let Reply::Integer(number) = reply { (*number).try_into().ok() } else { None }
 }

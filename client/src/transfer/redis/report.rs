@@ -1,4 +1,4 @@
-//! How a copying has ended.
+//! The report and errors of a copy from Redis.
 
 use std::collections::BTreeMap;
 
@@ -17,29 +17,30 @@ use crate::transfer::whole::{Wholes, send_parts};
 use crate::transfer::write::write_records;
 use crate::transfer::written::Written;
 
-/// The result of a copying.
+/// The result of a copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// What has become of the items that were sent to the cluster.
+    /// The outcomes of the items that were sent to the cluster.
     pub written: Written,
-    /// How many of the stored items are gone again, because the cluster has evicted them.
+    /// The number of stored items that the cluster has since evicted.
     pub evicted: u64,
-    /// How many libraries of functions were loaded.
+    /// The number of function libraries that were loaded.
     pub libraries: u64,
-    /// The keys that were not sent.
+    /// The keys that were skipped rather than sent.
     pub left: Left,
-    /// Why the copy is not whole or not current, apart from these counts.
+    /// The reason why the copy is incomplete or outdated, if the counts do not already show it.
     pub flaw: Option<String>,
-    /// Lines about the keys that only the cluster has, or had.
+    /// Messages about the keys that exist, or existed, only in the cluster.
     pub extra: Vec<String>,
-    /// Lines about what a snapshot had besides keys and functions, and the store does not keep, such
-    /// as search indexes. They do not count for [`Report::is_whole`].
+    /// Messages about the contents of a snapshot that the store does not keep, such as search
+    /// indexes. Keys and functions are not included here, and these omissions do not affect
+    /// [`Report::is_whole`].
     pub omitted: Vec<String>,
 }
 
 impl Report {
-    /// Stores the items that `reading` sends to `wholes`, and shows each to `note`.
+    /// Stores the items that `reading` sends to `wholes`, calling `note` for each.
     pub(super) async fn of_copy(
         reading: impl Future<Output = Result<Left, CopyError>>,
         wholes: Wholes,
@@ -63,23 +64,23 @@ impl Report {
         })
     }
 
-    /// Whether the cluster has got everything.
+    /// Returns whether everything was copied to the cluster.
     pub fn is_whole(&self) -> bool {
         self.written.refused + self.evicted + self.left.all() == 0 && self.flaw.is_none()
     }
 }
 
-/// The reason why a copying has ended early. The items copied before stay in the cluster.
+/// The reason why a copy ended early. The items copied so far remain in the cluster.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CopyError {
-    /// The Redis cannot be read.
+    /// The Redis server cannot be read.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The cluster cannot be reached, or has no transactions.
+    /// The cluster cannot be reached or does not support transactions.
     #[error(transparent)]
     Store(#[from] TransactionError),
-    /// Both can be reached, but there can be no true copy.
+    /// Both sides are reachable, but a faithful copy is not possible.
     #[error("{0}")]
     Unfit(String),
 }
@@ -90,19 +91,20 @@ impl From<Error> for CopyError {
     }
 }
 
-// Counts the keys of a Redis that are not copied.
+// Counting the Redis keys that are not copied.
 
-/// Most types that are counted apart. Modules of Redis add types.
+/// The maximum number of types that are counted separately. Redis modules can add any number of
+/// types.
 const MAX_TYPES: usize = 64;
 
-/// Most bytes that are shown of a key or of the name of a type.
+/// The maximum number of bytes shown of a key or type name.
 const SHOWN_BYTES: usize = 60;
 
-/// The reason why a key is left.
+/// The reason why a key is skipped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Reason {
     OtherType,
-    /// It, or one of its elements, is larger than this limit.
+    /// The value, or one of its elements, exceeds this limit.
     TooLarge(usize),
     LongKey,
     OldRedis,
@@ -110,24 +112,24 @@ pub(super) enum Reason {
     KeepsChanging,
 }
 
-/// The keys that are left, by type and reason.
+/// The keys that were not copied, grouped by type and reason.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Left {
-    /// For each reason and type: the number of keys, and the first of them.
+    /// The number of keys and the first example for each reason and type.
     kinds: BTreeMap<(Reason, String), (u64, String)>,
     pub(super) in_other_databases: u64,
-    /// The number of libraries of functions, and the reason for the first.
+    /// The number of function libraries that were not copied, and the reason for the first.
     libraries: (u64, String),
 }
 
 impl Left {
-    /// The number of all keys and libraries of functions.
+    /// Returns the total number of keys and function libraries that were not copied.
     pub fn all(&self) -> u64 {
         let counts = self.kinds.values().map(|(count, _)| *count);
         counts.chain([self.in_other_databases, self.libraries.0]).fold(0, u64::saturating_add)
     }
 
-    /// One line for each type and reason, with a key as an example.
+    /// Returns one message per type and reason, each with an example key.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for ((reason, item_type), (count, first)) in &self.kinds {
@@ -154,7 +156,8 @@ impl Left {
         lines
     }
 
-    /// Takes out the keys that are left only because clients have changed them, and counts them.
+    /// Removes the keys that were skipped only because clients changed them, and also returns their
+    /// number.
     pub(super) fn split_changing(mut self) -> (Left, u64) {
         let all = self.all();
         self.kinds
@@ -180,7 +183,7 @@ impl Left {
     }
 }
 
-/// A key, as messages name it.
+/// Formats a key and its database for a message.
 pub(super) fn place(db: u8, key: &[u8]) -> String {
     format!("`{}` in database {db}", shown(key))
 }

@@ -1,4 +1,5 @@
-//! Stores the items of an RDB file. A thread reads it, while several transactions are under way.
+//! Loads the items of an RDB file into a cluster. One thread reads the file while several
+//! transactions are in flight.
 
 use std::fs::File;
 use std::io::{BufReader, Seek};
@@ -22,7 +23,7 @@ use crate::transfer::whole::{Gathered, Outlet, Purpose, STRING_PART_BYTES, Whole
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// An RDB file of Redis or Valkey that is not damaged.
+/// A Redis or Valkey RDB file that has been verified as undamaged.
 #[derive(Debug)]
 pub struct RdbFile {
     file: File,
@@ -32,10 +33,11 @@ pub struct RdbFile {
 }
 
 impl RdbFile {
-    /// Reads the whole file once, so that nothing of a damaged one is ever stored.
+    /// Reads the entire file once to verify it, so that no part of a damaged file is ever stored.
     ///
     /// # Errors
-    /// It cannot be read, is damaged, or has what this release does not know.
+    /// Fails if the file cannot be read, is damaged, contains data that this release does not
+    /// support, or is only the base of an append-only file.
     pub fn verify(file: File) -> Result<Self, CopyError> {
         let mut sections = Sections::open(&file)?;
         let mut keys = 0;
@@ -50,19 +52,19 @@ impl RdbFile {
         Ok(RdbFile { file, keys, name: String::new(), extra_keys: ExtraKeys::default() })
     }
 
-    /// The number of its keys.
+    /// Returns the number of keys in the file.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// As [`Source::with_extra_keys`](super::Source::with_extra_keys). Files with the same `name`
+    /// Like [`Source::with_extra_keys`](super::Source::with_extra_keys). Files with the same `name`
     /// count as the same source.
     #[must_use]
     pub fn with_extra_keys(self, extra_keys: ExtraKeys, name: &str) -> Self {
         RdbFile { extra_keys, name: name.to_owned(), ..self }
     }
 
-    /// As [`Source::copy`](super::Source::copy).
+    /// Copies the file's items into the cluster, like [`Source::copy`](super::Source::copy).
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -79,7 +81,8 @@ impl RdbFile {
         sweeper.end(to, copied).await
     }
 
-    /// As [`Source::check`](super::Source::check).
+    /// Reports what a copy of the file would run into, like
+    /// [`Source::check`](super::Source::check).
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -96,7 +99,7 @@ impl RdbFile {
     }
 }
 
-/// A snapshot whose errors tell their place.
+/// A snapshot reader whose errors include the byte offset.
 struct Sections<'a>(Snapshot<BufReader<&'a File>>);
 
 impl<'a> Sections<'a> {
@@ -116,17 +119,17 @@ impl<'a> Sections<'a> {
     }
 }
 
-/// What is taken from a snapshot, and how.
+/// The options for loading a snapshot.
 #[derive(Clone, Copy)]
 pub(super) struct Loader {
     pub(super) limit: Limit,
-    /// The one database that is wanted.
+    /// If set, only this database is loaded.
     pub(super) only: Option<u8>,
-    /// What the cluster gets in place of an expiry.
+    /// Maps an expiry time in the snapshot to the value that the cluster should store.
     pub(super) expiry_here: fn(u64) -> u64,
 }
 
-/// What a snapshot has besides the items that are sent.
+/// Everything in a snapshot other than the items that are sent.
 #[derive(Default)]
 struct Rest {
     left: Left,
@@ -162,7 +165,8 @@ impl Loader {
         let mut report = Report::of_copy(reading, wholes, to, keep, note, progress).await?;
         libraries.store(to, keep, &mut report).await?;
         for script in scripts {
-            // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
+            // Failing to load a script is not fatal. Loaded scripts are only a cache, and a client
+            // that gets `NOSCRIPT` sends its script again.
             match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {
                 Err(error) if !error.is_refusal() => return Err(error.into()),
                 loaded => omissions.scripts += u64::from(loaded.is_err()),
@@ -195,7 +199,7 @@ impl Loader {
                 }
                 Section::Auxiliary(name, script) if name == b"lua" => {
                     script_bytes += (size_of_val(&script) + script.len()) as u64;
-                    // The other half is left for the programs.
+                    // Leave the other half of the script cache for the applications.
                     if script_bytes <= MAX_SCRIPTS_BYTES / 2 {
                         rest.scripts.push(script);
                     } else {
@@ -212,7 +216,8 @@ impl Loader {
         Ok(rest)
     }
 
-    /// Reads a value, unless it is left. Old versions have saved empty collections, which are none.
+    /// Reads an item's value. Returns `None` if the item is skipped or is an empty collection,
+    /// which old Redis versions sometimes saved.
     fn item(
         self,
         key: Key,
@@ -242,7 +247,7 @@ impl Loader {
         Ok(gathered.finish(head)?)
     }
 
-    /// The item without its contents, unless it is left.
+    /// Returns the item without its contents, or `None` if it is skipped.
     fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, Extended)> {
         let Some(db) = u8::try_from(key.db).ok().filter(|db| *db <= self.limit.last_db) else {
             left.in_other_databases += 1;

@@ -1,4 +1,4 @@
-//! The cluster that gets the keys of a Redis.
+//! Queries about the cluster that a Redis server's keys are copied into.
 
 use std::ops::RangeInclusive;
 
@@ -11,10 +11,10 @@ use model::operation::ItemType;
 use super::report::CopyError;
 use crate::transfer::listing::last_database;
 
-/// What a cluster takes.
+/// The limits on what a cluster accepts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit {
-    /// The size of the largest string.
+    /// The maximum size of a string.
     pub(super) string_bytes: usize,
     pub(super) last_db: u8,
 }
@@ -26,7 +26,7 @@ impl Limit {
         Ok(Limit { string_bytes, last_db: last_database(cluster).await? })
     }
 
-    /// For a string, or for each element of a collection.
+    /// Returns the maximum size of a string, or of each element of a collection.
     pub(super) fn bytes(self, item_type: ItemType) -> usize {
         if item_type == ItemType::String {
             self.string_bytes
@@ -36,7 +36,7 @@ impl Limit {
     }
 }
 
-/// What `CONFIG GET` tells. Empty if the cluster does not know the name.
+/// Reads a parameter with `CONFIG GET`. The result is empty if the cluster does not know the name.
 pub(super) async fn parameter(cluster: &Cluster, name: &str) -> Result<String, CopyError> {
     let Reply::Map(pairs) = cluster.command(["config", "get", name]).await? else {
         return Err(TransactionError::misfit().into());
@@ -44,12 +44,13 @@ pub(super) async fn parameter(cluster: &Cluster, name: &str) -> Result<String, C
     Ok(if let [(_, Reply::Bytes(value))] = &pairs[..] { printable(value) } else { String::new() })
 }
 
-/// The databases that are copied.
+/// Returns the databases to copy.
 pub(super) fn databases(only: Option<u8>, last: u8) -> RangeInclusive<u8> {
     only.map_or(0..=last, |db| db..=db)
 }
 
-/// `None` if the cluster's format lacks a command, or the user may not run it.
+/// Converts the error to `None` if the cluster's format does not support the command or the user
+/// may not run it.
 pub(super) fn if_offered<T>(result: Result<T, TransactionError>) -> Result<Option<T>, CopyError> {
     match result {
         Err(

@@ -8,7 +8,8 @@ use super::*;
 use crate::transfer::lines::print_record;
 use crate::transfer::whole::send_parts;
 
-/// A Redis for one connection. `answer` gets each command, with blanks between its words.
+/// Starts a fake Redis server for one connection. `answer` receives each command as space-separated
+/// arguments.
 fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -88,7 +89,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
         _ if command.starts_with("TYPE hash") => "+hash".into(),
         "TYPE list-busy" => "+list".into(),
         "LLEN list-busy" => ":999999".into(),
-        // Each first page is full, and the second one differs each time.
+        // The first page is always full, and the second page differs on every pass.
         _ if command.starts_with("LRANGE list-busy 0 ") => {
             let last: usize = command.rsplit(' ').next().unwrap().parse().unwrap();
             array(&vec!["x"; last + 1].join(" "))
