@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_that_has_answered_was_reached() {
+    fn unreachable_message_prefers_access_errors() {
         let said = |all: &[&str]| {
             let (address, kind) = (([127, 0, 0, 1], 1).into(), NodeKind::LoadBalancer);
             let tried = all.iter().map(|said| Tried { address, kind, said: (*said).to_owned() });

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn old_lines_mean_the_same_as_todays() {
+    fn old_syntax_parses_like_current_syntax() {
         for (old, new) in [
             ("cas k v 7", "cas k 7 v"),
             ("cas k - 7", "cas k 7 -"),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn todays_reading_wins() {
+    fn ambiguous_line_uses_current_syntax() {
         assert!(meaning("cas k 5 17").unwrap().contains("token: 5,"));
         assert!(meaning("cas k 5 17 --timeout 2").unwrap().contains("token: 5,"));
         assert_eq!(shell_line(b"cas 5 17 v"), None);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_release_took_is_refused_for_its_own_fault() {
+    fn line_invalid_in_both_syntaxes_reports_actual_error() {
         for (line, fault) in [
             ("cas k v w", "'v' for '<TOKEN>'"),
             ("get --timeout 2", "<KEY>"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_the_shell() {
+    fn shell_lines_are_translated() {
         for (old, new) in [
             ("cas 7 k two  words", "cas k 7 two  words"),
             ("cas 7 -k 8", "cas -k 7 8"),

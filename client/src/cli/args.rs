@@ -288,7 +288,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn clap_definition_is_valid() {
         Arguments::command().debug_assert();
     }
 }

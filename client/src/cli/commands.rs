@@ -101,13 +101,13 @@ impl Executor<'_, '_> {
             Request::Delete(args) => {
                 let key = args.key();
                 let was_there = self.database.delete(&key).await?;
-                self.say_found(&key, was_there, "deleted", "Deleted")
+                self.print_found(&key, was_there, "deleted", "Deleted")
             }
             Request::Touch(args) => {
                 let key = bytes(&args.key);
                 let exptime = self.exptime(args.exptime)?;
                 let was_there = self.database.touch(&key, exptime).await?;
-                self.say_found(&key, was_there, "touched", "Touched")
+                self.print_found(&key, was_there, "touched", "Touched")
             }
             Request::Ttl { key } => self.ttl(&bytes(key)).await,
             Request::Incr(args) => {
@@ -144,7 +144,7 @@ impl Executor<'_, '_> {
 
     async fn ttl(&mut self, key: &[u8]) -> Result<u8, Stop> {
         let Some(ttl) = self.database.ttl(key).await? else {
-            return self.say_found(key, false, "", "");
+            return self.print_found(key, false, "", "");
         };
         // Print at least 1, because 0 would mean "never" if it were reused as an expiry time.
         let seconds = ttl.map(|ttl| ttl.as_secs().max(1));
@@ -193,20 +193,20 @@ impl Executor<'_, '_> {
         };
         let name = key.escape_ascii();
         match (outcome, verb) {
-            (Outcome::Stored, _) => self.say(key, "stored", DONE, "Success"),
+            (Outcome::Stored, _) => self.print_outcome(key, "stored", DONE, "Success"),
             (Outcome::NotStored, StoreVerb::Add) => {
                 let text = format!("not stored: `{name}` exists already");
-                self.say(key, "not_stored", SAID_NO, text)
+                self.print_outcome(key, "not_stored", SAID_NO, text)
             }
             (Outcome::NotStored, _) => {
                 let text = format!("not stored: there is no `{name}`");
-                self.say(key, "not_stored", SAID_NO, text)
+                self.print_outcome(key, "not_stored", SAID_NO, text)
             }
             (Outcome::Exists, _) => {
                 let why = "was changed since that token; `gets` prints the new one";
-                self.say(key, "exists", SAID_NO, format!("not stored: `{name}` {why}"))
+                self.print_outcome(key, "exists", SAID_NO, format!("not stored: `{name}` {why}"))
             }
-            (Outcome::NotFound, _) => self.say_found(key, false, "", ""),
+            (Outcome::NotFound, _) => self.print_found(key, false, "", ""),
         }
     }
 
@@ -253,7 +253,7 @@ impl Executor<'_, '_> {
     }
 
     /// Prints the outcome for `key`. Without `--json`, negative outcomes go to standard error.
-    fn say(
+    fn print_outcome(
         &mut self,
         key: &[u8],
         outcome: &'static str,
@@ -268,7 +268,7 @@ impl Executor<'_, '_> {
         Ok(code)
     }
 
-    fn say_found(
+    fn print_found(
         &mut self,
         key: &[u8],
         was_there: bool,
@@ -276,10 +276,10 @@ impl Executor<'_, '_> {
         text: &str,
     ) -> Result<u8, Stop> {
         match was_there {
-            true => self.say(key, outcome, DONE, text),
+            true => self.print_outcome(key, outcome, DONE, text),
             false => {
                 let text = format!("not found: {}", key.escape_ascii());
-                self.say(key, "not_found", SAID_NO, text)
+                self.print_outcome(key, "not_found", SAID_NO, text)
             }
         }
     }
@@ -290,7 +290,7 @@ impl Executor<'_, '_> {
             None => {
                 let text =
                     "not found: set the key to a number first. Redis's INCR and DECR begin at 0";
-                self.say(key, "not_found", SAID_NO, text)
+                self.print_outcome(key, "not_found", SAID_NO, text)
             }
         }
     }

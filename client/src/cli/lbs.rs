@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_has_its_port_or_the_default_one() {
+    fn resolve_uses_given_or_default_port() {
         for (name, address) in [
             ("127.0.0.1", "127.0.0.1:5002"),
             ("127.0.0.1:7", "127.0.0.1:7"),

@@ -13,7 +13,7 @@ use super::login;
 use super::sentinel::Sentinel;
 
 /// The timeout for connecting, including the TLS handshake.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Backend {
@@ -44,7 +44,7 @@ impl Backend {
     }
 
     async fn dial(&self) -> io::Result<(Stream, IpAddr)> {
-        let dialled = timeout(CONNECTS_WITHIN, async {
+        let dialled = timeout(CONNECT_TIMEOUT, async {
             let store = TcpStream::connect(&self.at[..]).await?;
             store.set_nodelay(true)?;
             let (own, address) = (store.local_addr()?.ip().to_canonical(), store.peer_addr()?);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_flush_counts_when_its_time_has_come() {
+    fn delayed_flush_marks_everything_dirty_once_due() {
         const NOON_MS: u64 = 1_772_366_400_000;
         let flush: Operation<&[u8]> = Operation::Flush(Flush { exptime: 30 });
         let (mut changed, mut noted) = (DirtyKeys::default(), DirtyKeys::default());

@@ -17,10 +17,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The maximum size of a login's request line, of its value, and of its reply.
-const MOST_BYTES: usize = 4096;
+const MAX_BYTES: usize = 4096;
 
 /// The timeout for a store's reply to a login.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the next login, which is a `set` with its value, from a client that is not logged in. Any
 /// requests before it are rejected, and any bytes after it remain in `input`.
@@ -37,7 +37,7 @@ pub(super) async fn next(client: &mut TcpStream, input: &mut BytesMut) -> io::Re
             client.write_all(format!("{UNAUTHENTICATED}\r\n").as_bytes()).await?;
             continue;
         };
-        if value > MOST_BYTES as u64 {
+        if value > MAX_BYTES as u64 {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let whole = line + value as usize + 2;
@@ -50,7 +50,7 @@ pub(super) async fn next(client: &mut TcpStream, input: &mut BytesMut) -> io::Re
 
 /// Sends a request that has a one-line reply, and returns that line including its line ending.
 pub(super) async fn ask(store: &mut Stream, request: &[u8]) -> io::Result<BytesMut> {
-    let asked = timeout(ANSWER, async {
+    let asked = timeout(REPLY_TIMEOUT, async {
         store.write_all(request).await?;
         store.flush().await?;
         let mut reply = BytesMut::new();
@@ -75,14 +75,14 @@ async fn line_bytes(
     loop {
         match memchr::memchr(b'\n', input) {
             Some(end) => return Ok(end + 1),
-            None if input.len() > MOST_BYTES => return Err(io::ErrorKind::InvalidData.into()),
+            None if input.len() > MAX_BYTES => return Err(io::ErrorKind::InvalidData.into()),
             None => fill(from, input).await?,
         }
     }
 }
 
 async fn fill(from: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> io::Result<()> {
-    input.reserve(MOST_BYTES);
+    input.reserve(MAX_BYTES);
     match from.read_buf(input).await? {
         0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")),
         _ => Ok(()),

@@ -54,7 +54,7 @@ const HOLD: Duration = Duration::from_secs(1);
 
 /// The switch proceeds only after a copy round that took no longer than this, because clients are
 /// held back during the next round.
-const SHORT: Duration = Duration::from_millis(250);
+const MAX_FINAL_ROUND_TIME: Duration = Duration::from_millis(250);
 
 /// The pause after a failed copy round. A write that got no reply may still execute for a few
 /// seconds, and it must not overwrite a later write.
@@ -62,7 +62,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// The maximum number of copy rounds before the switch. Needing more means that clients write
 /// faster than items can be copied.
-const ROUNDS: usize = 50;
+const MAX_ROUNDS: usize = 50;
 
 /// The store that the proxy forwards requests to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -239,10 +239,10 @@ impl Migration {
     /// Fails if the cluster or the memcached server cannot be reached. Clients then keep using the
     /// memcached server.
     pub async fn switch(&self, told: impl Fn(&Written)) -> Result<Option<Duration>, Error> {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let began = Instant::now();
             told(&self.copy().await?);
-            if began.elapsed() > SHORT {
+            if began.elapsed() > MAX_FINAL_ROUND_TIME {
                 continue;
             }
             let began = Instant::now();
@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_failed_copying_has_sent_cannot_replace_what_is_copied_later() {
+    async fn copy_waits_after_failed_round() {
         let nowhere = || Cluster::with_servers(Vec::new(), Options::default());
         let migration = Migration {
             memcached: nowhere(),

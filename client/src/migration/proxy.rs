@@ -21,11 +21,11 @@ use super::{Migration, Upstream, login};
 
 /// A store that sends nothing for this long is considered unresponsive. Load balancers reply within
 /// 10 s, or within 15 s when listing keys.
-const SILENCE: Duration = Duration::from_secs(20);
+const STORE_READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client must accept some of its replies within this time, because it would otherwise hold up
 /// the switch.
-const TAKES_WITHIN: Duration = Duration::from_secs(5);
+const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum length of a cluster's error line.
 const LINE_BYTES: usize = 64;
@@ -148,7 +148,7 @@ async fn pass_on(
 ) -> io::Result<()> {
     let mut replies = BytesMut::with_capacity(READ_BYTES);
     loop {
-        let is_closed = timeout(SILENCE, store.read_buf(&mut replies)).await?? == 0;
+        let is_closed = timeout(STORE_READ_TIMEOUT, store.read_buf(&mut replies)).await?? == 0;
         let is_end = replies.ends_with(end);
         if !is_end && ends_with_failure(&replies) {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -158,7 +158,7 @@ async fn pass_on(
         let kept = if is_closed { 0 } else { kept.min(replies.len()) };
         let ready = replies.split_to(replies.len() - kept);
         for part in ready.chunks(READ_BYTES) {
-            timeout(TAKES_WITHIN, client.write_all(part)).await??;
+            timeout(CLIENT_WRITE_TIMEOUT, client.write_all(part)).await??;
         }
         match (is_end, is_closed) {
             (true, _) => return Ok(()),
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_cannot_answer_is_noticed() {
+    fn ends_with_failure_detects_unavailable_cluster() {
         for (replies, fails) in [
             ("SERVER_ERROR no leader, not executed\r\n", true),
             ("END\r\nSERVER_ERROR timeout, outcome unknown\r\n", true),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_are_cut_where_they_end() {
+    async fn input_is_split_at_request_boundaries() {
         let pieces =
             cut(&[b"get a\r\nincr b 1\r\nset c 0 0 5\r\nhe", b"llo\r\ntouch d 5 nore", b"ply\r\n"])
                 .await;

@@ -526,7 +526,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn print_and_parse_round_trip() {
         let text = |key: &[u8], value: &[u8], flags, expires| {
             let (key, value) = (key.to_vec(), value.to_vec());
             let entry = Entry { key, value, flags, expires, line: 0 };
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn items_of_all_types_and_databases_keep_their_lines() {
+    fn records_of_all_types_round_trip() {
         for (line, is_plain) in [
             (r#"{"key":"a b","value":"x","flags":7,"expires":1900000000}"#, true),
             (r#"{"key":"","value":"x"}"#, false),
@@ -598,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn parse_explains_invalid_lines() {
         for (line, why) in [
             ("", "EOF while parsing a value (column 0)"),
             ("{\"key\":\"a\"}", "there is no `value`"),

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_memcached() {
+    fn parse_reads_metadump_lines() {
         let line = b"key=a%20b%0a exp=1767225600 la=1767139200 cas=17 fetch=yes cls=1 size=72";
         let listed = Listed { key: b"a b\n".to_vec(), expires: Some(1_767_225_600), bytes: 72 };
         assert_eq!(parse(line), Some(listed));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_need_no_folder_and_more_name_the_remedy() {
+    fn missing_directory_fails_with_advice_only_beyond_memory_limit() {
         let folder = tempfile::TempDir::new().unwrap();
         let mut spool = Spool { folder: folder.path().join("missing"), ..Spool::new() };
         let failed = (0..30_000).find_map(|n| Some((n, spool.push(&listed(n)).err()?)));

@@ -43,7 +43,7 @@ async fn write_all(cluster: &Cluster, entries: Vec<Entry>, keep: bool) -> Writte
 }
 
 #[tokio::test]
-async fn what_is_listed_is_read() {
+async fn read_returns_listed_items() {
     clock::start();
     let hour = now() + 3600;
     let mut is_busy = true;
@@ -83,7 +83,7 @@ async fn what_is_listed_is_read() {
 
 /// Clients of the binary protocol can store items under such keys.
 #[tokio::test]
-async fn a_key_that_no_line_can_carry_is_named_and_the_others_are_read() {
+async fn unencodable_key_is_refused_and_others_are_read() {
     clock::start();
     let start = || {
         Fake::start(|line, _| {
@@ -143,7 +143,7 @@ async fn keys_read(store: &Fake, which: Which) -> Result<String, Error> {
 const NO_LEADER: &str = "SERVER_ERROR no leader, not executed\r\n";
 
 #[tokio::test]
-async fn a_list_that_breaks_off_is_no_whole_one() {
+async fn repeatedly_interrupted_listing_fails() {
     clock::start();
     for end in [|| Act::Close, || reply(dumped(&["a"]) + NO_LEADER)] {
         let ended = keys_read(&dumping(end), everything()).await;
@@ -156,7 +156,7 @@ async fn a_list_that_breaks_off_is_no_whole_one() {
 }
 
 #[tokio::test]
-async fn a_list_that_breaks_off_begins_anew_and_repeats_no_key() {
+async fn interrupted_listing_restarts_without_duplicates() {
     clock::start();
     let whole = dumped(&["b", "a", "c"]) + "END\r\n";
     let mut dumps = [reply(dumped(&["a", "b"]) + NO_LEADER), Act::Close, reply(whole)].into_iter();
@@ -165,7 +165,7 @@ async fn a_list_that_breaks_off_begins_anew_and_repeats_no_key() {
 }
 
 #[tokio::test]
-async fn pages_go_on_after_failovers_also_at_an_older_server() {
+async fn listing_continues_after_failover_to_older_server() {
     clock::start();
     let mut answers = [
         reply("EN C\r\n"),
@@ -184,7 +184,7 @@ async fn pages_go_on_after_failovers_also_at_an_older_server() {
 }
 
 #[tokio::test]
-async fn a_prefix_that_no_request_can_carry_is_applied_here() {
+async fn overlong_prefix_is_filtered_by_client() {
     clock::start();
     use base64::Engine as _;
     let key = |last: char| format!("{}{last}", "k".repeat(199));
@@ -204,7 +204,7 @@ fn many_keys() -> String {
 /// The source replies to nothing else while it sends its listing, like a memcached server whose
 /// crawler holds a lock.
 #[tokio::test]
-async fn the_listing_is_received_whole_before_an_item_is_asked_for() {
+async fn metadump_completes_before_items_are_requested() {
     use std::io::{BufRead, BufReader, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let time = Duration::from_secs(60);
@@ -232,7 +232,7 @@ async fn the_listing_is_received_whole_before_an_item_is_asked_for() {
 }
 
 #[tokio::test]
-async fn reading_ends_when_nobody_takes_the_items() {
+async fn read_stops_when_receiver_is_dropped() {
     clock::start();
     let store = dumping(|| reply(many_keys()));
     let keys = (0..10_000).map(|n: u32| n.to_string().into_bytes()).collect();
@@ -245,7 +245,7 @@ async fn reading_ends_when_nobody_takes_the_items() {
 }
 
 #[test]
-fn a_failed_reading_closes_its_channel_although_the_runtime_stops() {
+fn failed_read_closes_channel_before_returning() {
     // The first batch of keys is still being read when the listing fails.
     let page = "KY YQ== b\r\n".repeat(BATCH_ITEMS) + "EN CYQ==\r\n";
     let mut pages = [page, "CLIENT_ERROR not permitted\r\n".to_owned()].into_iter();
@@ -261,7 +261,7 @@ fn a_failed_reading_closes_its_channel_although_the_runtime_stops() {
 }
 
 #[tokio::test]
-async fn a_batch_may_take_longer_than_the_deadline_while_its_answers_come() {
+async fn batch_may_exceed_deadline_while_replies_arrive() {
     clock::start();
     let store =
         Fake::start(|_, _| Act::Late(Duration::from_millis(50), "VA 1 f7 c1 t-1 h0 l0\r\nx\r\n"));
@@ -310,7 +310,7 @@ async fn only_copied_items_that_a_full_store_has_lost_count_as_evicted() {
 }
 
 #[tokio::test]
-async fn what_becomes_of_each_item_is_counted() {
+async fn write_counts_outcome_of_each_item() {
     clock::start();
     let store = Fake::start(|line, value| match line.split(' ').nth(1) {
         Some("full") => reply("SERVER_ERROR out of memory storing object\r\n"),
@@ -361,7 +361,7 @@ fn commands(store: &Fake, command: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn invalidated_items_are_not_read_and_stay_for_a_client_to_make_anew() {
+async fn invalidated_items_are_skipped_and_stay_invalidated() {
     clock::start();
     let old = with_invalidated();
     let read = read_all(&cluster(&old), these(&IN_EACH_STATE)).await.unwrap();

@@ -20,10 +20,10 @@ const STUDENTS: u32 = 20;
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The time after which a client that has received no reply gives up.
-const PATIENCE: Duration = Duration::from_secs(20);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
 /// The pause before each round of kills, and before the killed replicas restart.
-const PEACE: Duration = Duration::from_millis(300);
+const KILL_PAUSE: Duration = Duration::from_millis(300);
 
 /// A client that sends random operations and checks the replies.
 struct Client {
@@ -84,7 +84,7 @@ pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> R
 async fn trouble(cluster: &Cluster<Students>, done: impl Fn() -> bool) -> Result<u32> {
     let mut kills = 0;
     while !done() {
-        tokio::time::sleep(PEACE).await;
+        tokio::time::sleep(KILL_PAUSE).await;
         let leader = cluster.elected(|_| true).await?.id();
         let victims = match kills % 3 {
             0 => vec![leader],
@@ -95,7 +95,7 @@ async fn trouble(cluster: &Cluster<Students>, done: impl Fn() -> bool) -> Result
             cluster.kill(victim).await?;
             kills += 1;
         }
-        tokio::time::sleep(PEACE).await;
+        tokio::time::sleep(KILL_PAUSE).await;
         for victim in victims {
             cluster.revive(victim)?;
         }
@@ -142,7 +142,7 @@ impl Client {
     async fn request(&mut self, student: u32, operation: Operation) -> Result<Answer> {
         self.requests += 1;
         let request = Request { client: self.number, number: self.requests, student, operation };
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + GIVE_UP_AFTER;
         loop {
             let alive = self.cluster.alive();
             let replica = &alive[self.random.random_range(0..alive.len())];
@@ -190,7 +190,7 @@ async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
 async fn compare(cluster: &Cluster<Students>, expected: &Students) -> Result<()> {
     cluster.elected(|_| true).await?;
     for replica in cluster.alive() {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + GIVE_UP_AFTER;
         let records = loop {
             // A recently restarted replica may still be catching up, so retry the read.
             match replica.read(|students| students.records.clone()).await {

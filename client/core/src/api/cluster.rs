@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commands_against_a_store() {
+    async fn basic_commands_return_expected_results() {
         clock::start();
         let store = Fake::store();
         let lb = Fake::lb(&servers(&[&store]));
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_write_is_repeated() {
+    async fn refused_write_is_retried() {
         clock::start();
         let server = scripted(
             &[
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_of_unknown_outcome_is_not_repeated() {
+    async fn write_with_unknown_outcome_is_not_retried() {
         clock::start();
         let scripts: [fn() -> Act; 4] = [
             || Act::Close,
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_is_repeated_whatever_happens() {
+    async fn read_is_retried_after_any_failure() {
         clock::start();
         let mut step = 0;
         let server = Fake::start(move |_, _| {
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_may_take_longer_than_the_first_attempt() {
+    async fn read_succeeds_when_reply_is_slower_than_attempt_timeout() {
         clock::start();
         let attempt_timeout = Duration::from_millis(10);
         let server = Fake::start(move |_, _| Act::Late(3 * attempt_timeout, "END\r\n"));
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_leader_is_found() {
+    async fn client_reconnects_to_new_leader() {
         clock::start();
         let (old, new) = (Fake::store(), Fake::store());
         let named = servers(&[&old]);
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_leader_is_waited_for() {
+    async fn write_waits_until_a_leader_exists() {
         clock::start();
         let store = Fake::store();
         let named = servers(&[]);
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_deadline_holds_and_the_error_says_what_to_do() {
+    async fn unreachable_cluster_fails_at_deadline_with_advice() {
         clock::start();
         let lb = Fake::lb(&servers(&[]));
         let started = Instant::now();
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_nothing_runs_the_whole_deadline_is_not_waited_for() {
+    async fn refused_connections_fail_before_deadline() {
         clock::start();
         let started = Instant::now();
         let cluster = Cluster::new(vec![refusing_address()], patient());
@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn errors_of_the_server_are_told_apart() {
+    async fn server_errors_map_to_distinct_variants() {
         clock::start();
         let server = scripted(
             &[

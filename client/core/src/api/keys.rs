@@ -22,7 +22,7 @@ const ALL: &str = "*";
 
 /// The number of consecutive empty pages with an unchanged cursor after which a listing fails. A
 /// server sends two empty pages per second while it sorts its keys.
-const MOST_EMPTY_PAGES: usize = 3600;
+const MAX_EMPTY_PAGES: usize = 3600;
 
 /// Returns whether an error from [`Cluster::prompt_page`] means that the server does not support
 /// the command or one of its flags.
@@ -78,7 +78,7 @@ impl Cluster {
     ) -> Result<ListedPage, Error> {
         let flags = format!("{flags} e");
         let (mut next, mut empty_pages) = (next.map(<[u8]>::to_vec), 0);
-        while empty_pages < MOST_EMPTY_PAGES {
+        while empty_pages < MAX_EMPTY_PAGES {
             let page = self.page(keys, prefix, flags.trim(), next.as_deref()).await?;
             if !page.items.is_empty() || page.next.is_none() {
                 return Ok(page);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_comes_page_by_page() {
+    fn list_follows_cursor_across_pages() {
         let store = Fake::start(|line, _| match line {
             "ml dQ== b N10000 e" => reply("KY dTE= b\r\nKY dSAy b\r\nEN CdSAy\r\n"),
             "ml dQ== b N10000 e CdSAy" => reply("KY dTM= b\r\nEN\r\n"),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_sorts_its_keys_is_waited_for_but_not_for_ever() {
+    fn list_tolerates_a_bounded_number_of_empty_pages() {
         let mut empty_pages = 3;
         let store = Fake::start(move |line, _| match line {
             "ml dQ== b N10000 e" => reply("EN C\r\n"),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_server_is_asked_without_the_flag_that_it_lacks() {
+    fn list_retries_without_flag_unknown_to_older_server() {
         let store = Fake::start(|line, _| match line {
             "ml dQ== b N10000 CdSAy" => reply("KY dTM= b\r\nEN\r\n"),
             _ => reply("CLIENT_ERROR invalid flag\r\n"),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_page_is_an_error() {
+    fn list_rejects_malformed_replies() {
         for answer in ["KY a\r\nEN\r\n", "KY ? b\r\nEN\r\n", "STORED\r\n", "ERROR\r\n"] {
             let store = Fake::start(move |_, _| reply(answer));
             let options = Options { deadline: Duration::from_millis(100), ..Options::default() };
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn all_goes_at_once_under_one_name() {
+    fn delete_prefix_and_flush_all_send_one_request_each() {
         let store = Fake::with_sessions(|line, _| match line.split(' ').next() {
             Some("session" | "flush_all") => reply("OK\r\n"),
             Some("mx") => reply("HD\r\n"),

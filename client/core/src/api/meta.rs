@@ -397,7 +397,7 @@ mod tests {
 
     /// The server would reject the request line and might then parse the value as commands.
     #[test]
-    fn keys_that_do_not_fit_are_not_sent() {
+    fn request_line_rejects_unencodable_keys() {
         let line = |key: &[u8]| Line::new("ms", key, Some(9)).map(|line| line.end(None));
         assert_eq!(line(b"a\xff").unwrap(), b"ms a\xff 9\r\n");
         assert_eq!(line(b"a b").unwrap(), b"ms YSBi 9 b\r\n");
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_item_with_all_that_is_known_of_it() {
+    async fn meta_get_returns_item_with_metadata() {
         clock::start();
         let (server, cluster) = scripted(&[
             "VA 3 f7 c9 t60 h1 l2 W\r\na\r\n\r\n",
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_value_that_is_too_large_for_the_server() {
+    async fn meta_set_reports_value_too_large_for_server() {
         clock::start();
         let (_server, cluster) = scripted(&["SERVER_ERROR object too large for cache\r\n"]);
         let stored = cluster.meta_set(StoreVerb::Set, "a", "12", MetaSet::default()).await;
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writes_on_terms() {
+    async fn meta_writes_encode_their_options() {
         clock::start();
         let (server, cluster) =
             scripted(&["HD c12\r\n", "EX\r\n", "HD\r\n", "NF\r\n", "VA 2\r\n41\r\n", "NF\r\n"]);

@@ -181,7 +181,7 @@ mod tests {
     const WITHIN: Duration = Duration::from_millis(300);
 
     #[tokio::test]
-    async fn everybody_is_called_what_it_is() {
+    async fn ask_identifies_each_kind_of_peer() {
         clock::start();
         let status = Status { lb: None, ..Status::of_servers(&[]) };
         let text = serde_json::to_string(&status).unwrap();

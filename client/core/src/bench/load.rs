@@ -38,7 +38,7 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(20);
 const TICK: Duration = Duration::from_millis(20);
 const SHOW_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait for outstanding replies at the end of a run.
-const LAST_ANSWERS: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A run with a fixed number of requests ends if no request has succeeded for this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 256 * 1024;
@@ -194,7 +194,7 @@ impl<'a> Load<'a> {
     /// Waits for in-flight requests so that they do not disturb the next run.
     fn drain(&mut self, events: &mut Events) -> io::Result<()> {
         self.budget = 0;
-        let until = Instant::now() + LAST_ANSWERS;
+        let until = Instant::now() + DRAIN_TIMEOUT;
         while self.under_way > 0 && Instant::now() < until {
             match self.poll.poll(events, Some(TICK)) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -456,7 +456,7 @@ fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error
 pub(crate) const TIMER: Token = Token(usize::MAX);
 
 /// The minimum timer period. A shorter one would cost more CPU than the added precision is worth.
-const FINEST: Duration = Duration::from_micros(50);
+const MIN_PERIOD: Duration = Duration::from_micros(50);
 
 /// A schedule of equally spaced requests.
 #[derive(Debug)]
@@ -474,7 +474,7 @@ impl Schedule {
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?;
         let descriptor = timer.as_fd().as_raw_fd();
         poll.registry().register(&mut SourceFd(&descriptor), TIMER, Interest::READABLE)?;
-        let period = Duration::from_nanos(interval_ns as u64).max(FINEST);
+        let period = Duration::from_nanos(interval_ns as u64).max(MIN_PERIOD);
         let period = Expiration::Interval(TimeSpec::from_duration(period));
         timer.set(period, TimerSetTimeFlags::empty())?;
         Ok(Schedule { started: Instant::now(), interval_ns, issued: 0, timer })
@@ -544,7 +544,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timer_ticks_again_and_again() {
+    fn schedule_timer_fires_repeatedly() {
         let mut poll = Poll::new().unwrap();
         let begin = Instant::now();
         let mut schedule = Schedule::new(2000.0, &poll).unwrap();

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_cut_at_each_key() {
+    fn template_is_split_at_each_key() {
         let [_, write, delete] = forms(&multi(), 1, "", None).map(|form| form.join(&b'k'));
         let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $3 k:2 $0  *1 $4 EXEC \
             *4 $7 WAITAOF $1 1 $1 1 $1 0 ";
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_to_several_commands_are_one_outcome() {
+    fn multi_command_replies_yield_one_outcome() {
         let mut replies = Replies::new(&multi());
         for (lines, outcome) in [
             ("+OK -OOM +QUEUED -EXECABORT *2 :1 :2", Reply::Refused(b"-OOM")),

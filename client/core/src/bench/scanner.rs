@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_and_split_replies_are_the_same() {
+    fn scanner_result_is_independent_of_read_size() {
         let kinds = [(Kind::Set, 1), (Kind::Get, 2), (Kind::Get, 3), (Kind::Set, 4)];
         let kinds = [&kinds[..], &[(Kind::Delete, 4), (Kind::Delete, 5)]].concat();
         let input = b"STORED\r\nVALUE bench:1:00000002 0 5\r\nEND\r\n\r\nEND\r\nEND\r\n\
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_replies() {
+    fn scanner_counts_error_line_as_reply() {
         let input = b"SERVER_ERROR busy, not executed\r\nSTORED\r\n";
         let found = scan(&[(Kind::Set, 1), (Kind::Set, 1)], input, 7);
         assert_eq!(found.len(), 2);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_found() {
+    fn scanner_detects_malformed_replies() {
         let long = vec![b'x'; MAX_REPLY_LINE_BYTES + 2];
         let inputs: [&[u8]; 6] = [
             b"VALUE bench:1:00000009 0 1\r\na\r\nEND\r\n",

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_of_many_keys_has_its_share() {
+    fn zipf_tail_has_expected_weight() {
         let mut decades = [0.0; 5];
         for rank in 1..100_000_u32 {
             decades[rank.ilog10() as usize] += f64::from(rank).powf(-1.2117);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_decides_the_draws() {
+    fn draws_are_determined_by_seed() {
         let draws = |seed: u64| {
             let mut it = sampler(&format!("--op mix --zipf 1 --ttls 1:1,2:1 --seed {seed}"));
             (0..50).map(|_| (it.key(), it.is_get(), it.value_kind())).collect::<Vec<_>>()

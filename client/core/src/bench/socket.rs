@@ -16,7 +16,7 @@ use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
 /// The read timeout during connection setup. A server takes half a second to reject a wrong
 /// password. In unit tests, the timeout only guards against a hang.
-const GET_IN_WAIT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 2 });
+const SETUP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 2 });
 
 #[derive(Debug)]
 pub(super) enum Socket {
@@ -46,7 +46,7 @@ impl Socket {
         let (logins, tls) = (access.logins(), access.tls(at)?);
         if !logins.is_empty() || tls.is_some() || redis.is_some() {
             stream.set_nonblocking(false)?;
-            stream.set_read_timeout(Some(GET_IN_WAIT))?;
+            stream.set_read_timeout(Some(SETUP_TIMEOUT))?;
         }
         let Some(mut tls) = tls else {
             match redis {

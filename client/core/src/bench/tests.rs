@@ -60,7 +60,7 @@ fn a_load_without_a_count_ends_after_its_duration() {
 }
 
 #[test]
-fn hits_and_misses() {
+fn report_counts_hits_and_misses() {
     let store = Fake::store();
     let report = run(&plan(Operation::Get, 50), at(store.address)).unwrap();
     assert_eq!(report.hit_rate, Some(0.0));
@@ -113,7 +113,7 @@ fn waitaof_can_follow_the_reply_to_its_write() {
 }
 
 #[test]
-fn values_larger_than_the_input_buffer() {
+fn run_handles_values_larger_than_input_buffer() {
     let store = Fake::store();
     let plan = Plan { value_size: 600_000, keys: 2, pipeline: 2, ..plan(Operation::Mix, 12) };
     let report = run(&filled(&plan), at(store.address)).unwrap();
@@ -147,7 +147,7 @@ fn a_stall_shows_in_the_latency_of_an_open_loop() {
 }
 
 #[test]
-fn refusals_and_lost_connections_are_errors_and_the_load_goes_on() {
+fn run_counts_errors_and_continues() {
     let mut count = 0;
     let server = Fake::start(move |_, _| {
         count += 1;
@@ -202,7 +202,7 @@ fn the_load_follows_the_leader() {
 }
 
 #[test]
-fn what_was_set_is_deleted_whatever_happens_meanwhile() {
+fn cleanup_deletes_keys_despite_failures() {
     let mut keys = std::collections::BTreeSet::new();
     let mut count = 0;
     let (sender, left) = std::sync::mpsc::channel();
@@ -236,7 +236,7 @@ fn what_was_set_is_deleted_whatever_happens_meanwhile() {
 }
 
 #[test]
-fn failures_before_the_start() {
+fn run_reports_connect_and_prefill_failures() {
     let plan = plan(Operation::Set, 1);
     assert!(matches!(run(&plan, at(refusing_address())), Err(Error::Unreachable { .. })));
     let full = Fake::start(|_, _| reply("SERVER_ERROR out of memory storing object\r\n"));

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_numbered_behind_their_prefix() {
+    fn key_is_prefix_followed_by_number() {
         let keys = Keys::new(7, 100);
         let mut out = b"get ".to_vec();
         keys.push(42, &mut out);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_is_known_until_it_is_deleted() {
+    fn set_keys_are_tracked_until_deleted() {
         let mut keys = Keys::new(1, 200);
         for number in [0, 63, 64, 199] {
             keys.note_set(number);

@@ -552,7 +552,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_are_host_names() {
+    fn host_name_ignores_ip_addresses() {
         let name = |typed| host_name(typed).map(|name| name.to_str().into_owned());
         for typed in ["a.example", "a.example:5002", "a.example.:7", " memcached://a.example:7"] {
             assert_eq!(name(typed).as_deref(), Some("a.example"));
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_read_as_nodes_and_as_memcached_read_it() {
+    fn login_line_yields_node_and_memcached_interpretations() {
         for (line, logins) in [
             ("a:pw", &["a pw"][..]),
             ("a:pw:shop/:rw", &["a pw", "a pw:shop/:rw"]),

@@ -41,7 +41,7 @@ const READ_BYTES: usize = 4096;
 
 /// A connection that has been idle for this long is checked before it is reused. The server may
 /// have closed it, in which case a write would needlessly end with an unknown outcome.
-const LOOK_BEFORE_USE_AFTER: Duration = Duration::from_millis(20);
+const CHECK_AFTER_IDLE: Duration = Duration::from_millis(20);
 
 /// A probe request that every port supports, but that a password-protected port rejects before
 /// login.
@@ -132,7 +132,7 @@ impl Connection {
         if !self.input.is_empty() {
             return false;
         }
-        if self.used_at.elapsed() < LOOK_BEFORE_USE_AFTER {
+        if self.used_at.elapsed() < CHECK_AFTER_IDLE {
             return true;
         }
         // The runtime notices a close only when it polls its sockets.

@@ -466,7 +466,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_mean_what_the_protocol_says() {
+    fn parse_recognizes_valid_reply_lines() {
         assert_eq!(Line::parse(b"STORED"), Line::Stored);
         assert_eq!(Line::parse(b"NOT_STORED"), Line::NotStored);
         assert_eq!(Line::parse(b"18446744073709551615"), Line::Number(u64::MAX));
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_garbage() {
+    fn parse_classifies_malformed_lines_as_garbage() {
         let lines: [&[u8]; 16] = [
             b"",
             b" ",
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_checked() {
+    fn check_key_rejects_invalid_keys() {
         assert!(check_key(b"a").is_ok());
         assert!(check_key(&[b'x'; 250]).is_ok());
         assert!(check_key("größe".as_bytes()).is_ok());
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_exact() {
+    fn encoders_produce_exact_wire_format() {
         let set = encode_store(StoreVerb::Cas(9), b"k", 7, -1, b"a\r\nb").unwrap();
         assert_eq!(set, b"cas k 7 -1 4 9\r\na\r\nb\r\n");
         assert_eq!(encode_get("gets", &["a", "b"]).unwrap(), b"gets a b\r\n");

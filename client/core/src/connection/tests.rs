@@ -25,7 +25,7 @@ async fn answer_to(expect: Expect, bytes: &[u8]) -> Result<Answer, NoReply> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_may_come_byte_by_byte() {
+async fn call_reassembles_reply_sent_byte_by_byte() {
     let (mut connection, mut peer) = pair();
     let bytes = b"VALUE a 7 6 9\r\n\r\nEND\r\r\nVALUE b 0 0\r\n\r\nEND\r\n";
     let feeder = tokio::spawn(async move {
@@ -46,7 +46,7 @@ async fn replies_may_come_byte_by_byte() {
 
 /// A server stops reading requests if nobody reads its replies.
 #[tokio::test(start_paused = true)]
-async fn answers_do_not_hold_up_requests_that_are_sent_together() {
+async fn pipelined_send_does_not_deadlock_on_replies() {
     let (ours, mut theirs) = duplex(64);
     let mut connection = Connection::new(ours);
     let peer = tokio::spawn(async move {
@@ -64,7 +64,7 @@ async fn answers_do_not_hold_up_requests_that_are_sent_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_peer_costs_the_attempt_and_no_more() {
+async fn call_times_out_on_silent_peer() {
     let (mut connection, _peer) = pair();
     let before = Instant::now();
     let failure = connection.call(b"get a\r\n", GET, soon()).await.unwrap_err();
@@ -73,7 +73,7 @@ async fn a_silent_peer_costs_the_attempt_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_trickling_peer_costs_the_attempt_and_no_more() {
+async fn call_times_out_on_trickling_peer() {
     let (mut connection, mut peer) = pair();
     let trickle = tokio::spawn(async move {
         while peer.write_all(b"x").await.is_ok() {
@@ -88,7 +88,7 @@ async fn a_trickling_peer_costs_the_attempt_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_was_not_sent_to_its_end_says_so() {
+async fn partially_written_request_is_reported_as_unsent() {
     let (ours, mut peer) = duplex(16);
     let mut connection = Connection::new(ours);
     let request = [b'x'; 100];
@@ -99,7 +99,7 @@ async fn a_request_that_was_not_sent_to_its_end_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_is_an_error_at_once_and_never_a_panic() {
+async fn malformed_reply_fails_immediately() {
     let long = vec![b'x'; 1024 * 1024];
     let inputs: [&[u8]; 11] = [
         b"",
@@ -125,7 +125,7 @@ async fn garbage_is_an_error_at_once_and_never_a_panic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_fitting_answers_are_taken() {
+async fn call_rejects_reply_of_wrong_kind() {
     assert_eq!(answer_to(Expect::Store, b"EXISTS\r\n").await.unwrap(), Answer::Exists);
     assert_eq!(answer_to(Expect::Number, b"12\n").await.unwrap(), Answer::Number(12));
     assert!(answer_to(Expect::Store, b"DELETED\r\n").await.is_err());

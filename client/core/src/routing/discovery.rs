@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_balancer_that_hangs_is_not_waited_for() {
+    async fn discovery_skips_hung_load_balancer() {
         clock::start();
         let store = Fake::store();
         let (hung, lb) = (silent(), Fake::lb(&servers(&[&store])));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_load_balancers_the_servers_name_the_next_leader() {
+    async fn discovery_falls_back_to_servers_without_load_balancers() {
         clock::start();
         let named = servers(&[]);
         let (old, follower, new) = (server(&named), server(&named), server(&named));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_knows_no_leader_waits_for_one_itself() {
+    async fn client_uses_server_that_knows_no_leader() {
         clock::start();
         let named = servers(&[]);
         let (old, follower) = (server(&named), server(&named));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_makeshift_server_is_left_when_a_load_balancer_names_a_better_one() {
+    async fn client_leaves_fallback_server_for_preferred_one() {
         clock::start();
         let named = servers(&[]);
         let (leader, follower) = (server(&named), server(&named));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_that_lose_their_leader_ask_once() {
+    async fn clients_share_lookup_after_leader_loss() {
         clock::start();
         let named = servers(&[]);
         let (old, new) = (server(&named), server(&named));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_says_who_was_tried_and_what_each_said() {
+    async fn unreachable_error_lists_each_address_and_result() {
         clock::start();
         let named = servers(&[]);
         let only = server(&named);

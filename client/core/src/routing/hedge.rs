@@ -115,12 +115,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_answers_at_once_is_the_only_one_asked() {
+    async fn prompt_reply_prevents_further_attempts() {
         assert_eq!(race(&[(10, true), (0, true)]).await, (Ok(1), vec![(1, 0)], 10));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_one_costs_its_head_start() {
+    async fn silent_address_delays_next_by_head_start() {
         let ends = [(500, false), (500, false), (5, true), (0, true)];
         let (won, asked, took) = race(&ends).await;
         assert_eq!((won, asked), (Ok(3), vec![(1, 0), (2, 50), (3, 100)]));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_next_one_follows_a_failure_at_once() {
+    async fn failure_starts_next_attempt_immediately() {
         let (won, asked, _) = race(&[(0, false), (500, false), (20, false), (1, true)]).await;
         assert_eq!(won, Ok(4));
         let order: Vec<_> = asked.iter().map(|(port, _)| *port).collect();
@@ -137,12 +137,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_good_answer_still_wins() {
+    async fn slow_success_wins_over_failures() {
         assert_eq!(race(&[(300, true), (60, false), (100, false)]).await.0, Ok(1));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_good_answer_all_are_waited_for() {
+    async fn all_errors_are_returned_when_nothing_succeeds() {
         let (won, _, took) = race(&[(500, false), (0, false), (400, false)]).await;
         assert_eq!(won, Err(vec![1, 2, 3]));
         assert!((500..=502).contains(&took), "{took}");

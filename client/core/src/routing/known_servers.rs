@@ -28,7 +28,7 @@ const SHUN_SOURCE: Duration = Duration::from_secs(10);
 
 /// The minimum time for which a lookup's result is reused, even if many connections lose their
 /// server at once.
-const STANDS: Duration = Duration::from_millis(20);
+const MIN_RESULT_LIFETIME: Duration = Duration::from_millis(20);
 
 /// The interval between lookups when nothing fails. Periodic lookups are needed because servers
 /// join and leave.
@@ -36,7 +36,7 @@ const RECHECK: Duration = Duration::from_secs(10);
 
 /// The interval between lookups while the current server is not the first choice or was not listed
 /// by a load balancer.
-const RECHECK_MAKESHIFT: Duration = Duration::from_secs(1);
+const RECHECK_FALLBACK: Duration = Duration::from_secs(1);
 
 /// The view of the cluster that all connections of a client share.
 #[derive(Debug)]
@@ -110,14 +110,14 @@ impl KnownServers {
     /// Returns whether the current result is fresh enough for a caller that started waiting after
     /// `seen` lookups.
     pub(crate) fn stands(&self, seen: u64, now: Instant) -> bool {
-        self.lookups != seen || self.ended.is_some_and(|ended| now < ended + STANDS)
+        self.lookups != seen || self.ended.is_some_and(|ended| now < ended + MIN_RESULT_LIFETIME)
     }
 
     /// Returns whether a periodic lookup is due for a connection to `server`.
     pub(crate) fn is_due(&self, server: SocketAddr, now: Instant) -> bool {
         let interval = match self.by_lb && self.is_first(server) {
             true => RECHECK,
-            false => RECHECK_MAKESHIFT,
+            false => RECHECK_FALLBACK,
         };
         !self.is_fixed() && self.ended.is_some_and(|ended| now >= ended + interval)
     }
@@ -179,7 +179,7 @@ impl KnownServers {
         now: Instant,
     ) {
         let winner = asked.iter().position(|(address, _)| *address == by).unwrap_or(0);
-        self.shuns(&asked[..winner], now);
+        self.record_failures(&asked[..winner], now);
         self.by_lb = asked.get(winner).is_some_and(|(_, kind)| *kind == NodeKind::LoadBalancer);
         if servers.is_empty() {
             self.servers.sort_by_key(|server| *server != by);
@@ -192,14 +192,14 @@ impl KnownServers {
 
     /// Completes a lookup in which none of the addresses `asked` gave a result.
     pub(crate) fn nobody(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
-        self.shuns(asked, now);
+        self.record_failures(asked, now);
         self.ends(false, now);
     }
 
     /// Records the failures of a lookup. A load balancer that promptly replied that it knows no
     /// leader does not count as failed, because asking it costs no time and it may be the first to
     /// learn of the next leader.
-    fn shuns(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
+    fn record_failures(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
         for (address, kind) in asked {
             if *kind == NodeKind::Server || self.silent.contains(address) {
                 self.failed(*address, now);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn servers_that_are_known_are_asked_behind_the_load_balancers() {
+    async fn lookup_asks_known_servers_after_load_balancers() {
         let now = Instant::now();
         let mut known = informed(now);
         assert_eq!(ports(&known.targets(now)), [11, 12, 13]);
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_was_passed_over_is_asked_later_until_it_may_be_well_again() {
+    async fn silent_load_balancer_is_asked_last_temporarily() {
         let now = Instant::now();
         let mut known = informed(now);
         let whom = known.begin(now);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_without_a_leader_is_good_enough_and_a_load_balancer_is_not() {
+    async fn leaderless_server_becomes_first_target() {
         let now = Instant::now();
         let mut known = informed(now);
         let whom = known.begin(now);
@@ -352,29 +352,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_lookup_serves_all_who_want_to_know_at_that_moment() {
+    async fn concurrent_callers_share_one_lookup() {
         let now = Instant::now();
-        let mut known = informed(now - STANDS);
+        let mut known = informed(now - MIN_RESULT_LIFETIME);
         let seen = known.lookups();
         assert!(!known.stands(seen, now));
         let whom = known.begin(now);
         known.named(&whom, at(1), vec![at(12)], now);
-        assert!(known.stands(seen, now + STANDS), "it ended while they waited");
-        assert!(known.stands(known.lookups(), now + STANDS - MS));
-        assert!(!known.stands(known.lookups(), now + STANDS));
+        assert!(known.stands(seen, now + MIN_RESULT_LIFETIME), "it ended while they waited");
+        assert!(known.stands(known.lookups(), now + MIN_RESULT_LIFETIME - MS));
+        assert!(!known.stands(known.lookups(), now + MIN_RESULT_LIFETIME));
     }
 
     #[tokio::test]
-    async fn a_makeshift_is_looked_at_again_soon_and_left_for_a_better_one() {
+    async fn fallback_server_is_rechecked_and_replaced() {
         let now = Instant::now();
         let mut known = informed(now);
         assert!(!known.is_due(at(11), now + RECHECK - MS) && known.is_due(at(11), now + RECHECK));
-        assert!(known.is_due(at(12), now + RECHECK_MAKESHIFT));
+        assert!(known.is_due(at(12), now + RECHECK_FALLBACK));
         let seen = known.lookups();
         assert!(!known.is_better(at(12), false, seen, now), "nothing is new");
         let whom = known.begin(now);
         known.named(&whom, at(13), vec![at(11), at(12)], now);
-        assert!(known.is_due(at(11), now + RECHECK_MAKESHIFT), "no load balancer named it");
+        assert!(known.is_due(at(11), now + RECHECK_FALLBACK), "no load balancer named it");
         let now = now + SHUN_SERVER;
         assert!(known.is_better(at(12), false, seen, now));
         assert!(!known.is_better(at(12), true, seen, now), "a policy may name others first");
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_fixed_servers_nobody_is_asked() {
+    async fn fixed_servers_need_no_lookup() {
         let now = Instant::now();
         let mut known = KnownServers::of_servers(vec![at(11), at(12)]);
         known.failed(at(11), now);

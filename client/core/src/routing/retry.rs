@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use crate::error::{ADVICE_ACCESS, ADVICE_PASSWORD, Error, Tried, WRONG_PASSWORD, is_about_access};
 
 const FIRST_WAIT: Duration = Duration::from_millis(5);
-const LONGEST_WAIT: Duration = Duration::from_millis(200);
+const MAX_WAIT: Duration = Duration::from_millis(200);
 
 /// A request is not retried if less than this much time remains. A reply that misses the deadline
 /// would turn a write that was definitely not executed into one with an unknown outcome.
-const LEAST_LEFT: Duration = Duration::from_millis(50);
+const MIN_TIME_FOR_RETRY: Duration = Duration::from_millis(50);
 
 /// How long to keep retrying if every address refuses the connection and none has ever replied.
 /// Most likely nothing is running there, so the user gets the error without waiting for the full
@@ -170,8 +170,8 @@ impl Backoff {
             return false;
         }
         let wait = self.wait.mul_f64(rand::rng().random_range(0.5..1.0));
-        self.wait = (self.wait * 2).min(LONGEST_WAIT);
-        if Instant::now() + wait + LEAST_LEFT >= attempts.deadline {
+        self.wait = (self.wait * 2).min(MAX_WAIT);
+        if Instant::now() + wait + MIN_TIME_FOR_RETRY >= attempts.deadline {
             return false;
         }
         tokio::time::sleep(wait).await;

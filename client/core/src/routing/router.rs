@@ -191,13 +191,13 @@ impl Router {
         let answers = answers.into_iter().map(Ok).chain(ended.err().map(Err).into_iter().cycle());
         for (call, answer) in left.into_iter().zip(answers) {
             if !call.is_settled() {
-                self.judge(call, answer, attempts);
+                self.handle_result(call, answer, attempts);
             }
         }
     }
 
     /// Completes a request with the result of an attempt, unless the request must be retried.
-    fn judge(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
+    fn handle_result(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
         let (ended, cause) = match answer {
             Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
                 Some(ended) => {

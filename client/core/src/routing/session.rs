@@ -233,7 +233,7 @@ mod tests {
     const SESSION_OVER: &str = "SERVER_ERROR session unknown, outcome unknown\r\n";
 
     #[tokio::test]
-    async fn every_write_has_a_name_of_its_own() {
+    async fn each_write_gets_unique_ids() {
         clock::start();
         let acts = ["STORED\r\n", "1\r\n", "DELETED\r\n", "END\r\n", "STORED\r\n"].map(reply);
         let server = scripted(acts);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_is_sent_again_under_its_name() {
+    async fn retried_write_keeps_its_ids() {
         clock::start();
         let server = scripted([
             reply("SERVER_ERROR busy, not executed\r\n"),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_server_is_sent_the_same() {
+    async fn write_keeps_its_ids_after_failover() {
         clock::start();
         let old = scripted([reply("STORED\r\n"), Act::Close]);
         let new = scripted([reply("STORED\r\n")]);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_forwarder_has_sent_twice_is_not_sent_under_another_session() {
+    async fn possibly_executed_write_is_not_retried_in_new_session() {
         clock::start();
         let server = scripted([SESSION_OVER, "1\r\n"].map(reply));
         let cluster = patient(&[&server]);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_a_session_is_that_of_what_was_sent_twice() {
+    async fn lost_session_fails_only_possibly_executed_writes() {
         clock::start();
         let acts =
             [SESSION_UNKNOWN, "1\r\n", UNKNOWN, SESSION_OVER, "4\r\n", UNKNOWN, SESSION_UNKNOWN];
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_attempt_to_open_a_session_has_another_id() {
+    async fn each_attempt_to_open_session_uses_new_id() {
         clock::start();
         let mut acts = [
             Act::Close,
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_deadline_tells_whether_it_was_sent() {
+    async fn deadline_error_shows_whether_write_may_have_run() {
         clock::start();
         let silent = scripted((0..100).map(|_| Act::Silence));
         let options = options(Duration::from_millis(750));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_was_dropped_half_way_is_over() {
+    async fn cancelled_write_is_not_retried() {
         clock::start();
         let acts = [reply("1\r\n"), Act::Silence, reply("3\r\n")];
         let server = scripted(acts);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_sessions_writes_have_no_names() {
+    async fn writes_have_no_ids_without_session() {
         clock::start();
         for answer in ["ERROR\r\n", "SERVER_ERROR too many sessions, not executed\r\n"] {
             let server = Fake::with_sessions(move |line, _| match line.split(' ').next() {

@@ -178,7 +178,7 @@ impl Holder<'_, '_> {
             None => self.kill_all(tree).await,
         };
         if is_lost {
-            return self.not_alone();
+            return self.report_lost_lock();
         }
         let code = status.map(code_of_command).unwrap_or_else(|| {
             say(self.console, "Error: the command was killed, because its supervisor has ended");
@@ -258,7 +258,7 @@ impl Holder<'_, '_> {
         };
         match released {
             Ok(true) => code,
-            Ok(false) => self.not_alone(),
+            Ok(false) => self.report_lost_lock(),
             Err(why) => {
                 let ttl = self.args.ttl.as_secs();
                 let text = format!("the lock could not be released, it expires in {ttl} s: {why}");
@@ -268,7 +268,7 @@ impl Holder<'_, '_> {
         }
     }
 
-    fn not_alone(&mut self) -> u8 {
+    fn report_lost_lock(&mut self) -> u8 {
         let name = &self.args.name;
         let text = format!("another client may have held the lock `{name}` while the command ran");
         say(self.console, &format!("Error: {text}"));

@@ -45,7 +45,7 @@ use crate::cli::exit::{DONE, NOT_RUN, NOT_THERE, Stop};
 
 /// The maximum time to sleep at once. Poll timeouts do not advance while the machine is suspended,
 /// but the lock's deadline does.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const MAX_SLEEP: Duration = Duration::from_millis(250);
 
 /// Runs the command and returns once no process needs the lock any longer.
 pub(crate) fn supervise(args: &SuperviseArgs) -> Result<u8, Stop> {
@@ -283,7 +283,7 @@ impl Supervisor {
 
     /// Sleeps until `time` or until an order or signal arrives.
     fn sleep_until(&self, time: Option<Duration>) {
-        let left = time.map_or(LOOK_EVERY, |time| time.saturating_sub(now()).min(LOOK_EVERY));
+        let left = time.map_or(MAX_SLEEP, |time| time.saturating_sub(now()).min(MAX_SLEEP));
         let files = [Some(self.signals.as_fd()), self.orders.as_ref().map(AsFd::as_fd)];
         let asked = files.into_iter().flatten().map(|file| PollFd::new(file, PollFlags::POLLIN));
         let _ = poll(&mut asked.collect::<Vec<_>>(), left.as_micros().div_ceil(1000) as u16);
@@ -353,7 +353,7 @@ pub(super) fn now() -> Duration {
 // the command.
 
 /// The interval for checking whether the supervisor has its own session.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Returns a command that runs this same executable, even if its file has since been replaced.
 pub(super) fn this_program(subcommand: &str) -> Command {
@@ -372,7 +372,7 @@ pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) ->
         return Ok(NOT_RUN);
     }
     while getsid(Some(supervisor)).map_err(io::Error::from)? != supervisor {
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(SESSION_POLL_INTERVAL);
     }
     signals::unblock()?;
     let name = &args.command[0];

@@ -18,7 +18,7 @@ use nix::unistd::{Pid, getpgrp, getpid};
 pub(super) const KILL_AGAIN: Duration = Duration::from_millis(10);
 
 /// The maximum number of processes named in a message.
-const MOST_NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// A process as described by `/proc/PID/stat`.
 #[derive(PartialEq, Eq, Debug)]
@@ -122,8 +122,8 @@ pub(super) fn ended_child() -> nix::Result<WaitStatus> {
 /// Formats the first few processes for a message.
 pub(super) fn names(processes: &[Process]) -> String {
     let name = |process: &Process| format!("{} (pid {})", process.name.escape_debug(), process.pid);
-    let named = processes.iter().take(MOST_NAMED).map(name).collect::<Vec<_>>().join(", ");
-    match processes.len().saturating_sub(MOST_NAMED) {
+    let named = processes.iter().take(MAX_NAMED).map(name).collect::<Vec<_>>().join(", ");
+    match processes.len().saturating_sub(MAX_NAMED) {
         0 => named,
         more => format!("{named} and {more} more"),
     }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_hides_a_process() {
+    fn parse_handles_any_process_name() {
         for name in ["sh", "", "a b", "x) Z 1 1 (", "two\nlines"] {
             let [pid, parent, group] = [12, 10, 11].map(Pid::from_raw);
             let expected = Process { pid, group, parent, name: name.to_owned(), is_alive: true };

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_of_redis_are_told_from_prose() {
+    fn redis_set_options_are_distinguished_from_text() {
         for rest in ["v NX", "v xx get", "v PX 9 NX", "'a b' KEEPTTL", "v IFEQ old", "a b EX 60"] {
             assert!(is_set_of_redis(format!("SET k {rest}").as_bytes()), "{rest}");
         }
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_anywhere_but_within_a_value() {
+    fn options_are_recognized_except_inside_value() {
         for (line, wanted) in [
             ("set s v --exptime 60", "set|--exptime|60|--|s|v"),
             ("set s --exptime 60 v", "set|--exptime|60|--|s|v"),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_safe_and_reads_back() {
+    fn quoted_output_is_terminal_safe_and_round_trips() {
         assert_eq!(
             quoted("ü's \x1b\u{9b}\u{202e}".as_bytes()),
             r#""ü's \x1b\xc2\x9b\xe2\x80\xae""#

@@ -38,7 +38,7 @@ fn has(store: &Fake, key: &str) -> bool {
 }
 
 #[test]
-fn a_failed_message_changes_no_result() {
+fn stderr_failure_does_not_change_exit_code() {
     for kind in [io::ErrorKind::BrokenPipe, io::ErrorKind::StorageFull] {
         let store = Fake::store();
         for (line, input, code) in [
@@ -60,7 +60,7 @@ fn a_failed_message_changes_no_result() {
 }
 
 #[test]
-fn what_a_closed_output_has_prevented_is_not_done() {
+fn work_skipped_due_to_closed_stdout_is_reported_as_error() {
     let (store, mut said) = (Fake::store(), Vec::new());
     let mut closed = |line, input| {
         client(&store, line, input, &mut Failing(io::ErrorKind::BrokenPipe), &mut said)

@@ -63,7 +63,7 @@ impl Store {
 }
 
 #[test]
-fn the_forms_of_the_first_version() {
+fn legacy_single_dash_options_are_accepted() {
     let store = Fake::store();
     let lb = Fake::lb(&Arc::new(Mutex::new(vec![store.address])));
     let port = lb.address.port().to_string();
@@ -83,7 +83,7 @@ fn the_forms_of_the_first_version() {
 }
 
 #[test]
-fn every_command() {
+fn each_command_prints_expected_output() {
     let store = Store::new();
     assert_eq!(store.out(&["set", "a", "hello world"]), "Success\n");
     assert_eq!(store.out(&["get", "a"]), "a hello world\n");
@@ -109,7 +109,7 @@ fn every_command() {
 }
 
 #[test]
-fn json_for_all() {
+fn each_command_supports_json_output() {
     let store = Store::new();
     for (words, line) in [
         (&["set", "a", "5", "--flags", "7"][..], r#"{"key":"a","outcome":"stored"}"#),
@@ -182,7 +182,7 @@ fn stats_are_watched_until_nobody_reads_them() {
 }
 
 #[test]
-fn values_are_bytes() {
+fn binary_values_round_trip() {
     let store = Store::new();
     let value = b"\x00\xff\r\nEND\r\n";
     assert_eq!(client(&[&store.server, "set", "bin", "-"], value).0, DONE);
@@ -203,7 +203,7 @@ fn values_are_bytes() {
 }
 
 #[test]
-fn usage() {
+fn invalid_command_lines_exit_with_usage_code() {
     for words in [
         &[][..],
         &["huh"],
@@ -237,7 +237,7 @@ fn usage() {
 }
 
 #[test]
-fn unreachable_and_unknown() {
+fn store_failures_map_to_exit_codes() {
     let nobody: SocketAddr = refusing_address();
     let lb = format!("--lb={nobody}");
     let (code, stdout, stderr) = client(&["get", "a", &lb, "--timeout", "300ms"], b"");
@@ -310,7 +310,7 @@ fn with_prefixes() -> Store {
 }
 
 #[test]
-fn keys_are_listed_and_deleted_by_what_they_begin_with() {
+fn list_and_delete_accept_prefix() {
     let store = with_prefixes();
     assert_eq!(store.out(&["list", "u/"]), "u/1\nu/\u{fc}\n");
     let none = (SAID_NO, String::new(), "no key begins with `x` in database 0\n".to_owned());
@@ -324,7 +324,7 @@ fn keys_are_listed_and_deleted_by_what_they_begin_with() {
 }
 
 #[test]
-fn who_types_flush_is_asked() {
+fn interactive_flush_asks_for_confirmation() {
     let store = with_prefixes();
     for (words, typed, code) in [
         (&["flush"][..], "no\n", SAID_NO),
@@ -364,7 +364,7 @@ fn lists_of_addresses_may_have_blanks_and_schemes() {
 }
 
 #[test]
-fn a_script_has_comments_capitals_and_any_encoding() {
+fn shell_script_accepts_comments_capitals_and_utf16() {
     let script = "\u{feff}SET a Ü --exptime 1h\r\n  # set a no\r\nGet\ta\r\nQUIT\r\nget b\r\n";
     let utf16: Vec<_> = script.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for saved in [script.as_bytes(), &utf16, script.replace('\n', "").as_bytes()] {
@@ -380,7 +380,7 @@ fn a_script_has_comments_capitals_and_any_encoding() {
 }
 
 #[test]
-fn ttl_prints_what_an_expiry_time_takes() {
+fn ttl_prints_seconds_or_never() {
     let store = Fake::start(|line, _| match line {
         "me soon" => reply("ME soon exp=59 la=1 cas=2 fetch=no cls=1 size=60\r\n"),
         "me old" => reply("ME old exp=-59 la=1\r\n"),
@@ -425,7 +425,7 @@ fn a_store_without_transactions_has_only_plain_items() {
 }
 
 #[test]
-fn a_miss_stands_at_a_proxy_that_hangs_up_on_other_commands() {
+fn get_reports_miss_when_proxy_closes_on_probe() {
     let proxy = Fake::start(|line, _| if line == "get a" { reply("END\r\n") } else { Act::Close });
     let server = format!("--server={}", proxy.address);
     let (code, _, stderr) = client(&[&server, "--timeout=1s", "get", "a"], b"");

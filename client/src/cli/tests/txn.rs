@@ -38,7 +38,7 @@ fn sent(words: &[&str], stdin: &str) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn lines_and_arguments_say_the_same() {
+fn stdin_and_arguments_build_same_transaction() {
     let wanted = [
         "3 a Value([120, 32, 121])",
         "3 b Token(7)",
@@ -60,7 +60,7 @@ fn lines_and_arguments_say_the_same() {
 }
 
 #[test]
-fn a_wrong_line_is_named_and_nothing_is_sent() {
+fn invalid_line_is_reported_and_nothing_is_sent() {
     let endless = format!("get{}\n", " a".repeat(1000)).repeat(1001);
     for (lines, why) in [
         ("# nothing\n", "the transaction is empty"),

@@ -99,7 +99,7 @@ $STORE_WATCH_KEY_BASE64,$STORE_WATCH_TYPE,$STORE_WATCH_FLAGS,$STORE_WATCH_EXPIRE
 }
 
 #[test]
-fn what_cannot_work_is_said() {
+fn watch_reports_invalid_arguments_and_unusable_stores() {
     for words in [&["k", "--from", "x"][..], &["k", "--from=1", "--list"], &["k", "--db=256"], &[]]
     {
         assert_eq!(watch(words, []).0, USAGE, "{words:?}");

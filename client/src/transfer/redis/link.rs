@@ -25,7 +25,7 @@ const REPLY_WAIT: Duration = Duration::from_secs(60);
 const MAX_DEPTH: usize = 7;
 
 /// The overhead counted for each part of a reply, in addition to its bytes.
-const PART_BYTES: usize = 1;
+const PART_OVERHEAD_BYTES: usize = 1;
 
 /// The reason why a Redis server cannot be read. The message never contains the password.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -171,7 +171,7 @@ impl Link {
 
     /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `most_bytes`.
     pub(super) async fn receive(&mut self, most_bytes: usize) -> Result<Reply, SourceError> {
-        let mut room = Some(most_bytes.saturating_add(PART_BYTES));
+        let mut room = Some(most_bytes.saturating_add(PART_OVERHEAD_BYTES));
         let reply = within(REPLY_WAIT, self.read(&mut room, 0)).await?;
         Ok(if room.is_some() { reply } else { Reply::TooLarge })
     }
@@ -209,7 +209,7 @@ impl Link {
         let number =
             || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(garbage);
         let mut take = |bytes: usize| {
-            *room = room.and_then(|room| room.checked_sub(bytes)?.checked_sub(PART_BYTES));
+            *room = room.and_then(|room| room.checked_sub(bytes)?.checked_sub(PART_OVERHEAD_BYTES));
             room.is_some()
         };
         match code {

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_of_redis_6_gets_a_count_at_both_ends_of_its_stream() {
+    fn entries_read_is_estimated_for_redis_6_groups() {
         let bytes = |text: &str| Reply::Bytes(text.into());
         let stream = [
             [bytes("length"), Reply::Integer(3)],

@@ -45,7 +45,7 @@ async fn open(url: &str) -> Result<Source, SourceError> {
 }
 
 #[test]
-fn urls_are_read_and_never_show_their_login() {
+fn url_parses_and_never_shows_credentials() {
     for (text, shown, login, db) in [
         ("redis://a.example", "a.example:6379", None, None),
         (" REDIS://[::1]:7/3/ ", "[::1]:7", None, Some(3)),
@@ -136,7 +136,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_no_redis_gets_no_password_and_no_error_shows_it() {
+async fn password_is_not_sent_to_non_redis_peer_or_shown_in_errors() {
     clock::start();
     let (long, deep) = ("+".repeat(5000), "*1\r\n".repeat(9));
     for answer in ["ERROR", "$x", "$-7", "$1\r\nabc", ":", "", &long, &deep].map(str::to_owned) {

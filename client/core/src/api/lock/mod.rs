@@ -50,7 +50,7 @@ use crate::error::Error;
 use queue::{Lookout, Queue, QueueSnapshot};
 
 /// The pause between attempts to renew a lock.
-const RENEW_AGAIN: Duration = Duration::from_millis(20);
+const RENEW_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The timeout for each final step of a client that stops waiting: its last check of the lock, and
 /// leaving the queue.
@@ -58,11 +58,11 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The number of seconds by which the item's expiry exceeds the lock's TTL. Items expire in whole
 /// seconds, and memcached may expire them up to a second early.
-const SPARE_S: i64 = 1;
+const EXPIRY_MARGIN_S: i64 = 1;
 
 /// The maximum TTL. The protocol interprets an expiry of more than 30 days as a Unix timestamp,
 /// which would lie far in the past.
-const LONGEST_TTL_S: u64 = 29 * 24 * 3600;
+const MAX_TTL_S: u64 = 29 * 24 * 3600;
 
 /// Options for acquiring a lock.
 #[derive(Clone, Debug)]
@@ -135,7 +135,7 @@ impl Lock {
         stop: impl Future<Output = ()>,
     ) -> Result<Lock, Error> {
         let LockOptions { ttl, wait, holder } = options;
-        let ttl = Duration::from_secs(ttl.as_secs().clamp(1, LONGEST_TTL_S));
+        let ttl = Duration::from_secs(ttl.as_secs().clamp(1, MAX_TTL_S));
         let id: u64 = rand::random();
         let key = format!("{name}{LOCK_SUFFIX}");
         let value = lock_value(&holder, id).into_bytes();
@@ -159,9 +159,9 @@ impl Lock {
             won = contender.win(is_patient) => won,
             () = over => match timeout(LEAVE_WITHIN, contender.look_last()).await {
                 Ok(Ok(Some(lock))) => Ok(lock),
-                _ => Err(contender.too_late()),
+                _ => Err(contender.locked_error()),
             },
-            () = stop => Err(contender.too_late()),
+            () = stop => Err(contender.locked_error()),
         };
         if won.is_err() {
             let _ = timeout(LEAVE_WITHIN, contender.give_up()).await;
@@ -234,7 +234,7 @@ impl Item {
     }
 
     fn exptime(&self) -> i64 {
-        self.ttl.as_secs() as i64 + SPARE_S
+        self.ttl.as_secs() as i64 + EXPIRY_MARGIN_S
     }
 
     /// Renews the lock until a renewal fails. `since` is the time at which the last successful
@@ -247,7 +247,7 @@ impl Item {
                     let asked = Instant::now();
                     match self.put(self.exptime()).await {
                         Ok(is_held) => return is_held.then_some(asked),
-                        Err(_) => sleep(RENEW_AGAIN).await,
+                        Err(_) => sleep(RENEW_RETRY_DELAY).await,
                     }
                 }
             };
@@ -327,7 +327,7 @@ impl Contender {
             }
         }
         if !is_patient {
-            return Err(self.too_late());
+            return Err(self.locked_error());
         }
         self.queue.join(queue).await?;
         self.lookout.seen = Some(QueueSnapshot { held: held.cloned(), queue: queue.cloned() });
@@ -364,7 +364,7 @@ impl Contender {
         }
     }
 
-    fn too_late(&self) -> Error {
+    fn locked_error(&self) -> Error {
         let watched = self.lookout.seen.as_ref().and_then(|seen| seen.held.as_ref());
         let holder = watched.map_or_else(|| self.holder.clone(), holder_of);
         Error::Locked { name: self.item.name.clone(), holder }

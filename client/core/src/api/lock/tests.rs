@@ -27,7 +27,7 @@ async fn until_queue_has(cluster: &Cluster, count: usize) {
 }
 
 #[tokio::test]
-async fn those_who_wait_get_it_in_turn_with_growing_tokens() {
+async fn waiters_acquire_in_order_with_increasing_tokens() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
@@ -56,7 +56,7 @@ async fn those_who_wait_get_it_in_turn_with_growing_tokens() {
 }
 
 #[tokio::test]
-async fn who_gives_up_leaves_nothing_and_learns_who_holds_it() {
+async fn failed_acquire_leaves_queue_and_names_holder() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
@@ -79,7 +79,7 @@ async fn who_gives_up_leaves_nothing_and_learns_who_holds_it() {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_taken_away_is_noticed() {
+async fn overwritten_lock_is_reported_as_lost() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
@@ -97,7 +97,7 @@ async fn a_lock_that_is_taken_away_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_costs_the_lock() {
+async fn lock_is_lost_when_store_is_unreachable() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
@@ -108,7 +108,7 @@ async fn a_store_that_is_away_costs_the_lock() {
 }
 
 #[tokio::test]
-async fn those_who_died_while_they_waited_are_passed_over() {
+async fn acquire_skips_dead_waiters() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
@@ -126,7 +126,7 @@ async fn those_who_died_while_they_waited_are_passed_over() {
 }
 
 #[tokio::test]
-async fn a_time_limit_of_months_is_not_taken_for_a_date() {
+async fn long_ttl_is_clamped_below_timestamp_range() {
     clock::start();
     let store = Fake::store();
     let options = LockOptions { ttl: Duration::MAX, ..named("a") };
@@ -136,7 +136,7 @@ async fn a_time_limit_of_months_is_not_taken_for_a_date() {
 }
 
 #[tokio::test]
-async fn an_item_in_the_way_is_named_and_left_alone() {
+async fn acquire_reports_conflicting_item_without_changing_it() {
     clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);

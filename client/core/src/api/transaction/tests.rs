@@ -74,7 +74,7 @@ async fn operations_become_commands_and_have_typed_results() {
 }
 
 #[tokio::test]
-async fn a_write_is_repeated_under_its_ids_and_a_read_has_none() {
+async fn retried_write_keeps_its_ids_and_read_has_none() {
     clock::start();
     let not_met = Raw::Array(vec![Raw::Integer(0), Raw::Array(vec![Raw::Nil])]);
     let server = scripted([Act::Close, met([Raw::Integer(6)]), Act::Close, packed(&not_met)]);
@@ -87,7 +87,7 @@ async fn a_write_is_repeated_under_its_ids_and_a_read_has_none() {
 }
 
 #[tokio::test]
-async fn a_command_that_this_client_does_not_know_counts_as_a_write() {
+async fn unknown_command_is_sent_as_write() {
     clock::start();
     let server = scripted([met([Raw::OK])]);
     let transaction = Transaction::new().then([Op::command(["OF.A.LATER.RELEASE"])]);
@@ -96,7 +96,7 @@ async fn a_command_that_this_client_does_not_know_counts_as_a_write() {
 }
 
 #[tokio::test]
-async fn a_server_without_transactions_gets_no_value_that_it_would_read_as_commands() {
+async fn transaction_body_is_not_sent_to_unsupported_server() {
     clock::start();
     let old = Fake::start(|_, _| reply("ERROR\r\n"));
     let transaction = Transaction::new().then([Op::set("k", "\r\nflush_all\r\n")]);
@@ -105,7 +105,7 @@ async fn a_server_without_transactions_gets_no_value_that_it_would_read_as_comma
 }
 
 #[tokio::test]
-async fn an_older_server_cannot_tell_the_outcome_of_an_earlier_sending() {
+async fn retry_on_older_server_reports_unknown_outcome() {
     clock::start();
     let mut acts = [met([]), reply("OK\r\n"), Act::Close].into_iter();
     let server = Fake::with_sessions(move |_, _| acts.next().unwrap_or_else(|| reply("ERROR\r\n")));
@@ -114,7 +114,7 @@ async fn an_older_server_cannot_tell_the_outcome_of_an_earlier_sending() {
 }
 
 #[tokio::test]
-async fn each_refusal_has_its_error() {
+async fn refusals_map_to_transaction_errors() {
     clock::start();
     let server = scripted([
         packed(&Raw::error("WRONGTYPE 'ä' \x1b[2J\u{9b}")),
@@ -135,7 +135,7 @@ async fn each_refusal_has_its_error() {
 }
 
 #[tokio::test]
-async fn what_exceeds_a_limit_is_not_sent() {
+async fn transaction_over_a_limit_is_not_sent() {
     clock::start();
     let server = scripted([]);
     let (new, long) = (Transaction::new, [b'k'; 65537]);
@@ -156,7 +156,7 @@ async fn what_exceeds_a_limit_is_not_sent() {
 }
 
 #[tokio::test]
-async fn a_command_that_writes_is_repeated_under_its_id() {
+async fn write_command_is_retried_with_same_id() {
     clock::start();
     let acts = [Act::Close, met([Raw::bulk("job")]), met([Raw::Integer(0)]), met([Raw::OK])];
     let server = scripted(acts.into_iter().chain([packed(&Raw::error("WRONGTYPE no"))]));

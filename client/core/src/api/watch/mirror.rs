@@ -130,7 +130,7 @@ impl Mirror {
             states.changed().await.expect("the mirror has a sender");
             let error = states.borrow().error.clone();
             match error {
-                Some(error) if may_list && calls_for_listing(&error) => may_list = false,
+                Some(error) if may_list && needs_new_listing(&error) => may_list = false,
                 Some(error) => return Err(error),
                 None => {}
             }
@@ -191,7 +191,7 @@ impl MirrorState {
 
 /// Returns whether the error only ended the current watch, so that a new watch may succeed
 /// immediately.
-fn calls_for_listing(error: &WatchError) -> bool {
+fn needs_new_listing(error: &WatchError) -> bool {
     matches!(error, WatchError::TooOld { .. } | WatchError::OtherCluster)
 }
 

@@ -12,7 +12,7 @@ async fn until(is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn it_never_shows_a_part_of_a_transaction() {
+async fn mirror_never_shows_partial_transaction() {
     let script = Script::new([page(&[("ka", "1"), ("kb", "1")], 10, false)]);
     let mut mirror = cluster_of(&script).mirror("k").await.unwrap();
     let (first, mut other) = (mirror.snapshot(), mirror.clone());
@@ -34,7 +34,7 @@ async fn it_never_shows_a_part_of_a_transaction() {
 }
 
 #[tokio::test]
-async fn it_lists_again_until_it_can_follow() {
+async fn mirror_relists_until_watch_succeeds() {
     let script = Script::new([page(&[("ka", "1")], 10, false)]);
     let mut mirror = cluster_of(&script).mirror("k").await.unwrap();
     script.answer([too_old("20"), packed(&Reply::fixed_error("NOPERM no"))]);
@@ -51,7 +51,7 @@ async fn it_lists_again_until_it_can_follow() {
 }
 
 #[tokio::test]
-async fn sync_does_not_wait_for_a_poll_that_waits() {
+async fn sync_does_not_wait_for_long_poll() {
     let script = Script::new([page(&[("ka", "1")], 10, false), polled(&[], "10"), Act::Silence]);
     let mirror = cluster_of(&script).mirror("k").await.unwrap();
     until(|| script.asked().len() == 3).await;

@@ -34,7 +34,7 @@ async fn error_of(script: &Script, options: WatchOptions) -> WatchError {
 }
 
 #[tokio::test]
-async fn the_events_of_a_revision_come_together_however_answers_are_cut() {
+async fn events_are_grouped_by_revision_across_replies() {
     let script = Script::new([
         part(&[set("11-0", "ka", "1"), set("12-0", "ka", "2")], "12-0"),
         Act::Close,
@@ -51,7 +51,7 @@ async fn the_events_of_a_revision_come_together_however_answers_are_cut() {
 }
 
 #[tokio::test]
-async fn pages_of_several_revisions_become_the_items_of_one() {
+async fn listing_merges_pages_into_one_revision() {
     let deadline = Raw { deadline_ms: 5000, ..event("23-0", Kind::Deadline, b"kd") };
     let script = Script::new([
         page(&[("ka", "1"), ("kb1", "1"), ("kb2", "1")], 20, true),
@@ -77,7 +77,7 @@ async fn pages_of_several_revisions_become_the_items_of_one() {
 }
 
 #[tokio::test]
-async fn a_silent_server_is_left_for_the_next_one() {
+async fn watch_fails_over_from_unresponsive_server() {
     clock::start();
     let silent = Script::new([Act::Silence]);
     let other = Script::new((0..16).map(|_| polled(&[set("8-0", "ka", "1")], "10")));
@@ -108,7 +108,7 @@ async fn an_outage_is_reported_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_caller_that_stops_waiting_loses_nothing() {
+async fn next_is_cancel_safe() {
     let places: Vec<_> = (11..60).map(|revision| revision.to_string()).collect();
     let answer = |place: &String| polled(&[set(&format!("{place}-0"), "k", "")], place);
     let script = Script::new(places.iter().map(answer));
@@ -128,7 +128,7 @@ async fn a_caller_that_stops_waiting_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_put_aside_holds_up_no_other_request() {
+async fn unpolled_watch_does_not_block_other_requests() {
     clock::start();
     let script = Script::new([Act::Close]);
     let (servers, store) = (Arc::new(Mutex::new(vec![script.fake.address])), Fake::store());
@@ -154,7 +154,7 @@ async fn a_watch_that_is_put_aside_holds_up_no_other_request() {
 }
 
 #[tokio::test]
-async fn a_gap_is_an_error() {
+async fn watch_fails_on_lost_history_or_other_cluster() {
     let script = Script::new([too_old("7-1")]);
     let oldest = "7-1".parse().unwrap();
     let after = || WatchOptions::after(EventId::end_of(3));
@@ -171,7 +171,7 @@ async fn a_gap_is_an_error() {
 }
 
 #[tokio::test]
-async fn answers_that_go_back_or_nowhere_are_errors() {
+async fn watch_rejects_replies_that_do_not_advance() {
     for answer in [
         polled(&[set("10-0", "k", "")], "11"),
         polled(&[set("12-0", "k", ""), set("11-0", "k", "")], "12"),
@@ -192,7 +192,7 @@ async fn answers_that_go_back_or_nowhere_are_errors() {
 }
 
 #[tokio::test]
-async fn a_watch_that_cannot_begin_says_why() {
+async fn watch_reports_why_it_cannot_start() {
     let begin = async |address, prefix: &[u8], db| {
         let cluster = Cluster::with_servers(vec![address], patient());
         cluster.watch(prefix, WatchOptions::now().in_database(db)).await.unwrap_err()
@@ -217,7 +217,7 @@ async fn a_watch_that_cannot_begin_says_why() {
 }
 
 #[test]
-fn ids_survive_as_text() {
+fn event_ids_round_trip_through_text() {
     for text in ["0", "41", "41-0", "41-7"] {
         assert_eq!(text.parse::<EventId>().unwrap().to_string(), text);
     }
