@@ -35,7 +35,7 @@
 //! for hit in store.get(&["greeting", "nothing"]).await? {
 //!     println!("{} bytes, flags {}", hit.value.len(), hit.flags);
 //! }
-//! // For a minute, unless it is there.
+//! // Store the item for 60 seconds, unless the key already exists.
 //! store.store(StoreVerb::Add, b"session:7", 0, 60, b"alice").await?;
 //! if let Some(item) = store.meta_get("session:7", MetaGet::default()).await? {
 //!     println!("it lives for {:?}", item.ttl);

@@ -36,17 +36,17 @@
 //! let dir = tempfile::tempdir()?;
 //! let start = |id: NodeId| {
 //!     let config = ReplicaConfig::new(network.clone(), dir.path().join(id.to_string()));
-//! #   // As a test, it shares the machine with others.
+//! #   // Use long timeouts, because doctests share the machine with other tests.
 //! #   let [election_timeout, deadline] = [5, 60].map(std::time::Duration::from_secs);
 //! #   let config = ReplicaConfig { election_timeout, deadline, ..config };
 //!     Replica::start(id, config, Counter::default())
 //! };
 //! let replicas = [start(NodeId(1))?, start(NodeId(2))?, start(NodeId(3))?];
 //!
-//! // Any replica takes commands, and finds the leader.
+//! // Any replica accepts a command and forwards it to the leader.
 //! assert_eq!(replicas[0].propose("three").await?, 5);
 //! assert_eq!(replicas[1].propose("ab").await?, 7);
-//! // A read needs no command.
+//! // A read does not add a command to the log.
 //! assert_eq!(replicas[2].read(|counter| counter.0).await?, 7);
 //!
 //! for replica in &replicas {

@@ -3,9 +3,9 @@
 //!
 //! | event | effect on the supervised processes |
 //! | --- | --- |
-//! | the client closes its pipe, because the lock is lost or the client died | they are terminated |
-//! | the deadline is near, because the client is stopped or cannot renew the lock | they are terminated |
-//! | the command is killed by a signal, or exits after a signal that asks it to | they are terminated |
+//! | the client closes its pipe (the lock is lost, or the client died) | terminated |
+//! | the deadline is near (the client is stopped, or cannot renew the lock) | terminated |
+//! | the command is killed by a signal, or exits after one that asks it to | terminated |
 //! | the command exits by itself | they keep the lock until they exit, as with `flock` |
 //!
 //! To terminate the processes, the supervisor sends SIGTERM, followed by SIGKILL after the grace

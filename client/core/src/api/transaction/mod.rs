@@ -28,7 +28,7 @@
 //!         let transfer = Transaction::new()
 //!             .when([Condition::token(from, account.token)])
 //!             .then([Op::incr(from, -amount), Op::incr(to, amount)])
-//!             // Another client was faster: read the new balance.
+//!             // If another client changed the account first, read the new balance.
 //!             .otherwise([Op::get(from)]);
 //!         done = store.transact(&transfer).await?;
 //!         if done.is_met {
