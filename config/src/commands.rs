@@ -21,7 +21,7 @@ pub enum Starter {
 }
 
 impl Starter {
-    /// The command with this name, if it starts nodes.
+    /// Returns the command with the given name, or `None` if that command does not start nodes.
     pub fn named(name: &str) -> Option<Starter> {
         match name {
             "up" => Some(Starter::Up),
@@ -58,7 +58,7 @@ impl Starter {
         ALL.iter().copied().filter(move |it| self.takes(it))
     }
 
-    /// The flags that this command takes.
+    /// Returns the clap arguments for the node options that this command accepts.
     pub fn flags(self) -> Vec<Arg> {
         let heading = match self {
             Starter::Up => Some("Servers that are started"),
@@ -69,7 +69,7 @@ impl Starter {
             Scope::Command | Scope::Address => option.flag(),
             Scope::Node | Scope::Only(_) => option.flag().help_heading(heading),
         }));
-        // `store run` has a second meaning for `--config`.
+        // `store run` defines its own `--config`, which can also name the cluster's config.json.
         if self != Starter::Run {
             let help = "Read options from this TOML file, also at later starts. Each option is a variable, \
                         too: STORE_MAX_CONNECTIONS for --max-connections [variable: STORE_CONFIG]";

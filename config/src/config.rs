@@ -21,36 +21,37 @@ use crate::key::{Definition, Key, NodeKind, Origin, Value};
 use crate::options::*;
 use crate::values::DEFAULT_DIR;
 
-/// The options that a command or a node was given.
+/// The parsed options of a command or a node, each with its origin.
 #[derive(Clone, Default, Debug)]
 pub struct Config {
     pub(crate) values: BTreeMap<&'static str, Value>,
-    /// The absolute path of the TOML file. An empty path makes a node forget its earlier file.
+    /// The absolute path of the TOML file. An empty path clears the path that the node has
+    /// recorded.
     pub(crate) file_path: Option<String>,
     /// The TOML file's contents, if this process has read it.
     pub(crate) file: Option<Arc<ConfigFile>>,
     /// Whether the [exclusive](Definition::is_exclusive) options at the top of the file belong to
     /// another node.
     pub(crate) shares_file: bool,
-    /// Whether variables from earlier starts do not count, because a supervisor gives all variables
-    /// at each start.
+    /// Whether to ignore recorded values that came from environment variables. This is set under a
+    /// supervisor, which passes the complete environment at every start.
     pub(crate) has_all_variables: bool,
-    /// The options whose values from earlier starts do not count.
+    /// The options whose values from earlier starts are discarded.
     pub(crate) resets: Vec<&'static str>,
-    /// The origins of the addresses that earlier starts have asked for.
+    /// The origins of the address options that were given at earlier starts.
     pub(crate) earlier_addresses: BTreeMap<&'static str, Origin>,
-    /// Whether no other host knows these nodes. If so, ports that the user has not chosen may
-    /// change.
+    /// Whether these nodes are unknown to other hosts, in which case ports that the user did not
+    /// choose may change.
     pub is_alone: bool,
 }
 
 impl Config {
-    /// The value of an option, if any source gives one.
+    /// Returns the value of an option if any source sets it, ignoring the default.
     pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
         self.values.get(key.name)?.as_a().cloned()
     }
 
-    /// The value of an option that has a default.
+    /// Returns the value of an option, or its default. Panics if it has neither.
     pub fn get<T: Any + Clone>(&self, key: Key<T>) -> T {
         self.value_or_default(&key).and_then(|it| it.as_a().cloned()).expect("it has a default")
     }
@@ -60,27 +61,27 @@ impl Config {
         self.values.get(option.name).cloned().or_else(default)
     }
 
-    /// Where the value of an option comes from, if it has one.
+    /// Returns the source of an option's value, or `None` if the option is not set.
     pub fn origin<T>(&self, key: Key<T>) -> Option<Origin> {
         self.values.get(key.name).map(|it| it.origin)
     }
 
-    /// Whether any source gives this option.
+    /// Returns whether any source sets this option.
     pub fn has<T>(&self, key: Key<T>) -> bool {
         self.values.contains_key(key.name)
     }
 
-    /// The given options, by their names.
+    /// Iterates over the options that are set, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static Definition, &Value)> {
         self.values.iter().filter_map(|(name, value)| Some((find(name)?, value)))
     }
 
-    /// The data directory.
+    /// Returns the data directory given by `--dir`, or the default one.
     pub fn dir(&self) -> PathBuf {
         self.given(DIR).unwrap_or_else(|| DEFAULT_DIR.into())
     }
 
-    /// The addresses of `--join`.
+    /// Returns the addresses given by `--join`, which may be empty.
     pub fn join(&self) -> Vec<Remote> {
         self.given(JOIN).unwrap_or_default()
     }
@@ -94,7 +95,7 @@ impl Config {
         self.put(key, value.to_string(), value);
     }
 
-    /// Sets an option that is a list. An empty list unsets the option.
+    /// Sets a list option. An empty list unsets the option.
     pub fn set_list<T: Any + Debug + Display + PartialEq + Send + Sync>(
         &mut self,
         key: Key<Vec<T>>,
@@ -106,7 +107,7 @@ impl Config {
         }
     }
 
-    /// Sets an option that names a file. `None` makes a node forget its earlier file.
+    /// Sets an option that names a file. `None` clears the path that the node has recorded.
     pub fn set_file(&mut self, key: Key<Option<PathBuf>>, path: Option<&Path>) {
         let text = path.map(|it| it.display().to_string()).unwrap_or_default();
         self.put(key, text, path.map(Path::to_owned));
@@ -121,10 +122,10 @@ impl Config {
         self.values.insert(key.name, Value { typed: Arc::new(value), text, origin: Origin::Typed });
     }
 
-    /// Parses the value of an option, and sets it.
+    /// Parses `raw` and stores it as the value of `option`.
     ///
     /// # Errors
-    /// The option cannot have that value.
+    /// Fails if `raw` is not a valid value for the option.
     pub fn parse(&mut self, option: &Definition, raw: impl AsRef<OsStr>, origin: Origin) -> Result {
         self.values.insert(option.name, option.parse(raw.as_ref(), origin).map_err(Error)?);
         Ok(())
@@ -135,8 +136,8 @@ impl Config {
         self.values.remove(key.name);
     }
 
-    /// The part of a host's options that one node gets. Only one node of a host `is_first`, and
-    /// gets the ports.
+    /// Returns the subset of a host's options that applies to one node. Exclusive options, such as
+    /// ports, go only to the one node for which `is_first` is true.
     #[must_use]
     pub fn for_node(&self, kind: NodeKind, is_first: bool) -> Config {
         let mut node = self.clone();
@@ -155,15 +156,16 @@ impl Config {
         node
     }
 
-    /// Whether an option has another value here than in `other`.
+    /// Returns whether the effective value of `option` differs between `self` and `other`.
     pub fn differs(&self, other: &Config, option: &Definition) -> bool {
         self.value_or_default(option) != other.value_or_default(option)
     }
 
-    /// Checks that the options of a server fit together.
+    /// Checks that the options of a server are consistent with each other.
     ///
     /// # Errors
-    /// `--evict` has no memory limit, or the heartbeat is not shorter than the election timeout.
+    /// Fails if `--evict` is set without a memory limit, or if the heartbeat interval is not
+    /// shorter than the election timeout.
     pub fn check_server(&self) -> Result {
         let evict = self.get(EVICT);
         // Redis accepts `maxmemory-policy` on its own, because `CONFIG SET` can add the limit later.
@@ -184,8 +186,8 @@ impl Config {
         )))
     }
 
-    /// Checks that the TLS options are complete. With only one of its files, a port would have no
-    /// TLS at all.
+    /// Checks that the TLS options are complete. If only the certificate or only the key were
+    /// given, the port would not use TLS at all.
     pub(crate) fn check_tls(&self) -> Result {
         let needs = [(TLS_CERT, TLS_KEY), (TLS_KEY, TLS_CERT), (TLS_CLIENT_CA, TLS_CERT)];
         match needs.into_iter().find(|(one, other)| self.has(*one) && !self.has(*other)) {
@@ -194,7 +196,7 @@ impl Config {
         }
     }
 
-    /// The files that decide who may use the client port.
+    /// Returns the user file and the TLS files that control access to the client port.
     pub fn access_files(&self) -> AccessFiles {
         let tls = self.get(TLS_CERT).zip(self.get(TLS_KEY));
         AccessFiles {
@@ -203,7 +205,7 @@ impl Config {
         }
     }
 
-    /// The options of the client port.
+    /// Builds the configuration of the client port from these options.
     pub fn client_port(&self) -> PortOptions {
         let answer_within = self.get(ANSWER_WITHIN).0;
         PortOptions {
@@ -232,14 +234,15 @@ impl Config {
         }
     }
 
-    /// The settings of the cluster that these options give. A node leaves all others to its
-    /// cluster.
+    /// Returns the cluster settings that these options set explicitly. For all other settings, the
+    /// node uses the cluster's value.
     pub fn settings(&self) -> settings::Options {
         let value = |name: &str| match name {
             settings::REQUIRE_TLS => {
                 self.has(TLS_CERT).then(|| self.access_files().required_tls().to_string())
             }
-            // Only an empty `--auth-file` is recorded here. A node adds the users of a file itself.
+            // Only an empty `--auth-file` is recorded here. If a file is given, the node adds its
+            // users to the settings later.
             settings::AUTH_FILE => (self.given(AUTH_FILE) == Some(None)).then(String::new),
             name => self.values.get(name).map(stored),
         };
@@ -247,7 +250,8 @@ impl Config {
     }
 }
 
-/// A value in the form in which the cluster stores it. Equal values have equal texts.
+/// Formats a value in the canonical form that the cluster stores, so that equal values compare
+/// equal as text.
 fn stored(value: &Value) -> String {
     (value.as_a::<Duration>().map(|time| time.as_millis().to_string()))
         .or_else(|| value.as_a().map(u64::to_string))

@@ -21,10 +21,11 @@ use crate::error::{Error, Result, meant};
 use crate::key::{Definition, Form, NodeKind, Origin, Value};
 use crate::options::{ALL, CIP, IP, SIP, UNIX_MASK};
 
-/// The size limit of the file. All options with their comments take a hundredth of it.
+/// The maximum size of the file. A file that lists every option with its comment is about 1% of
+/// this.
 const MAX_BYTES: usize = 1024 * 1024;
 
-/// A table of the file: `[server]` or `[lb]`. `None` is the top, before the first table.
+/// A table of the file: `[server]` or `[lb]`. `None` is the top level, before the first table.
 type Table = Option<NodeKind>;
 
 fn options_of(table: Table) -> impl Iterator<Item = &'static Definition> {
@@ -47,8 +48,8 @@ impl ConfigFile {
     pub(crate) fn read(path: &Path) -> Result<ConfigFile> {
         let bytes = text_file::read(path)
             .map_err(|error| Error(format!("{error}; --config names the configuration file")))?;
-        // An earlier process has drained the pipe, and the lost options may be those that restrict
-        // access.
+        // An empty pipe means that an earlier process has already drained it. Fail rather than
+        // start without those options, which may be the ones that restrict access.
         if bytes.is_empty() && path != "/dev/null" && crate::piped::is_piped(path) {
             let path = path.display();
             return Err(Error(format!(
@@ -59,7 +60,8 @@ impl ConfigFile {
         if bytes.len() > MAX_BYTES {
             return Err(file.error(1, "it has more than 1 MiB, so it is no configuration file"));
         }
-        // A comment may be in any encoding. A value that is not UTF-8 is refused in `word`.
+        // Comments may use any encoding, so decode lossily. Values that are not UTF-8 are rejected
+        // later, when they are converted to command-line form.
         let text = String::from_utf8_lossy(&text_file::decode(&bytes)).into_owned();
         let top = DeTable::parse(&text).map_err(|error| {
             let line = line_at(&text, error.span().map_or(0, |span| span.start));
@@ -71,7 +73,7 @@ impl ConfigFile {
     }
 
     fn add(&mut self, table: Table, entries: &DeTable<'_>, text: &str) -> Result {
-        // Go in the order of the file, so that an error names the first mistake.
+        // Process the entries in file order, so that an error reports the first mistake.
         let mut entries: Vec<_> = entries.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
         for (key, entry) in entries {
@@ -102,10 +104,11 @@ impl ConfigFile {
         Ok(())
     }
 
-    /// The value of `option` in `table`. With `use_top`, the top of the file is the fallback.
+    /// Returns the value of `option` in `table`, falling back to the top level if `use_top` is
+    /// true.
     ///
     /// # Errors
-    /// The option cannot have that value.
+    /// Fails if the value is not valid for the option.
     pub(crate) fn value(
         &self,
         option: &Definition,
@@ -132,7 +135,7 @@ impl ConfigFile {
         if text.starts_with('~') {
             return Err(self.error(*line, "only a shell knows `~`: write the whole path"));
         }
-        // A relative path starts at the file's directory, whatever directory the command runs in.
+        // Resolve a relative path against the file's directory, not the working directory.
         parse(&self.path.with_file_name("").join(text)).map(Some)
     }
 
@@ -159,7 +162,7 @@ fn word(
         (DeValue::String(text), _) => Ok(text.to_string()),
         (DeValue::Integer(number), _) => {
             match i128::from_str_radix(number.as_str(), number.radix()) {
-                // The command line has permissions in octal.
+                // The command line takes permissions in octal.
                 Ok(mode) if option.name == UNIX_MASK.name && number.radix() != 10 => {
                     Ok(format!("{mode:o}"))
                 }
@@ -183,7 +186,7 @@ fn word(
     }
 }
 
-/// The error text for a `key` that `table` cannot have, with a suggestion.
+/// Returns the error message for a `key` that is not allowed in `table`, with a suggestion.
 fn unknown(key: &str, table: Table) -> String {
     let known = |table: Table| options_of(table).map(|it| it.name);
     let has = |table| known(table).any(|known| known == key);
@@ -203,7 +206,7 @@ fn unknown(key: &str, table: Table) -> String {
     }
 }
 
-/// Our name for a long option of memcached.
+/// Maps the name of one of memcached's long options to the equivalent option of `store`.
 fn counterpart(long: &str) -> Option<&'static str> {
     match long {
         "port" => Some("cport"),

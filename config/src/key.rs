@@ -1,4 +1,4 @@
-//! The definition of an option, and a value of it.
+//! Types that define an option and hold its value.
 
 use std::any::Any;
 use std::ffi::OsStr;
@@ -19,27 +19,27 @@ use crate::values::data_folder;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeKind {
-    /// A node that routes clients.
+    /// A node that routes client requests to the servers.
     LoadBalancer,
-    /// A node that holds the data.
+    /// A node that stores a replica of the data.
     Server,
 }
 
-/// Where a value comes from.
+/// The source of an option's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// A command line, of this start or an earlier one.
+    /// The command line of this start or of an earlier one.
     Typed,
-    /// A variable `STORE_*`.
+    /// A `STORE_*` environment variable.
     Variable,
-    /// The TOML file.
+    /// The TOML configuration file.
     File,
-    /// One of Redis's directives, or its default in Redis.
+    /// A Redis directive, or Redis's default for that directive.
     Redis,
 }
 
 impl Origin {
-    /// The origin as one word.
+    /// Returns the one-word name under which the origin is recorded.
     pub fn name(self) -> &'static str {
         match self {
             Origin::Typed => "typed",
@@ -55,7 +55,7 @@ impl Origin {
     }
 }
 
-/// A value of any option's type.
+/// A type-erased option value that can be compared for equality.
 pub(crate) trait Typed: Any + Debug + Send + Sync {
     fn equals(&self, other: &dyn Any) -> bool;
 }
@@ -66,13 +66,13 @@ impl<T: Any + Debug + PartialEq + Send + Sync> Typed for T {
     }
 }
 
-/// The value of an option. Two are equal if they mean the same, such as `1m` and `60s`.
+/// The value of an option. Equality compares the parsed values, so `1m` equals `60s`.
 #[derive(Clone, Debug)]
 pub struct Value {
     pub(crate) typed: Arc<dyn Typed>,
-    /// The value as it is recorded, shown and passed to other processes.
+    /// The textual form that is recorded, displayed and passed to other processes.
     pub text: String,
-    /// Where the value comes from.
+    /// The source that set the value.
     pub origin: Origin,
 }
 
@@ -91,22 +91,23 @@ impl PartialEq for Value {
 /// What an option belongs to: a command, every node, or one kind of node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// An option of a command, which no node remembers.
+    /// An option of the command itself, which nodes do not record.
     Command,
-    /// An address. A node remembers the address that it got, not the one that was asked for.
+    /// An address option. A node records the address that it bound, not the one that was requested.
     Address,
     Node,
     Only(NodeKind),
 }
 
-/// How an option is written.
+/// The syntax of an option on the command line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
-    /// With one value, which the help calls by this name.
+    /// Takes one value. The string is its placeholder in the help.
     Value(&'static str),
-    /// A value with commas between its items. The flag may be repeated.
+    /// Takes a comma-separated list. The flag may be repeated.
     List(&'static str),
-    /// A path or a URL. A path is made absolute, as a later command may run in another directory.
+    /// Takes a path or a URL. A path is made absolute, because a later command may run in another
+    /// directory.
     Path(&'static str),
     /// The data directory, whose path need not be UTF-8.
     DataDir,
@@ -116,7 +117,7 @@ pub(crate) enum Form {
     Flag,
 }
 
-/// One row of [`options`](crate::options).
+/// The definition of an option: one row of the table in [`options`](crate::options).
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
     /// The option's flag without the leading dashes, which is also its key in the TOML file.
@@ -126,18 +127,19 @@ pub struct Definition {
     pub(crate) form: Form,
     pub(crate) short: Option<char>,
     pub(crate) default: Option<&'static str>,
-    /// Whether only one node of a host can use the value, as with a port. The load balancer gets
-    /// it.
+    /// Whether only one node of a host can use the value, as with a port. `store up` gives such
+    /// options to the load balancer.
     pub is_exclusive: bool,
     /// Whether removing its directive resets the option, as in Redis. The options for a password
     /// and TLS are never reset this way.
     pub(crate) follows_redis: bool,
-    /// A hidden option has no help, no variable and no key in the file.
+    /// Whether the option is internal. A hidden option is left out of the help, and cannot be set
+    /// by an environment variable or in the file.
     pub is_hidden: bool,
     pub(crate) parser: fn(&str) -> Result<Arc<dyn Typed>, String>,
 }
 
-/// Names an option whose values are of the type `T`.
+/// A typed handle to an option whose values have type `T`.
 pub struct Key<T>(pub(crate) &'static Definition, pub(crate) PhantomData<T>);
 
 impl<T> Clone for Key<T> {
@@ -197,7 +199,7 @@ impl Definition {
         Definition { is_hidden: true, ..self }
     }
 
-    /// Whether nodes of this kind have the option, and remember it.
+    /// Returns whether nodes of the given kind take this option and record it for later starts.
     pub fn is_of(&self, kind: NodeKind) -> bool {
         self.scope == Scope::Node || self.scope == Scope::Only(kind)
     }
@@ -247,12 +249,12 @@ impl Definition {
             Form::Value(shape) | Form::List(shape) => {
                 format!("invalid value '{text}' for '--{} <{shape}>': {why}", self.name)
             }
-            // Do not repeat the value: a URL may contain a password.
+            // Do not echo the value, because a URL may contain a password.
             _ => format!("invalid value for '--{}': {why}", self.name),
         }
     }
 
-    /// The option as a flag, which yields a [`Value`].
+    /// Builds the clap argument for this option. Its parser yields a [`Value`].
     pub(crate) fn flag(&'static self) -> Arg {
         let flag = Arg::new(self.name).long(self.name).short(self.short).hide(self.is_hidden);
         let flag = flag.help(self.help.trim()).value_parser(FlagParser(self));

@@ -1,5 +1,8 @@
-//! The configuration of a host and its nodes. Each source is parsed once, into typed values that know
-//! their [`Origin`].
+//! The configuration of a host and its nodes.
+//!
+//! A *node* is a server or a load balancer, and a *host* is the set of nodes on one machine. Each
+//! source of options is parsed once, into typed values that carry their [`Origin`]. A node records
+//! its options, so that later starts need not repeat them.
 //!
 //! ```text
 //! flags, variables, TOML, redis.conf --sources::parse--> HostConfig --+
@@ -9,16 +12,16 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `sources` | reads a command line, with its variables and files |
-//! | `redis` | Redis's directives, and the options that they stand for |
-//! | `precedence` | which value counts |
+//! | `sources` | parsing a command line together with environment variables and files |
+//! | `redis` | Redis's directives and their translation into options |
+//! | `precedence` | choosing between new and recorded values |
 //! | `record` | options as text, for a node's directory and for other processes |
 //! | `config` | the typed values |
 //! | `config_file` | the TOML file |
 //! | `piped` | files that can be read only once |
 //! | `commands` | which command takes which options |
-//! | `options`, `key` | one row for each option, and the columns of a row |
-//! | `values`, `error` | the parsers of values, and their error |
+//! | `options`, `key` | the table of options, and the types of its rows |
+//! | `values`, `error` | the parsers of values, and their error type |
 
 mod commands;
 mod config;

@@ -1,7 +1,8 @@
-//! A configuration file that is standard input or a pipe.
+//! Reading a redis.conf from standard input or a pipe.
 //!
-//! Such a text can be read only once. But a host runs its command line again to go into the background,
-//! after a panic, and for an upgrade. So it passes a redis.conf on in a variable.
+//! A pipe can be read only once, but a host re-executes its command line when it moves into the
+//! background, after a panic, and for an upgrade. The host therefore passes the text on in an
+//! environment variable.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _};
@@ -10,25 +11,28 @@ use std::path::Path;
 
 use base::input::text_file;
 
-/// The variable with the piped text, for the later processes of a host.
+/// The environment variable that passes a piped redis.conf on to the host's later processes.
 pub const PIPED_CONFIG: &str = "STORE_BEGAN_PIPED";
 
 /// The name by which [`Variables`](crate::sources::Variables) finds [`PIPED_CONFIG`].
 pub(crate) const OPTION: &str = "began-piped";
 
-/// The limit of the directives without their comments. Linux limits a variable to 128 KiB.
+/// The maximum size of the directives after comments are removed. Linux limits an environment
+/// variable to 128 KiB.
 const MAX_BYTES: usize = 127 * 1024;
 
-/// The limit of standard input, with its comments.
+/// The maximum size of standard input, including comments.
 const MAX_INPUT_BYTES: u64 = 16 << 20;
 
-/// Whether another process might find something else at this path.
+/// Returns whether `path` is standard input, a file descriptor or a special file, so that another
+/// process might read different contents from it.
 pub(crate) fn is_piped(path: &Path) -> bool {
     ["-", "/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|it| path.starts_with(it))
         || path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
 }
 
-/// Reads the text, unless an earlier process has passed it on. Comments become empty lines.
+/// Reads the piped text, or returns the `inherited` text from an earlier process. Comments are
+/// replaced by empty lines, which preserves line numbers.
 pub(crate) fn read(path: &Path, inherited: Option<&OsStr>) -> io::Result<OsString> {
     let too_long = || io::Error::other("a pipe may have 127 KiB of directives: use a file");
     let text = match inherited {

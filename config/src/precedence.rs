@@ -1,11 +1,12 @@
-//! Which value of an option counts at a node. It is the first of these:
+//! Decides which value of an option a node uses. The first of these that sets the option wins:
 //!
-//! 1. what is given now: typed, in a variable, by a directive, in the file that is named now;
-//! 2. what an earlier start was given, other than by the file;
-//! 3. the file that was named before, as it is now;
-//! 4. the default.
+//! 1. This start: a flag, an environment variable, a Redis directive, or a file named by this
+//!    start.
+//! 2. An earlier start, except for values that came from the file.
+//! 3. The current contents of the file that an earlier start named.
+//! 4. The default.
 //!
-//! So a start without options runs as the last one did, except for edits of the file.
+//! A start without options therefore behaves like the previous one, apart from edits to the file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::key::{Definition, NodeKind, Origin, Scope};
 use crate::options::{ALL, JOIN};
 use crate::record::Record;
 
-/// Combines the options that are given `now` with those from `before`. Also returns a warning for
-/// each line of the file that has no effect.
+/// Combines the options given for this start (`now`) with the recorded ones (`before`). Also
+/// returns a warning for each line of the file that is overridden by a recorded value.
 ///
 /// # Errors
-/// The file cannot be used, or a remembered value is not valid any more.
+/// Fails if the file is unreadable or invalid, or if a recorded value is no longer valid.
 pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config, Vec<String>)> {
     let mut given = now.clone();
     // Drop values from the file: a command that starts several nodes has read it for only one kind
@@ -63,16 +64,16 @@ pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config,
     Ok((config, warnings))
 }
 
-/// Like [`resolve`], but reads no file. After a crash, a node restarts with the options that it
-/// had, because someone may be editing its file.
+/// Like [`resolve`], but does not read the file. A node that restarts after a crash keeps the
+/// options that it had, because someone may be in the middle of editing the file.
 ///
 /// # Errors
-/// A remembered value is not valid any more.
+/// Fails if a recorded value is no longer valid.
 pub fn resume(now: &Config, before: &Record, kind: NodeKind) -> Result<Config> {
     remember(now, before, kind, |_| true)
 }
 
-/// Adds the options from `before` whose origin still `counts`.
+/// Returns `now` extended by the recorded options whose origin satisfies `counts`.
 fn remember(
     now: &Config,
     before: &Record,
@@ -83,8 +84,8 @@ fn remember(
     for option in options_of(kind).filter(|it| !now.values.contains_key(it.name)) {
         let Some(origin) = before.origin(option.name).filter(|it| counts(*it)) else { continue };
         let text = match now.resets.contains(&option.name) {
-            // Give the default explicitly: the cluster keeps an adopted setting until its servers
-            // have another value.
+            // Set the default explicitly, because the cluster keeps an adopted setting until its
+            // servers report a different value.
             true => {
                 option.default.filter(|_| settings::ALL.iter().any(|it| it.name == option.name))
             }
@@ -107,8 +108,8 @@ fn remember(
     Ok(config)
 }
 
-/// The options that a node of this kind takes over from earlier starts. A load balancer needs
-/// `--join` only to introduce itself, and does not remember it.
+/// Returns the options that a node of this kind inherits from earlier starts. A load balancer needs
+/// `--join` only to introduce itself, so it does not inherit that option.
 fn options_of(kind: NodeKind) -> impl Iterator<Item = &'static Definition> {
     let is_address = move |it: &Definition| {
         it.scope == Scope::Address && (kind == NodeKind::Server || it.name != JOIN.name)

@@ -1,12 +1,13 @@
-//! Options as text: in a node's `settings.json`, and on their way to another process.
+//! The textual form of options, used in a node's `settings.json` and to pass options to another
+//! process.
 //!
 //! In a record, names have underscores instead of dashes. Metadata, such as an option's origin, is
-//! stored beside the options as *notes*, whose names have a dot. Each release skips the names that
+//! stored beside the options as *notes*, whose names contain a dot. Every release skips names that
 //! it does not know.
 //!
-//! A release does not skip a *value* that it does not know: it refuses to start. While a rollback is
-//! possible, a server therefore records such a value under a new name, and a substitute under the
-//! option's own name. See [`Record::readable_in`].
+//! An unknown *value*, however, makes a release refuse to start. While a rollback is possible, a
+//! server therefore records such a value under a new name, and a substitute under the option's own
+//! name. See [`Record::readable_in`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ const JSON_LOG: &str = "log.json";
 const ALL_VARIABLES: &str = "variables.complete";
 const RESETS: &str = "options.reset";
 
-/// Options as text, by their names.
+/// A map from option and note names to their values as text.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Record(BTreeMap<String, String>);
@@ -36,9 +37,10 @@ fn field(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// The field that holds an option's value when the option's own field holds a substitute. The name
-/// has no dot, because earlier releases keep unknown notes but drop unknown options. So the field
-/// cannot override a value that the user gives to an earlier release after a rollback.
+/// Returns the name of the field that holds an option's real value while the option's own field
+/// holds a substitute. The name has no dot, because earlier releases keep unknown notes but drop
+/// unknown options. The field therefore cannot override a value that the user gives to an earlier
+/// release after a rollback.
 fn exact_field(name: &str) -> String {
     format!("exact_{}", field(name))
 }
@@ -48,12 +50,13 @@ fn origin_note(name: &str) -> String {
 }
 
 impl Record {
-    /// What a node remembers of its options.
+    /// Builds the record that a node stores for later starts.
     pub fn of_node(config: &Config, kind: NodeKind) -> Record {
         let mut record = Record::of(config, |it| it.is_of(kind));
         let given = config.iter().filter(|(option, _)| option.scope == Scope::Address);
         let given = given.map(|(option, value)| (option.name, value.origin));
-        // Record the origins of addresses, so that a typed one keeps overriding a line of the file.
+        // Record the origins of addresses, so that an address from the command line keeps
+        // overriding the file.
         if config.file_path.is_some() {
             for (name, origin) in config.earlier_addresses.clone().into_iter().chain(given) {
                 record.0.insert(origin_note(name), origin.name().to_owned());
@@ -89,7 +92,8 @@ impl Record {
         }
     }
 
-    /// All that another process needs to start a node with these options.
+    /// Builds a record with everything that another process needs to start a node with these
+    /// options.
     pub fn of_start(config: &Config) -> Record {
         let mut record = Record::of(config, |_| true);
         record.note(ALL_VARIABLES, config.has_all_variables);
@@ -116,7 +120,8 @@ impl Record {
         self.0.extend(is_true.then(|| (name.to_owned(), true.to_string())));
     }
 
-    /// The record as flags. Each is a single argument, so a value may begin with a dash.
+    /// Converts the record to command-line flags. Each flag is a single `--name=value` argument, so
+    /// a value may begin with a dash.
     pub fn flags(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(name, value)| match name.contains('.') {
             true => format!("--note={name}={value}"),
@@ -124,7 +129,7 @@ impl Record {
         })
     }
 
-    /// Reads the values of the flags `--note`.
+    /// Builds a record from the values of the `--note` flags.
     pub(crate) fn of_notes<'a>(notes: impl Iterator<Item = &'a String>) -> Record {
         let pairs = notes.filter_map(|note| note.split_once('='));
         Record(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
@@ -133,7 +138,7 @@ impl Record {
     /// Parses all options of the record.
     ///
     /// # Errors
-    /// A value is not valid any more, such as a group that was deleted.
+    /// Fails if a value is no longer valid, such as the name of a group that was deleted.
     pub fn config(&self) -> Result<Config> {
         let mut config = Config::default();
         for option in ALL {
@@ -156,12 +161,12 @@ impl Record {
         config.resets = ALL.iter().map(|it| it.name).filter(is_reset).collect();
     }
 
-    /// The value of one option, if it has a valid one.
+    /// Returns the recorded value of an option, or `None` if it is missing or invalid.
     pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
         key.parse(self.text(&key)?.as_ref(), Origin::Typed).ok()?.as_a().cloned()
     }
 
-    /// The format of the node's log at its last start.
+    /// Returns the log format that the node used at its last start.
     pub fn log_format(&self) -> LogFormat {
         if self.0.contains_key(JSON_LOG) { LogFormat::Json } else { LogFormat::Text }
     }
@@ -171,8 +176,8 @@ impl Record {
         exact.or_else(|| self.0.get(&field(option.name))).map(String::as_str)
     }
 
-    /// Where an option's value came from. `None` if the option was not given. For an address, only
-    /// the origin is recorded, not the value.
+    /// Returns the origin of an option's value, or `None` if the option was not given. For an
+    /// address, only the origin is recorded, not the value.
     pub(crate) fn origin(&self, name: &str) -> Option<Origin> {
         let noted = self.0.get(&origin_note(name)).map(|it| Origin::named(it));
         noted.or(self.0.contains_key(&field(name)).then_some(Origin::Typed))

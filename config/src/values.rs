@@ -31,7 +31,7 @@ pub fn count(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Parses the time between two events, which must not be 0.
+/// Parses a duration that must not be zero.
 pub fn interval(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!("`{text}` is not a valid interval: it must be more than 0")),
@@ -39,7 +39,7 @@ pub fn interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses the time between two backups.
+/// Parses a duration of at least one second, such as the interval between backups.
 pub fn period(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         period if period < Duration::from_secs(1) => {
@@ -49,8 +49,8 @@ pub fn period(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses the backup location. Unlike those of other parsers, its errors do not echo the value,
-/// which may contain a password.
+/// A clap parser for backup locations. Its errors do not echo the value, which may contain a
+/// password.
 #[derive(Clone)]
 pub struct LocationParser;
 
@@ -114,20 +114,20 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
 /// The default data directory.
 pub const DEFAULT_DIR: &str = "store-data";
 
-/// Resolves `dir` to the data directory. `dir` may also be Redis's `dir`, which contains the data
-/// directory.
+/// Returns the data directory for `dir`, which may be the data directory itself or Redis's `dir`,
+/// which contains it.
 pub fn data_folder(dir: PathBuf) -> PathBuf {
     let inner = dir.join(DEFAULT_DIR);
     if has_nodes(&inner) && !has_nodes(&dir) { inner } else { dir }
 }
 
-/// Whether a command has created nodes in this directory, or has begun to.
+/// Returns whether `dir` contains at least one node directory, even a partly created one.
 pub fn has_nodes(dir: &Path) -> bool {
     let mut folders = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
     folders.any(|node| is_node(&node))
 }
 
-/// Whether a command has created a node in this directory, or has begun to.
+/// Returns whether `dir` is the directory of a node, even a partly created one.
 pub fn is_node(dir: &Path) -> bool {
     ["settings.json.copy", "keystore-file", "log-file"].iter().any(|file| dir.join(file).exists())
 }
@@ -177,19 +177,19 @@ pub(crate) fn load_balancers(text: &str) -> Result<Vec<Remote>, String> {
     text.split(',').map(join).collect()
 }
 
-/// How a leader makes sure that it still leads when it answers reads.
+/// How a leader confirms that it is still the leader before it replies to reads.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reads {
     /// Each read is confirmed by a majority.
     Index,
-    /// Reads rely on the leader's lease, and so on clocks.
+    /// Reads rely on the leader's lease, and therefore on clocks.
     Lease,
 }
 
-/// How log lines are written.
+/// The format of log output.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     #[default]
     Text,
     /// One JSON object for each event.
@@ -205,16 +205,16 @@ impl Display for LogFormat {
 /// The lowest allowed limit on the size of a value, as in memcached.
 const MIN_ITEM_BYTES: usize = 1024;
 
-/// The lowest allowed time limit for replies. With less, clients would see an error whenever a disk
-/// is slow.
+/// The lowest allowed time limit for replies. With a lower limit, clients would see an error
+/// whenever a disk is slow.
 const MIN_ANSWER_WITHIN: Duration = Duration::from_millis(100);
 
-/// The smallest allowed growth of the log between checkpoints. With less, the disk would do nothing
-/// but write checkpoints.
+/// The smallest allowed growth of the log between checkpoints. With a lower value, the disk would
+/// do nothing but write checkpoints.
 const MIN_CHECKPOINT_AFTER: u64 = 64 * 1024;
 
-/// The smallest allowed history for watches. With less, a single transaction would often leave all
-/// watchers behind.
+/// The smallest allowed history for watches. With a smaller one, a single transaction would often
+/// evict events before watchers have read them.
 const MIN_HISTORY_BYTES: u64 = 16 * 1024;
 
 /// Parses the maximum size of a value, like memcached's `-I`: `1m`, `512k`, `2048`.
@@ -225,7 +225,7 @@ pub fn item_size(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Parses the size of the history for watches; 0 for none.
+/// Parses the size of the history for watches. 0 disables watches.
 pub fn history_size(text: &str) -> Result<u64, String> {
     match size(text)? {
         bytes @ (0 | MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES) => Ok(bytes),
@@ -249,7 +249,7 @@ fn without_port(text: &str) -> Option<Address> {
     Address::parse(text).ok().filter(|address| address.port.is_none())
 }
 
-/// The host's IP address, if it is known without a DNS lookup.
+/// Returns the host's IP address if it is known without a DNS lookup.
 fn known_ip(address: &Address) -> Option<IpAddr> {
     let is_local = address.host.eq_ignore_ascii_case("localhost");
     if is_local { Some(Ipv4Addr::LOCALHOST.into()) } else { address.ip() }
@@ -276,7 +276,8 @@ fn with_port(address: &Address) -> Option<SocketAddr> {
     known_ip(address).map(|ip| (ip, port).into()).or_else(|| address.to_string().parse().ok())
 }
 
-/// Parses the IP address of a node, or the name of its machine. Others must be able to reach it.
+/// Parses a node's IP address or resolves its host name. Rejects `0.0.0.0` and `::`, because others
+/// must be able to reach the node at this address.
 pub fn ip(text: &str) -> Result<IpAddr, String> {
     let ip = listen(text).or_else(|_| {
         let found = without_port(text).and_then(|host| host.resolve(0).ok()).unwrap_or_default();
@@ -296,7 +297,7 @@ pub fn ip(text: &str) -> Result<IpAddr, String> {
     Ok(ip)
 }
 
-/// The place where a node serves HTTP.
+/// The address where a node serves HTTP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HttpAddress {
     /// The node does not serve HTTP.
@@ -322,7 +323,7 @@ pub fn http(text: &str) -> Result<HttpAddress, String> {
     })
 }
 
-/// Parses the host name by which browsers reach the HTTP port. Empty for none.
+/// Parses a host name under which browsers reach the HTTP port. The name may be empty.
 pub fn host(text: &str) -> Result<String, String> {
     let typed = text.trim();
     match typed.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_')) {
@@ -334,17 +335,17 @@ pub fn host(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses a load balancer's address for servers: `host:port`, or `host` for the default port. A
-/// name that does not resolve now is accepted, and has no address yet.
+/// Parses the address where a load balancer listens for servers: `host:port`, or `host` for the
+/// default port. A name that does not resolve yet is accepted and stays unresolved.
 pub fn join(text: &str) -> Result<Remote, String> {
     load_balancer(text, LB_SERVER_PORT)
 }
 
-/// Like [`join`], with another default port.
+/// Like [`join`], but with the given default port.
 pub fn load_balancer(text: &str, default_port: u16) -> Result<Remote, String> {
     let remote = Address::parse(text).and_then(|address| match address.remote(default_port) {
         Some(remote) => Ok(remote.looked_up()),
-        // The system's resolver accepts further notations of IP addresses.
+        // The system resolver accepts additional notations for IP addresses.
         None => Ok(address.resolve(default_port)?[0].into()),
     });
     remote.map_err(|why| format!("{why}; write it like 192.168.1.10:{default_port}"))
@@ -375,13 +376,13 @@ pub(crate) fn optional(text: &str) -> Result<HttpAddress, String> {
     place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))
 }
 
-/// An address or a port to listen at.
+/// An address or port to listen on, which may be optional.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wanted<T> {
     /// The address or the port.
     pub place: T,
-    /// Whether the node may start without binding it. As in Redis's `bind`, a leading dash marks
-    /// that.
+    /// Whether the node may start even if binding fails. As in Redis's `bind`, this is written as a
+    /// leading dash.
     pub is_optional: bool,
 }
 

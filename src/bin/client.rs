@@ -1,4 +1,4 @@
-//! The command `client`. Everything it does is in the crate `client`.
+//! The `client` binary, a thin wrapper around the `client` crate.
 
 use std::io::{self, BufWriter, IsTerminal};
 use std::process::ExitCode;

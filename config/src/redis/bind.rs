@@ -1,15 +1,15 @@
-//! The addresses of the directive `bind`. Nodes know each other by one of them, and the load balancer
-//! serves clients at all.
+//! The addresses of the `bind` directive. One of them identifies the host to other nodes, and the
+//! load balancer serves clients on all of them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::values::{self, Wanted};
 
-/// What Redis binds without the directive.
+/// The addresses that Redis binds if there is no `bind` directive.
 pub(super) const DEFAULT: [&str; 2] = ["*", "-::*"];
 
 pub(super) struct BindAddresses {
-    /// The one that serves the most clients.
+    /// The primary address, chosen as the one that the most clients can reach.
     pub(super) first: IpAddr,
     further: Vec<Wanted<IpAddr>>,
 }
@@ -32,7 +32,8 @@ impl BindAddresses {
             })
         };
         let all = all.iter().copied().filter(|it| !is_covered(it.place));
-        // As the first, `::` would take IPv4, too.
+        // `::` cannot be the primary address, because it would then accept IPv4 connections as
+        // well.
         let usable = all.clone().filter(|it| it.place != Ipv6Addr::UNSPECIFIED);
         let best = usable.min_by_key(|Wanted { place, is_optional }| {
             (!place.is_unspecified(), *is_optional, place.is_loopback(), place.is_ipv6())
@@ -41,12 +42,12 @@ impl BindAddresses {
         BindAddresses { first, further: all.filter(|it| it.place != first).collect() }
     }
 
-    /// Whether other hosts can reach any of them.
+    /// Returns whether any of the addresses is reachable from other hosts.
     pub(super) fn are_reachable(&self) -> bool {
         !self.first.is_loopback() || self.further.iter().any(|it| !it.place.is_loopback())
     }
 
-    /// The loopback addresses among them, each as one that a node may do without.
+    /// Returns the loopback addresses that these addresses include, each marked as optional.
     pub(super) fn loopback(&self) -> Vec<Wanted<IpAddr>> {
         let all = std::iter::once(self.first).chain(self.further.iter().map(|it| it.place));
         let all = all.map(|ip| match ip {
@@ -57,7 +58,7 @@ impl BindAddresses {
         all.filter(IpAddr::is_loopback).map(|place| Wanted { place, is_optional: true }).collect()
     }
 
-    /// Those that are left in protected mode.
+    /// Restricts the addresses to loopback, as protected mode requires.
     pub(super) fn local(mut self) -> Self {
         if !self.first.is_loopback() {
             self.first = Ipv4Addr::LOCALHOST.into();
@@ -69,7 +70,7 @@ impl BindAddresses {
         self
     }
 
-    /// The value of `--also-listen`, if there are further ones.
+    /// Returns the value for `--also-listen`, or `None` if there is only the primary address.
     pub(super) fn also_listen(&self) -> Option<String> {
         let words = self.further.iter().map(Wanted::to_string);
         words.reduce(|list, word| format!("{list},{word}"))

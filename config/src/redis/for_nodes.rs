@@ -1,5 +1,5 @@
-//! The directives in the form in which nodes read them: checked, with the users of the ACL file, and
-//! with hashes in place of passwords. See [`RedisConf`](model::settings::RedisConf).
+//! Converts directives to the form that nodes read: validated, including the users from the ACL
+//! file, and with hashes instead of passwords. See [`RedisConf`](model::settings::RedisConf).
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,17 @@ use model::settings::{CONFIG_FILE, DEFAULT_USER};
 use super::Directives;
 use crate::error::Result;
 
-/// What `CONFIG REWRITE` writes for a Redis before 6.2 without users. That had no rules for channels.
+/// The default user that `CONFIG REWRITE` writes in Redis before 6.2 if no users are configured.
+/// Those versions had no channel rules.
 const BEFORE_CHANNELS: &str = "default on nopass ~* +@all";
 
-/// Clients need these before they have a user, whose rights have the new names.
+/// Commands that cannot be renamed. New names are part of a user's permissions, and clients need
+/// these commands before they have logged in as a user.
 const FOR_LOGINS: [&str; 2] = ["auth", "hello"];
 
 impl Directives {
-    /// The lines for the nodes. `notes` gets a warning about a password without effect.
+    /// Returns the directive lines to pass to the nodes. Adds a warning to `notes` if `requirepass`
+    /// has no effect.
     pub(super) fn for_nodes(&self, notes: &mut Vec<String>) -> Result<Vec<String>> {
         let mut values = BTreeMap::new();
         values.extend(self.config_file.as_ref().map(|it| (CONFIG_FILE, it.display().to_string())));

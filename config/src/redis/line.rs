@@ -1,13 +1,14 @@
-//! One directive with its values: a line of a file, a flag, or a variable. No message repeats a
-//! value, as that may be a password.
+//! A single directive and its values, from a line of a file, a flag or an environment variable.
+//! Error messages never echo a value, because it may be a password.
 
 use model::settings::directives::{self, Directive, Effect, Syntax};
 use protocol::resp::split_words;
 
 use crate::error::{Error, Result, meant};
 
-/// An unknown name with one of these prefixes only gets a warning, as Redis keeps adding such
-/// directives. Any other unknown name is refused: it may be a misspelt `requirepass`.
+/// Prefixes of Redis's tuning directives. An unknown name with one of these prefixes only causes a
+/// warning, because Redis keeps adding such directives. Any other unknown name is an error, since
+/// it may be a misspelled `requirepass`.
 const TUNING: &str = "active aof append array- auto-aof- bgsave bio cluster- commandlog- crash- \
     dual-channel- hash- hll- io-threads jemalloc- latency- lazyfree- lfu- list- lua- max-new- \
     min-replicas- min-slaves- oom-score-adj prefetch- rdb rdma- repl- replica- set- shutdown- slave- \
@@ -22,7 +23,7 @@ pub(super) struct Line {
     pub(super) values: Vec<String>,
     /// The file and line number, or the variable, that gave the directive. `None` for a flag.
     pub(super) place: Option<String>,
-    /// The values as `CONFIG GET` shows them, once they are checked.
+    /// The values as `CONFIG GET` shows them. Empty until the line has been checked.
     pub(super) shown: String,
 }
 
@@ -42,7 +43,8 @@ impl Line {
         })
     }
 
-    /// The directive that an argument begins: `--port`, `--port=1`, or `--port 1` as one argument.
+    /// Parses the directive that starts at a command-line argument: `--port`, `--port=1`, or
+    /// `--port 1` as a single argument.
     pub(super) fn of_flag(word: &str) -> Option<Line> {
         let word = word.strip_prefix("--")?;
         let (name, rest) = word.split_at(word.find(['=', ' ']).unwrap_or(word.len()));
@@ -66,8 +68,8 @@ impl Line {
             .ok_or_else(|| fail(&unknown(&name, "remove the line. A TOML file needs --config")))
     }
 
-    /// Checks the values, also if they have no effect or are overridden. Returns whether the line
-    /// counts.
+    /// Validates the values, even if the directive has no effect or is overridden. Returns `false`
+    /// if the line should be ignored, after adding a warning to `notes`.
     pub(super) fn check(&mut self, notes: &mut Vec<String>) -> Result<bool> {
         let syntax = self.row.map(|it| it.syntax);
         if syntax == Some(Syntax::YesNo)
@@ -127,12 +129,13 @@ impl Line {
         })
     }
 
-    /// The value of a checked directive that takes one.
+    /// Returns the first value, or an empty string if there is none.
     pub(super) fn value(&self) -> &str {
         self.values.first().map_or("", String::as_str)
     }
 
-    /// The elements of a directive that takes a list. One quoted value may hold several of them.
+    /// Iterates over the elements of a list directive. A single quoted value may contain several
+    /// elements.
     pub(super) fn words(&self) -> impl Iterator<Item = &str> {
         self.values.iter().flat_map(|value| value.split_whitespace())
     }

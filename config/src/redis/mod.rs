@@ -1,9 +1,9 @@
-//! redis-server's flags and its `redis.conf`.
+//! Support for redis-server's flags and `redis.conf`.
 //!
-//! As in Redis, `--maxmemory 1gb` and the line `maxmemory 1gb` are the same *directive*, and the
-//! last one of a name counts. This file collects them, and `line` checks each against its row in
-//! [`model::settings::directives`]. `translation` turns them into our options, and `for_nodes` into
-//! the users and the parameters of nodes.
+//! As in Redis, the flag `--maxmemory 1gb` and the line `maxmemory 1gb` are the same *directive*,
+//! and the last occurrence wins. This module collects the directives, and `line` validates each
+//! against its row in [`model::settings::directives`]. `translation` converts them to options of
+//! `store`, and `for_nodes` to the users and parameters that nodes read.
 
 mod bind;
 mod for_nodes;
@@ -23,40 +23,40 @@ use crate::error::{Error, Result};
 use crate::values::Wanted;
 use crate::{options, piped};
 
-/// How deep files may include each other.
+/// The maximum nesting depth of `include` directives.
 const MAX_DEPTH: usize = 8;
 
-/// What Redis's directives ask of a host, beyond our options.
+/// The settings from Redis directives that have no equivalent among the options of `store`.
 #[derive(Clone, Default, Debug)]
 pub struct RedisConfig {
-    /// Whether the load balancer and the server share a process. With several servers they do not,
-    /// so that each can fail on its own.
+    /// Whether the load balancer and the server share a process. With several servers, each node
+    /// has its own process so that it can fail independently.
     pub is_one_process: bool,
     /// Whether the command was called as `redis-server`.
     pub is_server: bool,
-    /// Whether `daemonize yes` moves the host's process into the background. It supervises the nodes
-    /// there as it would in the foreground.
+    /// Whether `daemonize yes` moves the host's process into the background, where it keeps
+    /// supervising the nodes as it would in the foreground.
     pub detaches: bool,
     /// The absolute path of the redis.conf.
     pub config_file: Option<PathBuf>,
     /// The text of a redis.conf that came from a pipe, for [`PIPED_CONFIG`](crate::PIPED_CONFIG).
     pub piped: Option<OsString>,
-    /// The value of `requirepass`. An empty value removes the earlier password.
+    /// The value of `requirepass`. An empty value removes the previous password.
     pub password: Option<String>,
-    /// The RDB and AOF files that Redis would use. `None` unless the directives are a whole
-    /// configuration.
+    /// The RDB and AOF files that Redis would use. `None` unless the directives are a complete
+    /// configuration, that is, they come from `redis-server` or a file.
     pub files: Option<Layout>,
     /// The directives for the nodes, as a [`RedisConf`](model::settings::RedisConf).
     pub directives: Option<String>,
     /// The loopback addresses at which Redis would serve.
     pub loopback: Vec<Wanted<IpAddr>>,
-    /// `pidfile`.
+    /// The path given by the `pidfile` directive.
     pub pidfile: Option<PathBuf>,
-    /// `logfile`.
+    /// The path given by the `logfile` directive.
     pub logfile: Option<PathBuf>,
 }
 
-/// The directives of one command.
+/// The directives collected from one command's flags, files and environment.
 #[derive(Default, Debug)]
 pub(crate) struct Directives {
     /// The directives from flags, until [`Directives::read`] has appended them to `lines`.
@@ -72,9 +72,9 @@ pub(crate) struct Directives {
     warnings: Vec<String>,
 }
 
-/// The arguments after `redis-server`, if this is such a command line. `redis-server` may be the
-/// name of the program or of its subcommand. As with Redis's container image, the name may be left
-/// out before a flag or a file.
+/// Returns the arguments after `redis-server`, or `None` if this is not a `redis-server` command
+/// line. `redis-server` may be the name of the program or of its subcommand. As with Redis's
+/// container image, the name may be omitted before a flag or a file.
 pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
     let is_server = |word: &OsString| {
         ["redis-server", "valkey-server"].iter().any(|name| Path::new(word).ends_with(name))
@@ -83,15 +83,16 @@ pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
         return Some(&words[place + 1..]);
     }
     let first = words.get(1)?.to_str()?;
-    // These two flags are more likely ours, typed before their command by mistake.
+    // `--dir` and `--log-format` are more likely options of `store` that were typed before the
+    // subcommand by mistake.
     let is_flag =
         Line::of_flag(first).is_some_and(|it| !["dir", "log-format"].contains(&&*it.name));
     (first.ends_with(".conf") || is_flag).then(|| &words[1..])
 }
 
 impl Directives {
-    /// Takes Redis's flags out of a command line. The remaining arguments of `redis-server` become
-    /// those of `store up`.
+    /// Extracts Redis's flags from a command line, and returns the remaining arguments and the
+    /// directives. A `redis-server` command line is rewritten to `store up`.
     pub(crate) fn take(words: Vec<OsString>) -> Result<(Vec<OsString>, Directives)> {
         let mut taken = Directives { is_server: arguments(&words).is_some(), ..Self::default() };
         let rest = match arguments(&words) {
@@ -114,8 +115,8 @@ impl Directives {
                 [b'-', b'-', ..] => false,
                 _ if line.name == "user" => true,
                 [b'-', letter, ..] if letter.is_ascii_alphabetic() => line.values.is_empty(),
-                // `-` and `*.conf` are never further values. Otherwise a flag without effect could
-                // hide the file, and the password in it.
+                // Never take `-` or `*.conf` as an additional value. Otherwise an ignored flag
+                // could swallow the configuration file, and with it the password.
                 word => line.values.is_empty() || word != b"-" && !word.ends_with(b".conf"),
             }) {
                 let value = value.to_str().ok_or_else(|| line.error("it is not UTF-8"))?;
@@ -126,7 +127,8 @@ impl Directives {
         Ok((left, taken))
     }
 
-    /// Reads the `files` and the variables, which `find_variable` gives with their names.
+    /// Reads the directives from `files` and the environment, then appends those from flags.
+    /// `find_variable` returns the name and value of the environment variable for a directive.
     pub(crate) fn read<'a>(
         &mut self,
         files: impl Iterator<Item = &'a Path>,
@@ -186,7 +188,8 @@ impl Directives {
         self.included(&line)?.iter().try_for_each(|it| self.read_file(it, depth + 1))
     }
 
-    /// The files of an `include`, in the order of their names. Wildcards may match none.
+    /// Returns the files that an `include` directive names, sorted by name. A wildcard may match no
+    /// files.
     fn included(&self, include: &Line) -> Result<Vec<PathBuf>> {
         let named = include.value();
         if !named.contains(['*', '?', '[']) || self.path(named).exists() {
@@ -207,12 +210,12 @@ impl Directives {
         self.lines.iter().filter(move |it| it.name == name)
     }
 
-    /// The last line with this directive, which is the one that counts.
+    /// Returns the last line with this directive, which overrides earlier ones.
     fn get(&self, name: &str) -> Option<&Line> {
         self.named(name).last()
     }
 
-    /// A directive's value, unless that is empty.
+    /// Returns a directive's value, or `None` if it is missing or empty.
     fn value(&self, name: &str) -> Option<&str> {
         self.get(name).map(Line::value).filter(|it| !it.is_empty())
     }
@@ -231,7 +234,8 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Error {
     Error(format!("{}: {error}; a redis.conf is expected there", path.display()))
 }
 
-/// Whether the file of `--config` is a redis.conf. Our TOML file may have any name, even `*.conf`.
+/// Returns whether the file given by `--config` is a redis.conf. The extension is not enough,
+/// because the TOML file may also be named `*.conf`.
 pub(crate) fn is_of_redis(path: &Path) -> bool {
     let is_toml = |bytes: &[u8]| toml::de::DeTable::parse(&String::from_utf8_lossy(bytes)).is_ok();
     path.extension().is_some_and(|extension| extension == "conf")

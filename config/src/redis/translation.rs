@@ -1,5 +1,5 @@
-//! Turns Redis's directives into our options. Where the two differ, the store never allows more
-//! access than Redis would.
+//! Translates Redis directives into options of `store`. Where the two differ, the store never
+//! allows more access than Redis would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -28,7 +28,7 @@ struct Translation<'a> {
     all: &'a Directives,
     options: &'a mut Config,
     redis: RedisConfig,
-    /// Whether the directives are a whole configuration, so that Redis's defaults count.
+    /// Whether the directives are a complete configuration, in which case Redis's defaults apply.
     is_whole: bool,
     /// The directives without effect, grouped by the reason.
     ignored: BTreeMap<&'static str, BTreeSet<&'a str>>,
@@ -38,8 +38,9 @@ struct Translation<'a> {
 }
 
 impl Directives {
-    /// Adds the translated directives to `options`, which holds the values from our own sources.
-    /// `notes` gets a message for each difference from Redis.
+    /// Adds the translated directives to `options`, which already holds the values from the flags,
+    /// environment variables and TOML file of `store`. Adds a message to `notes` for each
+    /// difference from Redis.
     pub(crate) fn translate(
         &self,
         options: &mut Config,
@@ -78,8 +79,9 @@ impl Directives {
 }
 
 impl Translation<'_> {
-    /// Sets an option from a directive. Our own sources win, except that a directive on the command
-    /// line overrides our variables and our file.
+    /// Sets an option from a directive. A value from the store's own sources takes precedence,
+    /// except that a directive on the command line overrides environment variables and the TOML
+    /// file.
     fn set(&mut self, from: &Line, option: &Definition, value: impl AsRef<OsStr>) -> Result {
         let value = option.parse(value.as_ref(), Origin::Redis).map_err(|why| from.error(&why))?;
         match self.options.values.get(option.name) {
@@ -98,7 +100,7 @@ impl Translation<'_> {
         }
     }
 
-    /// Sets an option to the file of a directive, if that names one.
+    /// Sets an option to the path given by `directive`, unless that is missing or empty.
     fn set_file(&mut self, directive: &str, option: &Definition) -> Result {
         match self.all.get(directive).filter(|it| !it.value().is_empty()) {
             Some(line) => self.set(line, option, self.all.path(line.value())),
@@ -112,7 +114,8 @@ impl Translation<'_> {
             || ClusterSettings::default().needs_login_by(RedisConf(&self.for_nodes))
     }
 
-    /// Whether our own options choose the address. Protected mode does not limit such an address.
+    /// Returns whether `--ip`, `--listen` or `--join` determines the address. Protected mode does
+    /// not restrict such an address.
     fn is_placed(&self) -> bool {
         self.options.has(IP) || self.options.has(LISTEN) || self.options.has(JOIN)
     }
@@ -123,7 +126,8 @@ impl Translation<'_> {
         }
     }
 
-    /// Translates the directives that their rows in the table describe completely.
+    /// Translates the directives that need no special handling beyond their row in the directive
+    /// table.
     fn rows(&mut self) -> Result {
         if self.is_whole {
             self.options.resets.extend(ALL.iter().filter(|it| it.follows_redis).map(|it| it.name));
@@ -139,7 +143,7 @@ impl Translation<'_> {
                 Syntax::Path => self.set_file(row.name, option)?,
                 Syntax::Bytes => self.set(line, option, format!("{}b", line.shown))?,
                 Syntax::Seconds => self.set(line, option, format!("{}s", line.shown))?,
-                // The default of a text directive means that it is not set.
+                // A text directive that has its default value is treated as unset.
                 Syntax::Text if line.value() == row.default => {}
                 _ => self.set(line, option, line.value())?,
             }
@@ -193,8 +197,9 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Whether this host joins a cluster whose key was copied into the `dir` that it names, as the
-    /// other hosts do after a restore. That directory is then meant as the data directory.
+    /// Returns whether this host joins a cluster whose key was copied directly into Redis's `dir`,
+    /// as happens on the other hosts after a restore. In that case `dir` itself is the data
+    /// directory.
     fn joins_with_key_in(&self, dir: &Path, default_data_dir: &Path) -> bool {
         let has_key = |dir: &Path| dir.join("cluster.key").exists();
         self.options.has(JOIN)
@@ -267,7 +272,7 @@ impl Translation<'_> {
                 None => self.ignore(name, "there is no tls-port"),
             }
         }
-        // On its own, `--port 0` is memcached's flag, and means any port.
+        // Without other Redis directives, `--port 0` is memcached's flag and means any free port.
         let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
         match all.get("port") {
             Some(port) if is_of_redis && port.value().parse() == Ok(0_u16) => self.close_tcp(port),
@@ -277,8 +282,8 @@ impl Translation<'_> {
         }
     }
 
-    /// Closes TCP to clients. The commands of `store` still need a TCP port. It is at 127.0.0.1,
-    /// and accepts only the cluster key.
+    /// Closes TCP to clients. The commands of `store` still need a TCP port, so one stays open on
+    /// 127.0.0.1 and accepts only the cluster key.
     fn close_tcp(&mut self, by: &Line) -> Result {
         if self.options.get(UNIX_SOCKET).is_none() {
             return Err(

@@ -1,4 +1,5 @@
-//! A command line before it is parsed: its flags, so that memcached's can be replaced by ours.
+//! Splits a command line into options and operands before clap parses it, so that memcached's flags
+//! can be replaced by options of `store`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -7,13 +8,13 @@ use clap::{Arg, Command};
 
 use super::memcached_flags;
 
-/// The words of one command of `store`.
+/// The arguments of one `store` command.
 pub(super) struct Line<'a> {
     command: &'a Command,
     /// The names of the program and of the command.
     head: Vec<OsString>,
     pub(super) parts: Vec<Part>,
-    /// `--` and what follows it.
+    /// `--` and the arguments after it.
     tail: Vec<OsString>,
 }
 
@@ -21,21 +22,22 @@ pub(super) struct Line<'a> {
 pub(super) struct Part {
     pub(super) kind: Kind,
     pub(super) value: Option<OsString>,
-    /// The words for the parser, which are those that were typed unless several flags were one word.
+    /// The arguments to pass to clap. They are the original ones, unless several short flags were
+    /// combined in one argument.
     words: Vec<OsString>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// An option of the command, by the name of its field.
+    /// An option of the command, identified by its clap id.
     Known(String),
-    /// Another option, with its dashes.
+    /// An option that the command does not have, including its dashes.
     Unknown(String),
     Operand,
 }
 
 impl Part {
-    /// The option of this field, with its value.
+    /// Creates the option `--name`, or `--name=value` if it has a value.
     pub(super) fn new(name: &str, value: Option<&OsStr>) -> Part {
         let mut word = OsString::from(format!("--{name}"));
         word.extend(value.into_iter().flat_map(|value| [OsStr::new("="), value]));
@@ -44,7 +46,7 @@ impl Part {
 }
 
 impl<'a> Line<'a> {
-    /// Reads `words`, of which the second names `command`.
+    /// Splits `words`, whose second element is the name of `command`.
     pub(super) fn read(command: &'a Command, words: Vec<OsString>) -> Self {
         let mut words = words.into_iter();
         let head = words.by_ref().take(2).collect();
@@ -64,7 +66,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    /// Reads a word such as `-dm64`.
+    /// Splits a group of short flags such as `-dm64`. `letters` excludes the dash.
     fn push_short(&mut self, letters: &[u8], words: &mut impl Iterator<Item = OsString>) {
         let [letter, rest @ ..] = letters else { return };
         let flag = format!("-{}", letter.escape_ascii());
@@ -101,7 +103,7 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// Whether the next word is the value of this flag.
+    /// Returns whether `flag` consumes the next argument as its value.
     fn takes_value(&self, flag: &str) -> bool {
         match self.find(flag) {
             Some(option) => option.get_action().takes_values() && !option.is_require_equals_set(),
@@ -113,7 +115,7 @@ impl<'a> Line<'a> {
         self.command
     }
 
-    /// The definition of an option, if the command has it.
+    /// Returns the command's non-positional argument with the given id.
     pub(super) fn option(&self, name: &str) -> Option<&'a Arg> {
         let mut options = self.command.get_arguments();
         options.find(|option| option.get_id() == name && !option.is_positional())

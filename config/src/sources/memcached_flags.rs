@@ -1,5 +1,7 @@
-//! memcached's flags on the command lines that start nodes. Each works, is said to have no effect, or
-//! is refused with its counterpart. `-m`, `-I`, `-c`, `-t`, `-s`, `-a`, `-A` and `-Y` are ours, too.
+//! Support for memcached's flags in the commands that start nodes.
+//!
+//! Each flag is translated, ignored with a note, or rejected with advice on what to use instead.
+//! `-m`, `-I`, `-c`, `-t`, `-s`, `-a`, `-A` and `-Y` are also short options of `store`.
 
 use std::ffi::{OsStr, OsString};
 use std::net::{IpAddr, SocketAddr};
@@ -7,22 +9,24 @@ use std::net::{IpAddr, SocketAddr};
 use super::line::{Kind, Line, Part};
 use crate::error::{Error, Result};
 
-/// What becomes of a flag.
+/// How a memcached flag is handled.
 #[derive(Clone, Copy)]
 enum Handling {
-    /// It is this option.
+    /// Translated to the named option.
     Is(&'static str),
-    /// It is `--evict none`.
+    /// Translated to `--evict none`.
     NoEviction,
-    /// It is an address, or `--listen`.
+    /// Translated to `--ip`, `--cip` or `--listen`, plus `--cport` if the address has a port.
     Address,
-    /// It is the default, unless `--foreground` is given.
+    /// Dropped, because nodes run in the background by default. Rejected if the node runs in the
+    /// foreground.
     Background,
-    /// With this value it is the default. Others are refused for this reason.
+    /// Accepted only with the given value, which is the default. Other values are rejected with the
+    /// given reason.
     Only(&'static str, &'static str),
-    /// It has no effect, for this reason.
+    /// Ignored with a note that gives this reason.
     Needless(&'static str),
-    /// It is refused, because the node would not do what the flag promises. This is the advice.
+    /// Rejected with this advice, because the node would not do what the flag promises.
     Refused(&'static str),
 }
 
@@ -31,7 +35,8 @@ use Handling::{Address, Background, Is, Needless, NoEviction, Only, Refused};
 const NO_SLABS: Handling = Needless("there are no slabs");
 const BY_USERS: Handling = Refused("give users fewer permissions, by their lines in --auth-file");
 
-/// The letter, the long name, whether it takes a value, and what becomes of it.
+/// memcached's flags: the short name, the long name, whether the flag takes a value, and its
+/// handling.
 const FLAGS: [(char, &str, bool, Handling); 26] = [
     ('p', "port", true, Is("cport")),
     ('c', "conn-limit", true, Is("max-connections")),
@@ -87,7 +92,7 @@ fn find(flag: &str) -> Option<(bool, Handling)> {
     found.map(|(_, _, takes_value, handling)| (*takes_value, *handling))
 }
 
-/// Whether memcached has this flag, such as `-p` or `--port`, and `store` has not.
+/// Returns whether `flag`, such as `-p` or `--port`, is in the table of memcached's flags.
 pub(super) fn has(flag: &str) -> bool {
     find(flag).is_some()
 }
@@ -96,7 +101,7 @@ pub(super) fn takes_value(flag: &str) -> bool {
     find(flag).is_some_and(|(takes_value, _)| takes_value)
 }
 
-/// Refuses `store -p 11211`, where the command is missing.
+/// Rejects a command line such as `store -p 11211`, which has memcached's flags but no command.
 pub(super) fn refuse_without_command(words: &[OsString]) -> Result {
     let first = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let flag = first.get(..2).unwrap_or_default();
@@ -108,7 +113,8 @@ pub(super) fn refuse_without_command(words: &[OsString]) -> Result {
     }
 }
 
-/// Replaces memcached's flags by our options. Returns notes about those that have no effect.
+/// Replaces memcached's flags with options of `store`. Returns a note for each flag that has no
+/// effect.
 pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     let is_in_foreground = line.has("foreground") || line.command().get_name() == "run";
@@ -128,7 +134,7 @@ pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
         let value = part.value.unwrap_or_default().to_string_lossy().into_owned();
         let options = match handling {
             Is(name) => vec![(name, value)],
-            // A load balancer has no items.
+            // A load balancer stores no items, so it has no `--evict`.
             NoEviction if line.option("evict").is_none() => vec![],
             NoEviction => vec![("evict", "none".to_owned())],
             Address => address(&value, line.option("ip").is_some()).map_err(refuse)?,
@@ -153,7 +159,8 @@ pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
     Ok(notes)
 }
 
-/// The options for memcached's `-l`. One address is also where others reach the node.
+/// Translates the value of memcached's `-l` into options. A specific address is also used as the
+/// address where others reach the node.
 fn address(
     text: &str,
     has_ip: bool,

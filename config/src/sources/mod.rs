@@ -30,20 +30,20 @@ use crate::record::Record;
 use crate::redis::{self, Directives, RedisConfig};
 use crate::values::{self, LB_SERVER_PORT};
 
-/// The configuration that a command is given for the nodes that it starts.
+/// The configuration for the nodes that a command starts.
 #[derive(Clone, Default, Debug)]
 pub struct HostConfig {
     /// The options of `store`, including those translated from Redis directives.
     pub options: Config,
-    /// What the Redis directives ask for beyond those options.
+    /// The Redis directives that have no equivalent option.
     pub redis: RedisConfig,
 }
 
 /// A parsed command line of `store`.
 #[derive(Debug)]
 pub struct Parsed {
-    /// The parsed command and its arguments. The error reports a wrong flag, or holds the help
-    /// text.
+    /// The parsed command and its arguments. The error either reports an invalid flag or holds the
+    /// help text.
     pub matches: std::result::Result<ArgMatches, clap::Error>,
     /// The configuration for the nodes. Empty unless the command starts nodes.
     pub host: HostConfig,
@@ -51,12 +51,13 @@ pub struct Parsed {
     pub notes: Vec<String>,
 }
 
-/// The arguments, if this is a command line of `redis-server`.
+/// Returns the arguments after `redis-server`, or `None` if this is not a `redis-server` command
+/// line.
 pub fn of_redis_server(words: &[OsString]) -> Option<&[OsString]> {
     redis::arguments(words)
 }
 
-/// Whether this is a command line of `store up` or `store redis-server`.
+/// Returns whether the command line runs `store up` or `store redis-server`.
 pub fn is_up(words: &[OsString]) -> bool {
     words.get(1).is_some_and(|word| word == "up") || of_redis_server(words).is_some()
 }
@@ -127,7 +128,7 @@ impl Sources<'_> {
         Ok(HostConfig { options, redis })
     }
 
-    /// The value of a flag or an operand that was typed.
+    /// Returns the raw value of a flag or operand, but only if it was given on the command line.
     fn typed(&self, id: &str) -> Option<&OsStr> {
         let raw = self.flags.try_get_raw(id).ok()??.next_back();
         raw.filter(|_| self.flags.value_source(id) == Some(ValueSource::CommandLine))
@@ -153,8 +154,8 @@ impl Sources<'_> {
         Ok(options)
     }
 
-    /// The configuration file that `--config` names. `None` if `store run` uses that flag for the
-    /// cluster's config.json instead.
+    /// Returns the configuration file that `--config` names, or `None` if `store run` uses that
+    /// flag for the cluster's config.json instead.
     fn named_file(&self) -> Option<&Path> {
         let path = Path::new(self.typed("config")?);
         let follows_all_paths = || {
@@ -175,8 +176,8 @@ impl Sources<'_> {
                 options.values.extend(source(option)?.map(|value| (option.name, value)));
             }
         }
-        // A command ignores options that it does not take, except `memory-only`: ignoring that one
-        // would put secrets on a disk.
+        // A command ignores options that it does not take, except `memory-only`: ignoring it could
+        // write secrets to disk.
         if !self.starter.takes(&MEMORY_ONLY)
             && source(&MEMORY_ONLY)?.is_some_and(|it| it.as_a() == Some(&true))
         {
@@ -187,7 +188,8 @@ impl Sources<'_> {
         Ok(())
     }
 
-    /// Whether this command takes the option only as a flag, not from a variable or a file.
+    /// Returns whether this command takes the option only as a flag, and not from an environment
+    /// variable or a file.
     fn needs_flag(&self, option: &Definition) -> bool {
         option.is_hidden
             || match self.starter {

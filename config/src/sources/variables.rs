@@ -1,4 +1,4 @@
-//! The variables that set options: `STORE_MAX_CONNECTIONS` for `--max-connections`.
+//! Environment variables that set options, such as `STORE_MAX_CONNECTIONS` for `--max-connections`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -9,7 +9,8 @@ use crate::options::{ALL, CIP, IP, SIP};
 
 const PREFIX: &str = "STORE_";
 
-/// The variables of a process that begin with `STORE_`. An empty one counts as not set.
+/// The environment variables whose names begin with `STORE_`. An empty variable is treated as
+/// unset.
 #[derive(Default, Debug)]
 pub struct Variables(BTreeMap<String, OsString>);
 
@@ -18,7 +19,7 @@ fn in_capitals(option: &str) -> String {
 }
 
 impl Variables {
-    /// Picks them from `all` variables.
+    /// Collects the non-empty `STORE_*` variables from `all`.
     pub fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let named =
             all.into_iter().filter_map(|(name, text)| Some((name.into_string().ok()?, text)));
@@ -27,7 +28,7 @@ impl Variables {
         )
     }
 
-    /// The name and the text of the variable for an option.
+    /// Returns the name and value of the variable that corresponds to `option`, if it is set.
     pub fn find(&self, option: &str) -> Option<(&str, &OsStr)> {
         let found = self.0.get_key_value(&format!("{PREFIX}{}", in_capitals(option)));
         found.map(|(name, text)| (name.as_str(), text.as_os_str()))
@@ -42,8 +43,9 @@ impl Variables {
             .map_err(|why| Error(format!("{variable}: {why}")))
     }
 
-    /// Warnings about variables that almost name an option. Others may be meant for other programs:
-    /// Kubernetes, for one, sets `STORE_PORT` for a service named `store`.
+    /// Returns warnings for variables that look like misspelled options. Other unknown variables
+    /// may be meant for other programs: Kubernetes, for example, sets `STORE_PORT` for a service
+    /// named `store`.
     pub(super) fn misspelt(&self) -> Vec<String> {
         let options = ALL.iter().filter(|it| !it.is_hidden).map(|it| it.name).chain(["config"]);
         let known = Vec::from_iter(options.filter(|name| name.len() > 5).map(in_capitals));

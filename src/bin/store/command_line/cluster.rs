@@ -1,4 +1,4 @@
-//! The commands for a running cluster, and the options that choose it.
+//! Arguments of the commands that operate on a running cluster.
 
 use std::ffi::OsStr;
 use std::io::{IsTerminal, stdin, stdout};
@@ -15,18 +15,18 @@ use config::values;
 
 use super::ClusterArgs;
 
-/// `store status`.
+/// Arguments of `store status`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store status\n  store status --watch\n  \
     store status --json --lb 192.168.1.10")]
 pub(crate) struct StatusArgs {
-    /// Whom to ask.
+    /// The cluster to query.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Show the cluster live, with rates, until q or Ctrl-C
+    /// Show a live view with rates, until you press q or Ctrl-C
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Show all columns, with addresses and log indexes
+    /// Show all columns, including addresses and log indexes
     #[arg(long, conflicts_with = "json")]
     pub(crate) wide: bool,
     /// Print JSON
@@ -35,7 +35,8 @@ pub(crate) struct StatusArgs {
 }
 
 impl StatusArgs {
-    /// Whether the command draws on a terminal, which it has to leave as it was.
+    /// Returns whether the command draws a live view on the terminal, which it must restore before
+    /// it exits.
     pub(crate) fn draws(&self) -> bool {
         let is_plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         let is_at_terminal = stdin().is_terminal() && stdout().is_terminal();
@@ -43,14 +44,14 @@ impl StatusArgs {
     }
 }
 
-/// `store doctor`.
+/// Arguments of `store doctor`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store doctor\n  \
     store doctor --lb 192.168.1.10     before you add a server here\n\n\
     It changes nothing. For a second, it writes a small file to measure the disk.\n\
     Exit codes: 0 no problem, 1 a problem. Hints do not count.")]
 pub(crate) struct DoctorArgs {
-    /// Whom to ask.
+    /// The cluster to check.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Print JSON
@@ -58,7 +59,7 @@ pub(crate) struct DoctorArgs {
     pub(crate) json: bool,
 }
 
-/// `store removesrv`.
+/// Arguments of `store removesrv`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store removesrv srv-3\n  \
@@ -68,15 +69,15 @@ pub(crate) struct DoctorArgs {
 pub(crate) struct RemoveArgs {
     /// Name of the server, or its id, e.g. `#3`
     pub(crate) server: String,
-    /// Remove it even if fewer than two voters, or no majority of them, would remain
+    /// Remove the server even if fewer than two voters, or no majority of them, would remain
     #[arg(long)]
     pub(crate) force: bool,
-    /// The cluster.
+    /// The cluster to remove the server from.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// `store removelb`.
+/// Arguments of `store removelb`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store removelb lb-2\n\n\
@@ -84,42 +85,42 @@ pub(crate) struct RemoveArgs {
 pub(crate) struct RemoveLbArgs {
     /// Name of the load balancer
     pub(crate) name: String,
-    /// The cluster.
+    /// The cluster to remove the load balancer from.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// `store transfer`.
+/// Arguments of `store transfer`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store transfer\n  store transfer srv-2")]
 pub(crate) struct TransferArgs {
-    /// The next leader, by name or id [default: the most up-to-date voter]
+    /// Name or id of the new leader [default: the most up-to-date voter]
     pub(crate) server: Option<String>,
-    /// The cluster.
+    /// The cluster whose leader changes.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// `store switchover`.
+/// Arguments of `store switchover`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store switchover srv-4 srv-5 srv-6\n\n\
     The named servers become the voters, and all others standbys. Clients go on, and no write is\n\
     lost. Once it has begun, the leader finishes it. To go back, name the former voters.")]
 pub(crate) struct SwitchoverArgs {
-    /// All servers that shall vote, by name or id
+    /// Names or ids of all servers that should be voters
     pub(crate) servers: Vec<String>,
-    /// Do it even if only one of three or more servers would vote
+    /// Proceed even if only one of three or more servers would be a voter
     #[arg(long)]
     pub(crate) force: bool,
-    /// Give up after this time
+    /// Maximum time to wait for the switchover
     #[arg(long, default_value = "60s", value_parser = values::period, value_name = "TIME")]
     pub(crate) timeout: Duration,
-    /// The cluster.
+    /// The cluster whose voters change.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// `store migrate`.
+/// Arguments of `store migrate`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  \
     store migrate --from 10.0.0.5\n\n\
@@ -139,70 +140,75 @@ pub(crate) struct SwitchoverArgs {
     store migrate --from dump.rdb\n\n\
     This loads a snapshot of Redis or Valkey. An AOF or an appendonlydir works as well.")]
 pub(crate) struct MigrateArgs {
-    /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, an RDB file, or an AOF
+    /// Source of the keys: a memcached server, a Redis server as `redis://HOST[:PORT][/DB]`, an RDB
+    /// file, or an AOF
     #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
     #[arg(required_unless_present = "repair")]
     pub(crate) from: Option<Source>,
-    /// Log in at the source as the first user in FILE, a line `name:password`
+    /// Log in to the source with the first `name:password` line in FILE
     #[arg(long, value_name = "FILE")]
     pub(crate) from_login: Option<PathBuf>,
-    /// Use TLS with the source. FILE has the authorities that sign its certificate (PEM)
+    /// Connect to the source with TLS, trusting the certificate authorities in FILE (PEM)
     #[arg(long, value_name = "FILE")]
     pub(crate) from_tls_ca: Option<PathBuf>,
-    /// Name in the source's certificate [default: the host of --from]
+    /// Name to expect in the source's certificate [default: the host of --from]
     #[arg(long, value_name = "NAME", requires = "from_tls_ca")]
     pub(crate) from_tls_name: Option<String>,
-    /// FILE has the certificate that the source asks for, and its key (PEM)
+    /// Client certificate and private key to present to the source (PEM)
     #[arg(long, value_name = "FILE", requires = "from_tls_ca")]
     pub(crate) from_tls_identity: Option<PathBuf>,
-    /// Copy only the keys in FILE, one per line, e.g. if the memcached cannot list its keys
+    /// Copy only the keys in FILE, one per line, e.g. if memcached cannot list its keys
     #[arg(long, value_name = "FILE")]
     pub(crate) keys_from: Option<PathBuf>,
     /// Do not replace keys that the cluster already has
     #[arg(long)]
     pub(crate) keep: bool,
-    /// What to do about keys that the cluster has, and the Redis or the file lacks [default: report]
+    /// What to do with keys that exist in the cluster but not in the source Redis or file [default:
+    /// report]
     #[arg(long, value_name = "WHAT", conflicts_with_all = ["keep", "shard", "follow"])]
     pub(crate) extra_keys: Option<redis::ExtraKeys>,
-    /// Follow the writes of the Redis as its replica, until you press Enter to switch
+    /// Replicate writes from the source Redis until you press Enter to switch over
     #[arg(long, conflicts_with_all = ["keep", "shard"])]
     pub(crate) follow: bool,
-    /// Compare values for at most this time before the switch [default: compare all]
+    /// Maximum time to spend comparing values before the switch [default: compare all]
     #[arg(long, value_name = "TIME", requires = "follow", value_parser = client::values::duration)]
     pub(crate) compare_for: Option<Duration>,
-    /// For an AOF or --follow: the Redis has renamed a command, as by this directive. Can be repeated
+    /// With an AOF or --follow: declare a command that the source has renamed with rename-command;
+    /// may be repeated
     #[arg(long, num_args = 2, value_names = ["COMMAND", "NAME"], conflicts_with = "repair")]
     pub(crate) rename_command: Vec<String>,
-    /// Copy nothing, and say which commands and keys of the Redis would not work
+    /// Report which of the source Redis's commands and keys would not work, without copying
+    /// anything
     #[arg(long)]
     pub(crate) check: bool,
-    /// Accept a node of a Redis Cluster, which has only a part of the keys
+    /// Allow the source to be one node of a Redis Cluster, which holds only some of the keys
     #[arg(long)]
     pub(crate) shard: bool,
-    /// Copy nothing, and let keys expire again after --follow was killed
+    /// Re-enable key expiry after a --follow run was killed, without copying anything
     #[arg(long, conflicts_with_all = ["from", "keep", "extra_keys", "follow", "check"])]
     #[arg(conflicts_with_all = ["shard", "serve", "keys_from", "from_login", "from_tls_ca"])]
     pub(crate) repair: bool,
-    /// Serve the clients of the memcached here, and switch them to the cluster when you press Enter
+    /// Proxy memcached's clients at this address, and switch them to the cluster when you press
+    /// Enter
     #[arg(long, value_name = "IP:PORT", value_parser = values::listen_at)]
     #[arg(conflicts_with_all = ["keys_from", "keep"])]
     pub(crate) serve: Option<SocketAddr>,
-    /// The cluster that gets the keys.
+    /// The destination cluster.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
 impl MigrateArgs {
-    /// The command and its new name in each `--rename-command`.
+    /// Iterates over the `[command, new name]` pairs given by `--rename-command`.
     pub(crate) fn renames(&self) -> impl Iterator<Item = &[String; 2]> {
         self.rename_command.as_chunks().0.iter()
     }
 }
 
-/// Where a memcached listens.
+/// memcached's default port.
 const MEMCACHED_PORT: u16 = 11211;
 
-/// Where the keys come from.
+/// The source of a migration.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
     Memcached(Memcached),
@@ -210,7 +216,7 @@ pub(crate) enum Source {
     File(PathBuf),
 }
 
-/// A memcached.
+/// A memcached server to migrate from.
 #[derive(Clone, Debug)]
 pub(crate) struct Memcached {
     pub(crate) addresses: Vec<SocketAddr>,
@@ -218,7 +224,7 @@ pub(crate) struct Memcached {
     pub(crate) typed: String,
 }
 
-/// Parses a [`Source`]. Its errors do not repeat the value, which may have a password.
+/// A clap parser for [`Source`]. Its errors do not echo the value, which may contain a password.
 #[derive(Clone)]
 struct SourceParser;
 
@@ -252,9 +258,9 @@ impl TypedValueParser for SourceParser {
     }
 }
 
-// The commands for the settings and the users of a cluster.
+// Commands that manage a cluster's settings and users.
 
-/// `store config`.
+/// Arguments of `store config`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store config                          every setting, and where its value comes from\n  \
@@ -269,24 +275,24 @@ impl TypedValueParser for SourceParser {
     A value that is set here comes before the options of nodes. Otherwise, the cluster adopts an\n\
     option once a majority of its voters run with it.")]
 pub(crate) struct SettingsArgs {
-    /// What to do
+    /// Action to perform
     #[arg(value_enum, default_value = "get", ignore_case = true)]
     pub(crate) action: ConfigAction,
-    /// The setting [default: all, for get]
+    /// Name of the setting [default: all, for get]
     #[arg(required_if_eq_any = [("action", "set"), ("action", "unset")])]
     pub(crate) name: Option<String>,
-    /// Its new value
+    /// New value, for set
     #[arg(required_if_eq("action", "set"))]
     pub(crate) value: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which cluster.
+    /// The cluster whose settings are shown or changed.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// What `store config` does.
+/// The action of `store config`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ConfigAction {
     Get,
@@ -294,7 +300,7 @@ pub(crate) enum ConfigAction {
     Unset,
 }
 
-/// `store user`.
+/// Arguments of `store user`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store user add alice                     asks for the password\n  \
@@ -308,41 +314,41 @@ pub(crate) enum ConfigAction {
     From the first user on, all clients must log in. The cluster stores salted hashes of the\n\
     passwords. A user of this command takes the place of one with that name in an --auth-file.")]
 pub(crate) struct UserArgs {
-    /// What to do
+    /// Action to perform
     #[arg(value_enum, default_value = "list", ignore_case = true)]
     pub(crate) action: UserAction,
-    /// The user
+    /// Name of the user
     #[arg(required_if_eq_any = [
         ("action", "add"), ("action", "set"), ("action", "passwd"), ("action", "remove"),
     ])]
     pub(crate) name: Option<String>,
-    /// The user may only use keys that begin with this text, which is no pattern; empty: all keys
+    /// Restrict the user to keys with this literal prefix (not a pattern); empty: all keys
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// The user may not write
+    /// Deny the user write access
     #[arg(long)]
     pub(crate) read_only: bool,
-    /// The user may write, as a new one does by default
+    /// Give the user write access, which is the default for new users
     #[arg(long, conflicts_with = "read_only")]
     pub(crate) read_write: bool,
-    /// With passwd: the present password works beside the new one
+    /// With passwd: keep accepting the current password alongside the new one
     #[arg(long)]
     pub(crate) keep_old: bool,
-    /// With passwd: set no password, and end the one that --keep-old has kept
+    /// With passwd: revoke the password kept by --keep-old, without setting a new one
     #[arg(long, conflicts_with_all = ["keep_old", "password_file"])]
     pub(crate) drop_old: bool,
-    /// The password is the first line of FILE [default: ask for it, or read standard input]
+    /// Read the password from the first line of FILE [default: ask for it, or read standard input]
     #[arg(long, value_hint = ValueHint::FilePath, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// Print the list as JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which cluster.
+    /// The cluster whose users are shown or changed.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// What `store user` does.
+/// The action of `store user`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UserAction {
     List,
@@ -352,9 +358,9 @@ pub(crate) enum UserAction {
     Remove,
 }
 
-// The command for several clusters behind twemproxy.
+// The command for several clusters behind a sharding proxy.
 
-/// `store rebalance`.
+/// Arguments of `store rebalance`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  \
     store rebalance nutcracker.yml --dry-run\n  \
@@ -363,24 +369,25 @@ pub(crate) enum UserAction {
     and then deletes the original. Stop the proxies first, and start them with FILE afterwards.\n\
     After an interruption, run it again. Run only one at a time.")]
 pub(crate) struct RebalanceArgs {
-    /// The configuration of Envoy or twemproxy, with the clusters as they shall be
+    /// Envoy or twemproxy configuration that describes the new set of clusters
     pub(crate) file: PathBuf,
-    /// Use only this ring of Envoy, or pool of twemproxy [default: all, which must agree on the owners]
+    /// Use only this Envoy ring or twemproxy pool [default: all, which must agree on the owners]
     #[arg(long, value_name = "NAME")]
     pub(crate) pool: Option<String>,
-    /// Also move all keys out of this cluster, which FILE no longer has; may be repeated
+    /// Also move all keys out of this cluster, which is no longer listed in FILE; may be repeated
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) drain: Vec<String>,
-    /// Which value stays if the owner has another one for the same key [default: both, and fail]
+    /// Which value to keep if the owning cluster has a different value for a misplaced key
+    /// [default: both, and fail]
     #[arg(long, value_name = "WHICH")]
     pub(crate) prefer: Option<Preferred>,
-    /// Count what would be moved, and change nothing
+    /// Count the keys that would be moved, without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// The login and the TLS for all clusters.
+    /// The login and TLS options, shared by all clusters.
     #[command(flatten)]
     pub(crate) access: AccessArgs,
 }

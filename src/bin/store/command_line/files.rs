@@ -1,4 +1,4 @@
-//! The commands for servers' files and for backups.
+//! Arguments of the commands that work with server files and backups.
 
 use std::path::PathBuf;
 
@@ -11,30 +11,30 @@ use tools::backup::restore::Until;
 
 use super::{AddressArgs, ClusterArgs, DataDirArgs};
 
-/// `store log`.
+/// Arguments of `store log`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store log srv-1\n  \
     store log store-data/srv-1 --from 10 --to 20 --all\n  \
     store log store-data/srv-1 --follow --json")]
 pub(crate) struct LogArgs {
-    /// The server's name, or its directory, e.g. store-data/srv-1 (of `store run`: LOG-FILE.server)
+    /// Name or directory of the server, e.g. store-data/srv-1 (for `store run`: LOG-FILE.server)
     pub(crate) server: PathBuf,
-    /// Where a server of that name is.
+    /// The data directory in which a server name is looked up.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-    /// Also print entries without data: no-ops and memberships
+    /// Also print entries without data, such as no-ops and membership changes
     #[arg(long)]
     pub(crate) all: bool,
-    /// First index
+    /// Index of the first entry to print
     #[arg(long, value_name = "INDEX")]
     pub(crate) from: Option<u64>,
-    /// Last index
+    /// Index of the last entry to print
     #[arg(long, value_name = "INDEX")]
     pub(crate) to: Option<u64>,
     /// Keep printing new entries, until Ctrl-C or until the server stops
     #[arg(long)]
     pub(crate) follow: bool,
-    /// Also print the last entries that are not known to be committed
+    /// Also print entries at the end of the log that are not known to be committed
     #[arg(long, conflicts_with = "follow")]
     pub(crate) uncommitted: bool,
     /// Print one JSON object for each entry
@@ -42,23 +42,23 @@ pub(crate) struct LogArgs {
     pub(crate) json: bool,
 }
 
-/// `store keystore`.
+/// Arguments of `store keystore`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store keystore srv-1\n  \
     store keystore store-data/srv-1 --from user: --to user:zzz --json")]
 pub(crate) struct KeystoreArgs {
-    /// The server's name, or its directory, e.g. store-data/srv-1 (of `store run`: LOG-FILE.server)
+    /// Name or directory of the server, e.g. store-data/srv-1 (for `store run`: LOG-FILE.server)
     pub(crate) server: PathBuf,
-    /// Where a server of that name is.
+    /// The data directory in which a server name is looked up.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-    /// First key
+    /// First key to print
     #[arg(long, value_name = "KEY")]
     pub(crate) from: Option<String>,
-    /// Last key
+    /// Last key to print
     #[arg(long, value_name = "KEY")]
     pub(crate) to: Option<String>,
-    /// Also apply the last log entries that are not known to be committed
+    /// Also apply entries at the end of the log that are not known to be committed
     #[arg(long)]
     pub(crate) uncommitted: bool,
     /// Print one JSON object for each key
@@ -66,7 +66,7 @@ pub(crate) struct KeystoreArgs {
     pub(crate) json: bool,
 }
 
-/// `store verify`.
+/// Arguments of `store verify`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store verify store-data            every server in it\n  \
     store verify store-data/srv-1\n  store verify monday.backup\n  \
@@ -74,10 +74,11 @@ pub(crate) struct KeystoreArgs {
     Exit codes: 0 all is intact, 1 something is damaged, missing or unreadable.\n\
     It also works while the servers run.")]
 pub(crate) struct VerifyArgs {
-    /// Servers' names or directories, data directories, backups, and places with scheduled ones
+    /// What to verify: server names or directories, data directories, backup files, or locations of
+    /// scheduled backups
     #[arg(required = true)]
     pub(crate) paths: Vec<PathBuf>,
-    /// Where servers of these names are.
+    /// The data directory in which server names are looked up.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
     /// Print JSON
@@ -85,7 +86,7 @@ pub(crate) struct VerifyArgs {
     pub(crate) json: bool,
 }
 
-/// `store backup`.
+/// Arguments of `store backup`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  store backup monday.backup\n  \
     store backup monday.backup --name srv-2 --lb 192.168.1.10\n  \
@@ -96,26 +97,26 @@ pub(crate) struct VerifyArgs {
     The backup is a consistent snapshot. It has all writes that were acknowledged before the command\n\
     started. Check it with `store verify FILE`, use it with `store restore FILE`.")]
 pub(crate) struct BackupArgs {
-    /// The file to write; `-`: standard output
+    /// File to write, or `-` for standard output
     pub(crate) file: PathBuf,
-    /// Whom to ask.
+    /// The cluster to back up.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Server to take the backup from [default: the most up-to-date follower]
     #[arg(long, value_parser = values::node_name)]
     pub(crate) name: Option<String>,
-    /// Server to take the backup from, by its name or directory (running or not), or its address for servers.
-    /// With --rdb, also a backup
+    /// Take the backup directly from this server, given by its name, its directory (running or
+    /// not), or its address for other nodes. With --rdb, this may also be a backup file to convert
     #[arg(long, value_name = "DIR|HOST:PORT", conflicts_with = "name")]
     pub(crate) from: Option<String>,
-    /// With --from and a stopped server: also apply the last log entries that are not known to be
-    /// committed
+    /// With --from and a stopped server: also apply entries at the end of the log that are not
+    /// known to be committed
     #[arg(long, requires = "from")]
     pub(crate) uncommitted: bool,
-    /// The cluster key [default: cluster.key in the data directory]
+    /// File with the cluster key [default: cluster.key in the data directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Write an RDB file for redis, redis-6, redis-7.0, redis-8.8 or valkey instead
+    /// Write an RDB file instead, in the format of redis, redis-6, redis-7.0, redis-8.8 or valkey
     #[arg(long, value_name = "FORMAT")]
     pub(crate) rdb: Option<Format>,
     /// Overwrite an existing file
@@ -123,7 +124,7 @@ pub(crate) struct BackupArgs {
     pub(crate) force: bool,
 }
 
-/// `store restore`.
+/// Arguments of `store restore`.
 #[derive(Args, Debug)]
 #[command(mut_arg("dir", |argument| argument.help(
     "Data directory to make; it may exist if it is empty or has only a cluster.key [default: store-data]"
@@ -144,57 +145,59 @@ pub(crate) struct BackupArgs {
     Exit code 0 means that the new cluster has the state that was asked for.")]
 #[command(group = ArgGroup::new("entries").args(["log", "from"]).multiple(true))]
 pub(crate) struct RestoreArgs {
-    /// The backup; `-`: standard input. Without one, --log must reach back to the first entry
+    /// Backup file, or `-` for standard input. Without a backup, --log must reach back to the first
+    /// entry
     #[arg(required_unless_present_any = ["log", "from"])]
     pub(crate) file: Option<PathBuf>,
-    /// Use the scheduled backups in this directory, or at s3://BUCKET/PREFIX (--backup-to)
+    /// Restore from the scheduled backups in this directory or at s3://BUCKET/PREFIX (see
+    /// --backup-to)
     #[arg(long, value_name = "PLACE", conflicts_with = "file", value_parser = values::LocationParser)]
     pub(crate) from: Option<Location>,
-    /// With --from: whose backups to use, if several clusters have some there; the beginning of its
-    /// id is enough
+    /// With --from: id of the cluster to restore, if the location has backups of several clusters.
+    /// A prefix of the id is enough
     #[arg(long, value_name = "ID", requires = "from", conflicts_with = "file")]
     pub(crate) cluster: Option<String>,
-    /// The directory to make.
+    /// The data directory to create.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-    /// Replace the data of the stopped `store redis-server` in --dir, and set them aside in
-    /// replaced-N. FILE is Redis's snapshot or AOF, such a replaced-N, a server's directory or
-    /// keystore-file, or /dev/null for no data
+    /// Replace the data of the stopped `store redis-server` in --dir, and move the old data to
+    /// replaced-N. FILE may be a Redis snapshot or AOF, an earlier replaced-N, a server's directory
+    /// or keystore-file, or /dev/null for no data
     #[arg(long, requires = "file", conflicts_with_all = ["entries", "keep_ttl", "bump_revision", "name"])]
     pub(crate) replace: bool,
-    /// Give keys the time to live that they had left at the backup. Without this, they expire when
-    /// they would have
+    /// Give keys the TTL that they had left when the backup was taken. By default, they keep their
+    /// original expiry times
     #[arg(long)]
     pub(crate) keep_ttl: bool,
-    /// Leave out exactly so many revisions, more than the old cluster has used since the backup.
-    /// Without this, the clock chooses revisions that no watcher has seen
+    /// Skip exactly N revisions, which must be more than the old cluster has used since the backup.
+    /// By default, the clock is used to choose revisions that no watcher has seen
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000), value_name = "N")]
     pub(crate) bump_revision: Option<u64>,
     /// Name of the server and of its directory
     #[arg(long, default_value = "srv-1", value_parser = values::node_name)]
     pub(crate) name: String,
-    /// Where the server will listen.
+    /// The addresses that the restored server will listen on.
     #[command(flatten)]
     pub(crate) place: AddressArgs,
     /// Also apply the log entries in this server's directory
     #[arg(long, value_name = "DIR")]
     pub(crate) log: Option<PathBuf>,
-    /// With --log: also apply the last entries that are not known to be committed
+    /// With --log: also apply entries at the end of the log that are not known to be committed
     #[arg(long, requires = "log")]
     pub(crate) uncommitted: bool,
     /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
     #[arg(long, requires = "entries", value_parser = time::until, value_name = "WHEN")]
     pub(crate) until: Option<Until>,
-    /// If files are damaged or missing, or end before --until, restore the latest state before that.
-    /// Without this, the restore fails
+    /// If files are damaged or missing, or end before --until, restore the latest state available
+    /// before that point instead of failing
     #[arg(long, requires = "entries")]
     pub(crate) allow_older: bool,
-    /// Apply --log although its server belongs to another cluster than the backup
+    /// Apply --log even if its server belongs to a different cluster than the backup
     #[arg(long, requires = "log")]
     pub(crate) allow_other_log: bool,
 }
 
-/// `store recover`.
+/// Arguments of `store recover`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store recover store-data/srv-2\n\n\
     Use this only if a majority of the servers is lost for ever. The surviving server becomes a new\n\
@@ -208,7 +211,7 @@ pub(crate) struct RecoverArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) i_understand_data_may_be_lost: bool,
-    /// Leave the server as it is, and recover a copy with its own id and key, which affects nobody
+    /// Recover a copy with its own id and key, leaving the server and its cluster untouched
     #[arg(long)]
     pub(crate) rehearse: bool,
     /// With --rehearse: the new data directory for the copy

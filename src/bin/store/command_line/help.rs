@@ -1,5 +1,5 @@
-//! The two pages of help that do not follow from the definitions alone: the commands in their groups, and
-//! `store redis-server`, which is a form of `store up`.
+//! The two help pages that clap cannot derive from the definitions: the grouped list of commands,
+//! and the page for `store redis-server`, which is a form of `store up`.
 
 use clap::{Arg, Command};
 
@@ -28,7 +28,8 @@ const GROUPS: [(&str, &[&str]); 5] = [
 
 const REDIS_SERVER: &str = "Run in Redis's place, with its redis.conf, its flags and its files";
 
-/// The options of `store up` that its page shows, each with what it means there.
+/// The options of `store up` that the `store redis-server` page lists, with the help text to show
+/// there.
 const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
     ("redis_conf", "A configuration file of Redis or Valkey, or - for standard input"),
     ("memory-only", "Write no file, and lose all data at a stop: for caches, CI and secrets"),
@@ -53,7 +54,7 @@ Examples:
 
 It also takes the options of `store up --help`. docs/reference/directives.md lists all directives.";
 
-/// The `program`, with these pages.
+/// Adds the grouped command list and the `redis-server` page to `program`.
 pub(crate) fn with_pages(program: Command) -> Command {
     let page = redis_server(&program);
     let program = program.subcommand(page);

@@ -51,15 +51,14 @@ pub(crate) use nodes::*;
         RestartPreventExitStatus=4)."
 )]
 pub(crate) struct Cli {
-    /// The command.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// The commands.
+/// The subcommands of `store`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Run a whole cluster on this machine: a load balancer and servers
+    /// Run a complete cluster on this machine: a load balancer and servers
     Up(UpArgs),
     /// Add a load balancer as a background process
     Addlb(AddLbArgs),
@@ -69,76 +68,76 @@ pub(crate) enum Command {
     Run(RunArgs),
     /// Show the cluster: its leader, and the state and load of each server
     Status(StatusArgs),
-    /// Check this machine, the data directory and the cluster, and say what to do
+    /// Check this machine, the data directory and the cluster, and suggest fixes
     Doctor(DoctorArgs),
-    /// Start stopped nodes as they ran before
+    /// Start stopped nodes with their previous options
     Start(StartArgs),
-    /// Restart nodes one at a time, while the cluster serves
+    /// Restart nodes one at a time, while the cluster keeps serving
     Restart(RestartArgs),
     /// Show or change the cluster's settings
     Config(SettingsArgs),
     /// List, add or remove the cluster's users, or change a password
     User(UserArgs),
-    /// Stop one node gracefully; its data stays
+    /// Stop one node gracefully, keeping its data
     Stop(StopArgs),
-    /// Stop every node of a data directory gracefully; the data stays
+    /// Stop all nodes of a data directory gracefully, keeping their data
     Down(DownArgs),
     /// Remove a server from the cluster
     Removesrv(RemoveArgs),
-    /// Have the cluster forget a load balancer that is gone
+    /// Remove a load balancer that no longer exists from the cluster
     Removelb(RemoveLbArgs),
-    /// Hand leadership to another server
+    /// Transfer leadership to another server
     Transfer(TransferArgs),
-    /// Move the voters to other servers, such as the standbys of another region
+    /// Make other servers the voters, such as the standbys in another region
     Switchover(SwitchoverArgs),
-    /// Set a cluster's time that is ahead back to that of its servers' clocks
+    /// Reset a cluster time that has run ahead to the time of the servers' clocks
     ResetTime(ClusterArgs),
     /// Print a server's log-file: `<index> <key> <value>`
     Log(LogArgs),
     /// Print a server's keystore: `<key> <value>`
     Keystore(KeystoreArgs),
-    /// Check every checksum of servers' files and backups
+    /// Verify all checksums in server files and backups
     Verify(VerifyArgs),
     /// Write a consistent snapshot of the cluster's data to a file
     Backup(BackupArgs),
-    /// Make the first server of a new cluster from a backup
+    /// Create the first server of a new cluster from a backup
     Restore(RestoreArgs),
     /// Copy the keys of a running memcached or Redis into the cluster
     Migrate(MigrateArgs),
-    /// Move the keys of several clusters behind a proxy to the clusters that own them
+    /// Move keys between the clusters behind a proxy, so that each is on its owner
     Rebalance(RebalanceArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),
-    /// End the finding about clusters that have given way after a recovery
+    /// Clear the finding about rival clusters that have yielded after a recovery
     ClearRivals(ClusterArgs),
-    /// Print the completions of `store` or `client` for a shell
+    /// Print shell completions for `store` or `client`
     #[command(hide = true)]
     Completions(CompletionsArgs),
     /// Write the manual pages of `store` and `client` to a directory
     #[command(hide = true)]
     Man(ManArgs),
-    /// The image's health check: fail if the container's `up --foreground` does not serve
+    /// Container health check: fail if the container's `up --foreground` is not serving
     #[command(hide = true)]
     Healthcheck,
-    /// The preStop hook for Kubernetes: wait until the cluster can do without this pod
+    /// Kubernetes preStop hook: wait until the cluster no longer needs this pod
     #[command(hide = true)]
     PreStop(PreStopArgs),
 }
 
-/// A command, with all that its flags, variables and files say.
+/// A parsed command, with the configuration from its flags, environment variables and files.
 #[derive(Debug)]
 pub(crate) struct Invocation {
     pub(crate) command: Command,
-    /// Empty unless the command starts nodes.
+    /// The configuration for the nodes. Empty unless the command starts nodes.
     pub(crate) config: HostConfig,
-    /// Warnings about that configuration.
+    /// Warnings about the configuration.
     pub(crate) notes: Vec<String>,
 }
 
-/// Parses a command line. The inner error is that of the line itself, or its help.
+/// Parses a command line. The inner error is clap's usage error or help text.
 ///
 /// # Errors
-/// A variable, a file or a flag of memcached or Redis cannot be used.
+/// Fails if an environment variable, a file, or a memcached or Redis flag is invalid.
 pub(crate) fn parse(
     words: Vec<OsString>,
     variables: &Variables,
@@ -161,7 +160,8 @@ pub(crate) fn parse(
 }
 
 impl Command {
-    /// Whether the command changes nothing, not even the terminal, so that it may end at any time.
+    /// Returns whether the command changes nothing, not even the terminal's state, so that it can
+    /// safely be killed at any time.
     pub(crate) fn only_looks(&self) -> bool {
         match self {
             Command::Status(args) => !args.draws(),
@@ -174,7 +174,7 @@ impl Command {
     }
 }
 
-/// The programs that are installed.
+/// The installed binaries.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Program {
     Store,
@@ -190,24 +190,24 @@ impl Program {
     }
 }
 
-/// `store completions`.
+/// Arguments of `store completions`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store completions bash > /etc/bash_completion.d/store\n  \
     store completions zsh client > ~/.zfunc/_client\n  \
     store completions fish > ~/.config/fish/completions/store.fish")]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     pub(crate) shell: Shell,
-    /// The program
+    /// Program to generate completions for
     #[arg(default_value = "store")]
     pub(crate) program: Program,
 }
 
-/// `store man`.
+/// Arguments of `store man`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store man /usr/local/share/man/man1")]
 pub(crate) struct ManArgs {
-    /// Directory for the pages; it is made if it is missing
+    /// Directory for the pages, which is created if necessary
     pub(crate) dir: PathBuf,
 }

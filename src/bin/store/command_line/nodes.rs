@@ -1,4 +1,4 @@
-//! The commands that start and stop nodes. The options of the nodes themselves are in
+//! Arguments of the commands that start and stop nodes. The options of the nodes themselves are in
 //! [`config::options`].
 
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use config::{Config, NodeKind, Starter, values};
 
 use super::DataDirArgs;
 
-/// `store up`.
+/// Arguments of `store up`.
 #[derive(Args, Debug)]
 #[command(
     args(Starter::Up.flags()),
@@ -36,31 +36,32 @@ use super::DataDirArgs;
     It also takes the flags of redis-server, such as --port, --bind and --maxmemory.\n\
     Run again, it lists the running nodes and restarts those that are down.")]
 pub(crate) struct UpArgs {
-    /// Clients must log in with this password, as the user `default`. Empty: no longer. The variable
-    /// STORE_REQUIREPASS keeps it out of the list of processes
+    /// Require clients to log in with this password as the user `default`; empty: remove the
+    /// password. Use the variable STORE_REQUIREPASS to keep it out of the process list
     #[arg(long, value_name = "PASSWORD")]
     requirepass: Option<String>,
-    /// A configuration file of Redis or Valkey, or - for standard input
+    /// Redis or Valkey configuration file, or - for standard input
     #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
     redis_conf: Option<PathBuf>,
-    /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
+    /// After starting, run a client and a job queue, kill and restart the leader, and report what
+    /// they observed
     #[arg(long, conflicts_with = "foreground")]
     pub(crate) demo: bool,
 }
 
-/// Where a restored server listens.
+/// The addresses that a restored server listens on.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AddressArgs {
-    /// Address for clients [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for client connections [default: that of the directory's nodes, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) cip: Option<IpAddr>,
     /// Port for clients (TCP) [default: 7000 + N for srv-N, or the next free one]
     #[arg(long, value_name = "PORT")]
     pub(crate) cport: Option<u16>,
-    /// Address for servers and load balancers [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for traffic between nodes [default: that of the directory's nodes, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) sip: Option<IpAddr>,
-    /// Port for servers and load balancers (UDP) [default: 6000 + N for srv-N, or the next free one]
+    /// Port for traffic between nodes (UDP) [default: 6000 + N for srv-N, or the next free one]
     #[arg(long, value_name = "PORT")]
     pub(crate) sport: Option<u16>,
 }
@@ -76,7 +77,7 @@ impl AddressArgs {
     }
 }
 
-/// `store addlb`.
+/// Arguments of `store addlb`.
 #[derive(Args, Clone, Debug)]
 #[command(
     args(Starter::Add(NodeKind::LoadBalancer).flags()),
@@ -105,7 +106,7 @@ impl AddressArgs {
     For a stopped load balancer, the command uses its earlier options, except those given now.")]
 pub(crate) struct AddLbArgs {}
 
-/// `store addsrv`.
+/// Arguments of `store addsrv`.
 #[derive(Args, Clone, Debug)]
 #[command(args(Starter::Add(NodeKind::Server).flags()))]
 #[command(after_help = "Examples:\n  \
@@ -116,28 +117,29 @@ pub(crate) struct AddLbArgs {}
     the next free ones. With --name, a stopped server starts with its earlier options, except those\n\
     given now.")]
 pub(crate) struct AddSrvArgs {
-    /// Fail instead of adding a server, if the data directory has none of that name
+    /// Fail instead of adding a server if the data directory has none with the given --name
     #[arg(long)]
     pub(crate) existing: bool,
-    /// Longest wait until the server votes; it then continues in the background. 0: do not wait
+    /// Maximum time to wait for the server to become a voter, after which it continues in the
+    /// background; 0: do not wait
     #[arg(long, default_value = "60s", value_parser = base::input::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
     /// Report each step as one JSON object per line
     #[arg(long, conflicts_with = "foreground")]
     pub(crate) json: bool,
-    /// One load balancer to register with, as earlier systems named it
+    /// Host of one load balancer to register with (a legacy form of --join)
     #[arg(long, hide = true, conflicts_with = "join")]
     lbip: Option<String>,
-    /// Its port for servers
+    /// Port where the --lbip load balancer listens for servers
     #[arg(long, hide = true, conflicts_with = "join")]
     lbport: Option<u16>,
 }
 
-/// `store run`.
+/// Arguments of `store run`.
 #[derive(Args, Debug)]
 #[command(
     args(Starter::Run.flags()),
-    // The configuration determines the members.
+    // The membership is fixed by the configuration, so dead servers are never removed.
     mut_arg("dead-after", |argument| argument.hide(true)),
     override_usage = "store run <PID> <CONFIG.JSON> <LOG-FILE> <KEYSTORE-FILE>\n       \
         store run --config <CONFIG.JSON> <PID> <LOG-FILE> <KEYSTORE-FILE>",
@@ -150,13 +152,13 @@ pub(crate) struct AddSrvArgs {
 pub(crate) struct RunArgs {
     /// Number of this server in the configuration
     pub(crate) pid: u64,
-    /// The configuration (unless --config), the log-file, the keystore-file
+    /// The configuration file (unless given by --config), the log-file and the keystore-file
     #[arg(num_args = 2..=3, required = true, value_name = "PATH")]
     pub(crate) paths: Vec<PathBuf>,
-    /// The cluster's configuration; or, after all three paths, a FILE.toml with options
+    /// The cluster's configuration file or, if all three paths are given, a FILE.toml with options
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The cluster key [default: cluster.key next to the configuration]
+    /// File with the cluster key [default: cluster.key next to the configuration]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
     /// Directory for the server's identity and lock [default: LOG-FILE.server]
@@ -165,39 +167,39 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
-    /// The server's own directory. Several servers may keep their files in one place, but each needs
-    /// a directory for its identity and its lock.
+    /// Returns the server's own directory. Several servers may keep their files in one place, but
+    /// each needs a directory for its identity and its lock.
     pub(crate) fn server_directory(&self) -> PathBuf {
-        // The parser demands at least two paths.
+        // clap requires at least two paths.
         let log_file = &self.paths[self.paths.len() - 2];
         self.folder.clone().unwrap_or_else(|| base::os::files::beside(log_file, ".server"))
     }
 }
 
-/// What `store start` and `store restart` share.
+/// Arguments shared by `store start` and `store restart`.
 #[derive(Args, Debug)]
 #[command(args(Starter::Start.flags()))]
 pub(crate) struct StartOrRestartArgs {
-    /// Longest wait until a server has caught up
+    /// Maximum time to wait for a server to catch up
     #[arg(long, default_value = "60s", value_parser = client::values::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
 }
 
-/// `store start`.
+/// Arguments of `store start`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store start srv-2\n  \
     store start lb-1 srv-1 srv-2\n\n\
     A node starts at its addresses and with its options, and reads its configuration file again.")]
 pub(crate) struct StartArgs {
-    /// The nodes, e.g. srv-2 or lb-1
+    /// Nodes to start, e.g. srv-2 or lb-1
     #[arg(required = true, value_parser = values::node_name, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
     pub(crate) shared: StartOrRestartArgs,
 }
 
-/// `store restart`.
+/// Arguments of `store restart`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("nodes").required(true)))]
 #[command(after_help = "Examples:\n  \
@@ -209,10 +211,10 @@ pub(crate) struct StartArgs {
     Clients of a load balancer see no error while servers restart. A load balancer passes its ports\n\
     and connections on; only subscribers, watchers and clients with TLS must connect again.")]
 pub(crate) struct RestartArgs {
-    /// The nodes, e.g. srv-2 or lb-1
+    /// Nodes to restart, e.g. srv-2 or lb-1
     #[arg(group = "nodes", value_parser = values::node_name, value_name = "NAME")]
     pub(crate) names: Vec<String>,
-    /// All nodes of the data directory that run
+    /// Restart all running nodes of the data directory
     #[arg(long, group = "nodes")]
     pub(crate) all: bool,
     /// Restart a server even if the cluster has no majority without it
@@ -222,27 +224,27 @@ pub(crate) struct RestartArgs {
     pub(crate) shared: StartOrRestartArgs,
 }
 
-/// `store stop`.
+/// Arguments of `store stop`.
 #[derive(Args, Debug)]
 pub(crate) struct StopArgs {
-    /// The node, e.g. srv-2 or lb-1
+    /// Node to stop, e.g. srv-2 or lb-1
     #[arg(value_parser = values::node_name)]
     pub(crate) name: String,
-    /// Where its directory is.
+    /// The data directory that contains the node.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
 }
 
-/// `store pre-stop`.
+/// Arguments of `store pre-stop`.
 #[derive(Args, Debug)]
 pub(crate) struct PreStopArgs {
-    /// Minimum time to run, so that the pod can leave its services
+    /// Minimum time to wait, so that the pod can be removed from its services
     #[arg(long, default_value = "0s", value_parser = client::values::duration, value_name = "TIME")]
     pub(crate) delay: Duration,
     /// Exit with status 1 if the cluster still needs the pod after this time
     #[arg(long, default_value = "24h", value_parser = client::values::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
-    /// TCP port at which the hooks of all pods find each other
+    /// TCP port where the hooks of all pods contact each other
     #[arg(long, default_value_t = 7081)]
     pub(crate) port: u16,
     /// The data directory of the pod's nodes.
@@ -250,10 +252,10 @@ pub(crate) struct PreStopArgs {
     pub(crate) data_dir: DataDirArgs,
 }
 
-/// `store down`.
+/// Arguments of `store down`.
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {
-    /// Whose nodes.
+    /// The data directory whose nodes are stopped.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
 }

@@ -1,4 +1,4 @@
-//! Which data directory and which cluster a command means.
+//! Determines which data directory and cluster a command operates on.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +31,7 @@ impl Command {
         }
     }
 
-    /// The option `--dir` of a command that starts no node.
+    /// Returns the `--dir` option of a command that does not start nodes.
     pub(super) fn data_dir(&mut self) -> Option<&mut DataDirArgs> {
         match self {
             Command::Stop(args) => Some(&mut args.data_dir),
@@ -45,7 +45,7 @@ impl Command {
         }
     }
 
-    /// Whether the command only reads, so that guessing the wrong cluster does no harm.
+    /// Returns whether the command only reads, so that guessing the wrong cluster does no harm.
     fn may_guess(&self) -> bool {
         match self {
             Command::Status(_) | Command::Doctor(_) => true,
@@ -58,10 +58,10 @@ impl Command {
 }
 
 impl Invocation {
-    /// The data directory that the command was given.
+    /// Returns the data directory that was given explicitly, if any.
     pub(crate) fn dir(&mut self) -> Option<PathBuf> {
         match &mut self.command {
-            // This command gets the directory of a server within the data directory.
+            // `store recover` takes a server's directory, whose parent is the data directory.
             Command::Recover(args) => args
                 .dir
                 .parent()
@@ -72,10 +72,11 @@ impl Invocation {
         }
     }
 
-    /// The directory in which the command leaves files, and what it does there. The match has no
-    /// wildcard, so that each new command must be classified.
+    /// Returns the directory in which the command leaves files, and the kind of change that it
+    /// makes there. The match has no wildcard, so that each new command must be classified.
     pub(crate) fn written_directory(&mut self) -> Option<(PathBuf, Intent)> {
-        // A process that another `store` has started keeps the user which that one has chosen.
+        // A process started by another `store` process keeps running as the user that its parent
+        // chose.
         if self.config.options.get(ANNOUNCE) || host::run::is_daemon() {
             return None;
         }
@@ -93,7 +94,7 @@ impl Invocation {
             Command::Restore(_) => Some((data_dir, Intent::Restore)),
             Command::Backup(args) if args.file == Path::new("-") => None,
             Command::Backup(args) => Some((folder_of(&args.file).to_owned(), Intent::WriteFile)),
-            // `doctor` removes the file with which it measures the disk.
+            // `doctor` writes a file to measure the disk, but removes it again.
             Command::Doctor(_)
             | Command::Status(_)
             | Command::Config(_)
@@ -115,16 +116,16 @@ impl Invocation {
         }
     }
 
-    /// The option `--lb`.
+    /// Returns the value of `--lb`, or an empty list for commands without that option.
     pub(crate) fn lbs(&mut self) -> LbNames {
         self.command.cluster().map(|it| it.lbs.clone()).unwrap_or_default()
     }
 
-    /// If no option or default directory names a store, points a read-only command at the one host
-    /// that runs on this machine.
+    /// Points a read-only command at the only host running on this machine, if neither the options
+    /// nor the default data directory identify a cluster.
     ///
     /// # Errors
-    /// Several hosts run on this machine.
+    /// Fails if several hosts are running on this machine.
     pub(crate) fn find_host(&mut self) -> CommandResult {
         let is_named =
             self.command.cluster().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
@@ -145,7 +146,7 @@ impl Invocation {
                 )));
             }
             complain!("store: asking {client}, the store that runs on this machine");
-            // The directory may be another user's, and so unreadable.
+            // The directory may belong to another user and be unreadable.
             args.data_dir.dir = dir.filter(|it| has_nodes(it));
             if !args.data_dir.is_given() {
                 args.lbs = client.into();
@@ -173,7 +174,8 @@ impl Invocation {
         (!hosts.is_empty()).then(|| local_hosts::in_words(&hosts))
     }
 
-    /// The long options, with their values, that a suggested next command must include.
+    /// Returns the long options, with their values, that a suggested follow-up command must repeat
+    /// to reach the same cluster.
     pub(crate) fn repeated_options(&mut self) -> Vec<(&'static str, String)> {
         let absolute = |dir: &Path| std::path::absolute(dir).ok();
         // If `STORE_DIR` is set, a command without `--dir` would use another directory.
@@ -186,8 +188,8 @@ impl Invocation {
     }
 }
 
-/// The running hosts that serve at the address of a stopped load balancer of the default data
-/// directory. `None` if that directory is unreadable, or has no stopped load balancer.
+/// Returns the running hosts that serve at the address of a stopped load balancer of the default
+/// data directory. Returns `None` if that directory is unreadable or has no stopped load balancer.
 fn successors_of_default_dir() -> Option<Vec<LocalHost>> {
     let mut stopped = DataDir::at(Path::new(DEFAULT_DIR)).ok()?.load_balancers().ok()?;
     stopped.retain(|(node, _)| node.running().is_none());
