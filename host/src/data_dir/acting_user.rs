@@ -37,7 +37,7 @@ const LOGIN_ACCOUNTS: RangeInclusive<u32> = 1000..=60_000;
 const GROUP_WRITE: u32 = 0o020;
 const WORLD_WRITE: u32 = 0o002;
 
-/// What a command is going to do in a directory.
+/// What a command intends to do in a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Intent {
     /// Run or start nodes. The process gives up root permanently, as if it ran under `sudo -u`.
@@ -58,14 +58,14 @@ struct Owner {
     name: Option<String>,
 }
 
-/// If root has started this process, switches to the user who must own the files in `dir`. A later
-/// call for another directory replaces the choice, unless the intent was [`Intent::RunNodes`].
+/// If root started this process, switches to the user who must own the files in `dir`. A later call
+/// for another directory replaces the choice, unless the intent was [`Intent::RunNodes`].
 ///
 /// Commands that run no nodes keep root's permission to read any file, because their input may be
 /// private to root. They write only with the owner's permissions.
 ///
 /// # Errors
-/// The system does not let this process change its user.
+/// Fails if the system does not allow this process to change its user.
 pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
     // The container image has chosen its user already; see `process::image_user`.
     if !Uid::current().is_root() || is_image() {
@@ -102,7 +102,8 @@ fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     let is_private = place.mode() & WORLD_WRITE == 0;
     let inherits_owner = is_in_unit_dir(existing)
         || intent == Intent::Restore && is_private && (existing == dir || is_system_account);
-    // In a directory that everybody may write to, anybody could have created a node.
+    // Do not trust the owners of nodes in a world-writable directory, where anybody could have
+    // created one.
     let can_write = |node: &Metadata| {
         node.uid() == place.uid() || is_private && place.mode() & GROUP_WRITE != 0
     };
@@ -123,14 +124,16 @@ fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     Some(owner)
 }
 
-/// Whether an existing directory is the `dir` of the package's unit, or is below it.
+/// Returns whether an existing directory is the `dir` of the package's systemd unit, or is below
+/// it.
 fn is_in_unit_dir(dir: &Path) -> bool {
     // `UNIT_DIR` may be a link to another disk.
     let resolved = dir.canonicalize().ok().zip(Path::new(UNIT_DIR).canonicalize().ok());
     resolved.is_some_and(|(dir, unit_dir)| dir.starts_with(unit_dir))
 }
 
-/// The directories of the nodes in `dir`, or `dir` itself if it is that of a fixed cluster's server.
+/// Returns the node directories in `dir`, or `dir` itself if it belongs to a server of a fixed
+/// cluster.
 fn node_directories(dir: &Path) -> Vec<PathBuf> {
     if copy_of(&dir.join(SETTINGS)).exists() {
         return vec![dir.to_owned()];
@@ -155,8 +158,9 @@ fn find_file_of_root(path: &Path) -> Option<PathBuf> {
     found.is_dir().then(|| children(path).find_map(|child| find_file_of_root(&child)))?
 }
 
-/// Whether the file system shows another owner even for the files that root creates, as network
-/// shares and the shared directories of virtual machines do. Root may then be the store's real user.
+/// Returns whether the file system reports another owner even for files that root creates, as
+/// network shares and the shared directories of virtual machines do. Root may then be the store's
+/// real user.
 fn ignores_owners(dir: &Path) -> bool {
     let probe = dir.join(format!("owner-{}.tmp", std::process::id()));
     let created = Disk::create(&probe).and_then(|file| file.metadata());
@@ -179,7 +183,7 @@ impl Owner {
         Owner { uid, gid, name: account.map(|account| account.name) }
     }
 
-    /// The user's name, or else its number.
+    /// Returns the user's name, or the uid if the user has no name.
     fn label(&self) -> String {
         self.name.clone().unwrap_or_else(|| self.uid.to_string())
     }
@@ -204,8 +208,8 @@ impl Owner {
         Ok(set_capabilities(None, sets)?)
     }
 
-    /// Becomes the owner permanently. Stays root if the owner cannot reach `dir`: then that is a
-    /// copy, or a container's volume, and no process of the owner uses it by this path.
+    /// Becomes the owner permanently. Stays root if the owner cannot access `dir`, because it must
+    /// then be a copy or a container's volume that none of the owner's processes uses by this path.
     fn assume_permanently(&self, dir: &Path) -> io::Result<()> {
         let groups_of_root = getgroups()?;
         self.assume()?;
@@ -216,7 +220,8 @@ impl Owner {
         }
         setgid(self.gid)?;
         setuid(self.uid)?;
-        // The change of user has closed this process's directory in /proc, which commands read.
+        // Changing the user has made this process's directory in /proc inaccessible, but other
+        // commands need to read it.
         prctl::set_dumpable(true)?;
         complain!("store: running as user {}, who owns {}", self.label(), dir.display());
         Ok(())

@@ -1,9 +1,10 @@
-//! The `store` command. It parses its command line, calls the libraries `config` and `host`, and prints.
+//! The `store` binary. It parses the command line, calls the `config` and `host` crates, and prints
+//! the results.
 //!
-//! | room | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | `commands` | what each command does, in a file or folder of its name |
-//! | `command_line` | the commands, their own options and their help |
+//! | `commands` | the implementation of each command, in a module of the same name |
+//! | `command_line` | the definitions of the commands, their options and their help |
 
 mod command_line;
 mod commands;
@@ -21,14 +22,15 @@ use host::output::{self, CommandResult, complain, emit};
 use host::{operator, process};
 use model::commands::REDIS_VERSION;
 
-/// glibc's allocator stood still for 100 ms and more when a million items expired.
+/// mimalloc replaces glibc's allocator, which stalls for 100 ms or more when a million items
+/// expire.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Long options that also work with one dash.
+/// Long options that are also accepted with a single dash.
 const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "lbport"];
 
-/// The commands that make the directories of nodes, beside the forms of `up`.
+/// The commands that create node directories, in addition to the forms of `up`.
 const MAKING_NODES: [&str; 4] = ["addlb", "addsrv", "run", "restore"];
 
 fn main() -> ExitCode {
@@ -36,14 +38,15 @@ fn main() -> ExitCode {
         complain!("store: this image cannot run that program: {error}");
         return ExitCode::FAILURE;
     }
-    // A node that restarts may have been asked to stop just before.
+    // After a re-exec, keep signals blocked for now, because a request to stop may already be
+    // pending.
     if !process::reexec::has_served() {
         process::signals::let_through();
     }
     let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
     if matches!(sources::of_redis_server(&words), Some([only]) if only == "-v" || only == "--version")
     {
-        // Test fixtures take the first number for the version of Redis.
+        // Print Redis's version first, because test fixtures parse the first number in the output.
         emit!(
             "Redis server v={REDIS_VERSION} sha=00000000:0 malloc=mimalloc bits={} build=0",
             usize::BITS

@@ -13,7 +13,7 @@ use host::operator::{hosts, orders};
 use host::output::{CommandResult, complain, say, suggestions};
 use host::supervisor::{Reporter, Supervisor};
 
-/// Runs the command.
+/// Runs `store addlb`.
 pub(crate) fn run(options: &Config) -> CommandResult {
     let data_dir = DataDir::create(&options.dir())?;
     let node = data_dir.node(options.given(NAME).as_deref().unwrap_or("lb-1"));
@@ -37,7 +37,8 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         sockets::shown(plan.place.peer)
     );
     let mut own = options.for_node(NodeKind::LoadBalancer, true);
-    // This command introduces it.
+    // This command introduces the load balancer to the cluster below, so the new process does not
+    // need `--join`.
     own.unset(JOIN);
     let mut process = supervisor.start(NodeKind::LoadBalancer, &node.name, &own)?;
     say!("Starting Load Balancer with pid[{}]", process.pid());
@@ -54,7 +55,8 @@ pub(crate) fn run(options: &Config) -> CommandResult {
             Ok(names) if !names.is_empty() => {
                 say!("It is introduced to the cluster's servers: {names}.");
             }
-            // The others introduce it to all servers that come.
+            // There are no servers yet. The other load balancers will introduce this one to servers
+            // that register later.
             Ok(_) => say!("Add a server with `store addsrv`, see the cluster with `store status`."),
             Err(failure) => {
                 complain!("store: no server was told of it: {failure}");
@@ -65,7 +67,8 @@ pub(crate) fn run(options: &Config) -> CommandResult {
     Ok(())
 }
 
-/// Says what comes next if nobody has introduced the load balancer at `lb`.
+/// Prints the next steps for the case that the load balancer at `lb` has not been introduced to any
+/// server.
 fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
     let knows = |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
     let unaware = data_dir.servers()?.into_iter();

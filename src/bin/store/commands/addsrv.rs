@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::command_line::AddSrvArgs;
 
-/// Runs the command.
+/// Runs `store addsrv`.
 pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     if let Some(name) = options.given(NAME).as_ref().filter(|_| args.existing) {
         hosts::find_node(&DataDir::at(&options.dir())?, name)?;
@@ -27,7 +27,8 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     if options.get(FOREGROUND) {
         let lock = match () {
             () if options.get(ANNOUNCE) => CommandLock::inherit(&data_dir),
-            // It takes the place of a process that served, and waits for no command.
+            // This process replaces one that was already serving, so it must not wait for another
+            // command to release the lock.
             () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
             () => Some(CommandLock::to_start(&data_dir)?),
         };
@@ -70,9 +71,10 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     startup.follow(args.wait, true)
 }
 
-/// The server that the command line names, or else a new one.
+/// Returns the server named on the command line, or else a new one with the next free name.
 fn choose_node(options: &Config, data_dir: &DataDir) -> CommandResult<Node> {
-    // A restarted command line without a name would choose the next free one.
+    // After a re-exec, reuse the previous name. The same command line would otherwise choose the
+    // next free one.
     let before = || reexec::last_restart().map(|(_, name)| name);
     let name = match options.given(NAME).or_else(before) {
         Some(name) => name,
@@ -81,8 +83,9 @@ fn choose_node(options: &Config, data_dir: &DataDir) -> CommandResult<Node> {
     Ok(data_dir.node(&name))
 }
 
-/// The names that the cluster's other servers have, as far as a load balancer tells. A server that
-/// is gone, and had the IP address of the new one, may have lost its folder: its name is free.
+/// Returns the names of the cluster's other servers, or an empty list if no load balancer replies.
+/// The name of a dead server with the new server's IP address counts as free, because that server
+/// may have lost its directory.
 fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let lbs = server::load_balancers(options, data_dir, None)?;
     let lbs = lbs.iter().flat_map(Remote::addresses).collect();
@@ -90,13 +93,14 @@ fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String
     let (ip, _) = ListenAddresses::choose(options, None, data_dir, Port::of_server("")).peer;
     let others = status.servers.into_iter();
     let others = others.filter(|(_, server)| server.state.is_live() || server.peer.ip() != ip);
-    // A namesake is shown as `srv-1#7`.
+    // Servers that share a name are shown with their id, as in `srv-1#7`.
     let name = |shown: String| shown.split('#').next().unwrap_or_default().to_owned();
     Ok(others.map(|(shown, _)| name(shown)).collect())
 }
 
-/// Refuses a new server with the name of one on another host: the command was meant for that host.
-/// With typed addresses, it is meant as a replacement. Also warns of a second voter on this host.
+/// Rejects a new server that has the name of a server on another host, since the command was
+/// probably meant for that host. If `--cip` or `--sip` is given, the server is taken to be a
+/// replacement, and only a warning is printed. Also warns about a second voter on this host.
 fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
     let own = plan.place.peer.0;
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
@@ -120,8 +124,9 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
     Ok(())
 }
 
-/// Checks that a new server can reach a load balancer. A socket for IPv4 sends nothing to IPv6
-/// addresses, and only one for all addresses does the reverse.
+/// Checks that a new server's address family lets it reach a load balancer. An IPv4 socket cannot
+/// send to IPv6 addresses, and an IPv6 socket can send to IPv4 addresses only if it is bound to
+/// `::`.
 fn expect_route(plan: &Plan) -> CommandResult {
     let own = plan.options.given(LISTEN).unwrap_or(plan.place.peer.0);
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
@@ -137,8 +142,8 @@ fn expect_route(plan: &Plan) -> CommandResult {
     )))
 }
 
-/// Checks that a new server has the key of its cluster. It would make one if there is none, and
-/// could then not join load balancers on other hosts.
+/// Checks that a new server has the cluster key if its load balancers are on other hosts. Without a
+/// key, the server would generate its own and then be unable to join them.
 fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
     let is_here = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
     if data_dir.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_here) {
@@ -153,7 +158,8 @@ fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
     )))
 }
 
-/// The stopped servers. If there are some, the name of a new server may be a typing error.
+/// Returns the names of the stopped servers. If there are any, the name of a new server may be a
+/// typo for one of them.
 fn stopped(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let servers = data_dir.servers()?.into_iter();
     let stopped = servers.filter(|(node, settings)| {
@@ -162,7 +168,8 @@ fn stopped(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     Ok(stopped.map(|(node, _)| node.name).collect())
 }
 
-/// Asks at a terminal whether a new server is meant, and not one of the `stopped` ones.
+/// Asks the user, if there is a terminal, to confirm that they want a new server rather than one of
+/// the `stopped` ones.
 fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
     let Some(meant) = stopped.first().filter(|_| output::can_prompt()) else { return Ok(()) };
     let question = format!(

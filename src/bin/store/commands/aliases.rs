@@ -1,15 +1,17 @@
-//! The command lines of release b67f1a9 that `store` no longer shows, reworded into today's.
+//! Rewrites command lines from release b67f1a9, which `store` still accepts but no longer
+//! documents, into their current form.
 //!
-//! | then | today |
+//! | old form | current form |
 //! | --- | --- |
 //! | `--heartbeat 50`, `--dead-after 30000`, `--wait 500`, `--election-timeout 200..400` | with `ms` |
 //! | `addsrv --lb` | `addsrv --join` |
 //! | `run --dir` | `run --folder` |
 //! | `backup --server`, `backup --dir SERVERFOLDER` | `backup --from` |
-//! | `--dir` of a missing folder, where the command needs none | without `--dir` |
+//! | `--dir` with a missing directory, where the command needs none | without `--dir` |
 //!
-//! None of them has another meaning today. Two old forms cannot be told from their words:
-//! `--lb HOST:5001` of orders is in `Cluster::peers`, a long heartbeat in the host's `node/configs.rs`.
+//! None of the old forms has a different meaning now. Two more cannot be recognized from the
+//! arguments alone and are handled elsewhere: `--lb HOST:5001` for operator orders in
+//! `Cluster::peers`, and a long heartbeat in the host's `node/configs.rs`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -19,7 +21,7 @@ use host::data_dir::DataDir;
 
 use super::server_files::Files;
 
-/// The options whose values this file looks at.
+/// The options that take a value and that this module needs to recognize.
 const WITH_VALUES: [&str; 11] = [
     "dead-after",
     "dir",
@@ -34,10 +36,10 @@ const WITH_VALUES: [&str; 11] = [
     "wait",
 ];
 
-/// The longest time of today's options, a year.
+/// The longest duration that the current options accept: one year, in milliseconds.
 const LONGEST_MS: u64 = 366 * 24 * 3600 * 1000;
 
-/// Returns the words of the command line in today's form.
+/// Returns the command line with old forms replaced by current ones.
 pub(crate) fn reword(words: &[OsString]) -> Vec<OsString> {
     let mut line = CommandLine::new(words, |name| WITH_VALUES.contains(&name));
     match line.command() {
@@ -77,7 +79,8 @@ fn times(line: &mut CommandLine) {
     });
 }
 
-/// Rewords a time that only b67f1a9 took: milliseconds without a unit, or more than a year.
+/// Rewrites a duration that only b67f1a9 accepted: milliseconds without a unit, or more than a
+/// year. Returns `None` for any other text.
 fn time(text: &str) -> Option<String> {
     let digits = text.trim_end_matches(char::is_alphabetic);
     let unit_ms = match &text[digits.len()..] {
@@ -90,7 +93,7 @@ fn time(text: &str) -> Option<String> {
     client::values::duration(text).is_err().then(|| format!("{}ms", ms.min(LONGEST_MS)))
 }
 
-/// Whether `dir` is the folder of a server, and no data folder.
+/// Returns whether `dir` is a server's directory and not also a data directory.
 fn is_only_a_servers_folder(dir: &Path) -> bool {
     let has_nodes = || {
         let nodes =
@@ -100,7 +103,8 @@ fn is_only_a_servers_folder(dir: &Path) -> bool {
     matches!(Files::of(dir), Ok(Some(_))) && !has_nodes()
 }
 
-/// b67f1a9 did not look at `--dir` if `--lbip` or `--lbport` named the cluster.
+/// Removes a `--dir` that does not exist if `--lbip` or `--lbport` names the cluster, because
+/// b67f1a9 ignored `--dir` in that case.
 fn without_missing_folder(line: &mut CommandLine) {
     let is_missing = |dir: &OsStr| matches!(Path::new(dir).try_exists(), Ok(false));
     let is_named = line.value("lbip").or(line.value("lbport")).is_some();

@@ -1,4 +1,4 @@
-//! `store backup`: writes everything that the cluster holds at one index to a file.
+//! `store backup`: writes a snapshot of the cluster's data at a single log index to a file.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::net::SocketAddr;
@@ -27,18 +27,18 @@ use crate::command_line::BackupArgs;
 
 /// The source of a backup.
 enum Source {
-    /// Running servers, best first.
+    /// Running servers, in order of preference.
     Running { peers: Vec<SocketAddr>, key: PathBuf },
     /// The files of a stopped server, up to the log entry `last`.
     Stopped { files: Files, last: u64 },
-    /// A backup that is converted.
+    /// An existing backup file that is converted to an RDB file of the given format.
     Backup(PathBuf, Format),
 }
 
-/// The origin of what was written, and more about it if it is an RDB file.
+/// The metadata of a written backup, with RDB details if it was written as an RDB file.
 type Written = (BackupMeta, Option<AboutRdb>);
 
-/// Runs the command.
+/// Runs `store backup`.
 pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     let to_stdout = args.file == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
@@ -123,7 +123,7 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
     let cluster = Cluster::find(&args.cluster)?;
     let status = match cluster.status() {
         Ok(status) => status,
-        // The folder's servers can answer instead.
+        // No load balancer replied, so ask the data directory's servers instead.
         Err(why) => cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why))?,
     };
     let who = match &status.lb {
@@ -135,9 +135,9 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
     Ok(Source::Running { peers, key: key(cluster.data_dir().dir())? })
 }
 
-/// The reason why a file did not become a backup.
+/// An error while writing a backup to a file.
 enum Trouble {
-    /// The disk failed.
+    /// Writing the file failed.
     Disk(io::Error),
     /// No server delivered a complete backup.
     Source(Failure),
@@ -149,7 +149,7 @@ impl From<io::Error> for Trouble {
     }
 }
 
-/// Writes the backup to a file, which is either complete or absent.
+/// Writes the backup to `path` atomically, and returns its metadata and its size in bytes.
 fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResult<(Written, u64)> {
     signals::remove_at_end(files::unfinished(path))?;
     let written = Disk::replace_with(path, |file| -> Result<_, Trouble> {
@@ -205,7 +205,7 @@ fn fetch<W: Write>(
         });
         match result {
             Ok(fetched) => return Ok((fetched.about, fetched.rdb)),
-            // The next server may succeed, as long as nothing was written.
+            // Try the next server, which is safe as long as nothing has been written.
             Err(error @ (FetchError::Lost { .. } | FetchError::Refused { .. }))
                 if out.bytes == 0 =>
             {
@@ -268,7 +268,7 @@ fn write_rdb(
     Ok(rdb::about(&outline))
 }
 
-/// The progress bar on standard error. It is only drawn on a terminal.
+/// Creates a progress bar on standard error, which is drawn only on a terminal.
 fn bar() -> ProgressBar {
     let style = ProgressStyle::with_template(
         "{bar:40} {binary_bytes} of about {binary_total_bytes}, {binary_bytes_per_sec}, {elapsed}",
@@ -281,7 +281,7 @@ fn bar() -> ProgressBar {
     bar
 }
 
-/// Counts the bytes that are written through it.
+/// A writer that counts the bytes written through it.
 struct Counted<W> {
     out: W,
     bytes: u64,

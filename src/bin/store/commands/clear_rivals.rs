@@ -1,4 +1,5 @@
-//! `store clear-rivals`: ends the finding about clusters that have given way to this one.
+//! `store clear-rivals`: clears the finding about rival clusters that have yielded to this one.
+//! Rivals arise when a cluster is recovered while part of the original still exists.
 
 use std::collections::BTreeMap;
 

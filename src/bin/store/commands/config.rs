@@ -25,23 +25,24 @@ use serde_json::json;
 
 use crate::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 
-/// The row of the users, which `store user` changes.
+/// The name of the pseudo-setting for the cluster's users, which `store user` manages.
 const USERS: &str = "users";
 
-/// The nodes that are alive get a committed change within this time.
+/// How long to wait for all live nodes to confirm a committed change.
 const SPREADS_WITHIN: Duration = Duration::from_secs(5);
 
-/// The time between two questions whether they have it.
+/// The interval between checks of whether the nodes have applied a change.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Runs the command.
+/// Runs `store config`.
 pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
     let name = args.name.as_deref().map(known_name).transpose()?;
     match (args.action, name, &args.value) {
         (ConfigAction::Get, name, None) => get(args, name),
         (ConfigAction::Set, Some(name), Some(value)) => {
             let value = read(&args.cluster, name, value)?;
-            // A client may have given `default` rules without a password.
+            // A client may have given the user `default` ACL rules without a password. Remove that
+            // entry when an auth file is set, or it would still admit clients without a login.
             let default = format!("{USER}{DEFAULT_USER}");
             let is_open = |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
             let closes =
@@ -72,7 +73,7 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
     }
 }
 
-/// The name of a setting, also if it is written as an option or a variable.
+/// Returns the canonical name of a setting, ignoring case and treating underscores as dashes.
 fn known_name(typed: &str) -> CommandResult<&'static str> {
     let typed = typed.trim().to_lowercase().replace('_', "-");
     let names = || ALL.iter().map(|setting| setting.name).chain([USERS]);
@@ -84,7 +85,8 @@ fn known_name(typed: &str) -> CommandResult<&'static str> {
     })
 }
 
-/// Reads a value as its option does.
+/// Parses the value of a setting, with the same syntax as its option if it has one, and returns the
+/// form that the cluster stores.
 fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String> {
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
     match name {
@@ -175,7 +177,7 @@ fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     Ok(())
 }
 
-/// Prints the other options of this host's nodes, each with its origin.
+/// Prints the options of this host's nodes that are not cluster settings, each with its origin.
 fn show_options(cluster: &Cluster) -> CommandResult {
     let mut nodes_by_value = BTreeMap::<_, Vec<String>>::new();
     for node in cluster.data_dir().nodes()?.into_iter().filter(|_| cluster.is_of_folder()) {
@@ -217,7 +219,8 @@ fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
     settings.collect::<serde_json::Map<_, _>>().into()
 }
 
-/// The nodes that are alive, each with its conflicts and the reason why it is closed.
+/// Iterates over the live nodes. Each item has the node's name, its options that conflict with the
+/// cluster's settings, and the reason why it serves no clients, if any.
 fn nodes(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<String>)> {
     let lb = status.lb.iter().map(|lb| (&*lb.name, &lb.conflicts[..], &lb.closed));
     let live = status.servers.iter().filter(|(_, server)| server.state.is_live());
@@ -225,7 +228,8 @@ fn nodes(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<St
     lb.chain(said.map(|(name, said)| (&**name, &said.conflicts[..], &said.closed)))
 }
 
-/// Names the nodes whose options differ from the cluster's settings, or that cannot honour them.
+/// Warns about nodes whose options differ from the cluster's settings, or that serve no clients
+/// because they cannot honor the settings.
 pub(crate) fn warn_of_conflicts(status: &Status) {
     let mut nodes_by_conflict = BTreeMap::<_, Vec<_>>::new();
     for (name, conflicts, closed) in nodes(status) {
@@ -256,15 +260,15 @@ fn tell(status: &Status, name: &str, json: bool) -> CommandResult {
     Ok(())
 }
 
-/// The settings as the leader has them.
+/// Fetches the current settings from the leader.
 pub(super) fn settings(cluster: &ClusterArgs) -> CommandResult<ClusterSettings> {
     let json = orders::order(cluster, &Order::ReadSettings)?;
     serde_json::from_str(&json)
         .map_err(|error| Failure::refused(format!("the settings cannot be read: {error}")))
 }
 
-/// Fails unless the cluster writes this format. A leader of format 3 tells none, and would accept a
-/// change that it does not understand.
+/// Fails unless the cluster's format version is at least `least`. A leader with format 3 does not
+/// report its version, and would accept a change that it does not understand.
 fn expect_format(cluster: &ClusterArgs, least: u32) -> CommandResult {
     let json = orders::order(cluster, &Order::ReadSettings)?;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
@@ -277,7 +281,8 @@ fn expect_format(cluster: &ClusterArgs, least: u32) -> CommandResult {
     }
 }
 
-/// Changes settings, and waits until the nodes that are alive obey them. Returns the status then.
+/// Changes settings, waits until all live nodes have applied the change, and returns the resulting
+/// status.
 pub(super) fn change(
     args: &ClusterArgs,
     values: BTreeMap<String, Option<String>>,
@@ -290,7 +295,8 @@ pub(super) fn change(
     }
     orders::order(args, &Order::Configure { change })?;
     if unsets {
-        // The servers tell their options each second, and the cluster may adopt them again.
+        // Servers report their options every second, and the cluster may then adopt them in place
+        // of the unset values. Wait for one such round.
         std::thread::sleep(Duration::from_millis(1200));
     }
     let (version, cluster) = (settings(args)?.version(), Cluster::find(args)?);
@@ -314,7 +320,7 @@ pub(super) fn change(
     }
 }
 
-/// The nodes that are alive, and have settings before this `version`.
+/// Returns the names of the live nodes whose settings are older than `version`.
 fn behind(lbs: &[SocketAddr], status: &Status, version: u64) -> Vec<String> {
     let live = status.servers.iter().filter(|(_, it)| it.state.is_live() && it.vote.is_some());
     let servers =

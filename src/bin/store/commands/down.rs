@@ -1,4 +1,4 @@
-//! `store down`: stops all nodes of a data folder.
+//! `store down`: stops all nodes of a data directory.
 
 use std::io::ErrorKind;
 use std::time::Instant;
@@ -28,9 +28,10 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let began = Instant::now();
     let (mut lock, mut ended, mut told) = (None, had_foreground, false);
     loop {
-        // The last check happens while no other command can start a node.
+        // Make the last pass while holding the command lock, so that no other command can start a
+        // node afterwards.
         let is_last = lock.is_some() || !data_dir.lock_file().exists();
-        // A daemon may have begun to listen only now.
+        // A daemon that was still starting may have begun to listen since the first attempt.
         ended |= is_last && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
         ended |= end_all(&data_dir)?;
         if is_last {

@@ -1,8 +1,9 @@
-//! `store healthcheck`: the health check of the image.
+//! `store healthcheck`: the health check of the container image.
 //!
-//! It cannot know the container's command, so it finds the data folder in the list of processes. It
-//! gets in with the cluster key, whatever the port, the password and TLS are. A container with
-//! another command, such as `addsrv`, always passes: its nodes have `/ready`.
+//! The check does not know the container's command, so it finds the data directory by inspecting
+//! the running processes. It authenticates with the cluster key, which works regardless of the
+//! port, password and TLS settings. A container that runs another command, such as `addsrv`, always
+//! passes; use `/ready` for those nodes.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -25,10 +26,11 @@ use host::output::{CommandResult, Failure};
 use host::process::program::installed_at;
 use transport::ClusterKey;
 
-/// The load balancer must answer within this time.
+/// The timeout for the load balancer's reply.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs the command. Docker knows only the exit codes 0 and 1.
+/// Runs `store healthcheck`. Every failure of the check exits with status 1, because Docker accepts
+/// only 0 and 1.
 pub(crate) fn run() -> CommandResult {
     let lines = command_lines()?;
     let Some((up, _)) = lines.iter().find(|(_, words)| sources::is_up(words)) else {
@@ -38,7 +40,8 @@ pub(crate) fn run() -> CommandResult {
     let dir = lbs.flatten().find_map(|word| word.as_bytes().strip_prefix(b"--dir="));
     let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(up));
     let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
-    // With --memory-only there is no folder, and a process that has begun to serve ends if it cannot.
+    // With --memory-only there is no data directory. Any reply suffices, because such a process
+    // exits if it can no longer serve.
     if !has_nodes(&dir) && local_hosts::running().first().is_some_and(|it| answers(it.client)) {
         return Ok(());
     }
@@ -47,7 +50,8 @@ pub(crate) fn run() -> CommandResult {
         .map_err(|failure| Failure::refused(failure.message))
 }
 
-/// The data folder of the nodes within a process, by their locks. That of another user does not tell.
+/// Finds the data directory of the nodes that run inside `process` from its open lock files.
+/// Returns `None` for another user's process, whose files cannot be listed.
 fn hosted_folder(process: &Path) -> Option<PathBuf> {
     let open =
         fs::read_dir(process.join("fd")).ok()?.flatten().flat_map(|it| fs::read_link(it.path()));
@@ -56,7 +60,8 @@ fn hosted_folder(process: &Path) -> Option<PathBuf> {
     locks.filter_map(|lock| Some(lock.parent()?.parent()?.to_owned())).next()
 }
 
-/// The command lines of the processes of this program, by their folders in /proc.
+/// Returns the command lines of all processes that may run this program, keyed by their directories
+/// in /proc.
 fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
     let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
     let own = std::env::current_exe().ok();
@@ -69,12 +74,14 @@ fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
         .collect())
 }
 
-/// Whether a process may run this program. That of another user does not tell.
+/// Returns whether `process` may be running `program`. The executable of another user's process is
+/// unknown, so it counts as a match.
 fn is_of(process: &Path, program: Option<&Path>) -> bool {
     installed_at(&process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
 }
 
-/// Whether a port answers at all. Without the key, that may be with an error.
+/// Returns whether the port replies to `PING`. An error reply counts, because the check has no key
+/// to log in with.
 fn answers(port: SocketAddr) -> bool {
     let ask = |mut stream: TcpStream| {
         stream.set_read_timeout(Some(TIMEOUT))?;

@@ -1,5 +1,5 @@
-//! `store log` and `store keystore`: print the files of a server in the documented formats, whether
-//! it runs or not.
+//! `store log` and `store keystore`: print the files of a running or stopped server in the
+//! documented formats.
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
@@ -52,7 +52,8 @@ fn in_order<T: PartialOrd + std::fmt::Display>(from: Option<T>, to: Option<T>) -
     }
 }
 
-/// It is not an error if the reader goes away (`| head`). It has read enough.
+/// Converts the result of printing into the command's result. A closed pipe, as with `| head`, is
+/// not an error.
 fn finished(result: Result<(), PrintError>) -> CommandResult {
     match result {
         Err(PrintError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

@@ -1,5 +1,5 @@
-//! `store completions` and `store man`: what packages install beside the programs. Both are made
-//! from the definition of the command line, so they always fit it.
+//! `store completions` and `store man`: generate the shell completions and manual pages that
+//! packages install. Both are derived from the clap definitions, so they are always up to date.
 
 use std::io::Write;
 

@@ -1,5 +1,5 @@
-//! What each command does, in a file or folder of its name. Their options and help are in
-//! `command_line`.
+//! The implementations of the commands, each in a module of the same name. Their options and help
+//! are in `command_line`.
 
 mod addlb;
 mod addsrv;
@@ -37,7 +37,7 @@ use host::output::CommandResult;
 
 use crate::command_line::Command;
 
-/// Runs a command.
+/// Runs `command`. `host` is the configuration for any nodes that it starts.
 pub(crate) fn dispatch(command: Command, host: HostConfig) -> CommandResult {
     match command {
         Command::Up(args) => up::run(&args, host),

@@ -1,4 +1,4 @@
-//! `store removelb`: has the cluster forget a load balancer that is gone for good.
+//! `store removelb`: makes the cluster forget a load balancer that is permanently gone.
 
 use cluster::control::Order;
 use host::operator::orders;

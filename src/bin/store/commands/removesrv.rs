@@ -1,4 +1,4 @@
-//! `store removesrv`: removes a server from the cluster, and waits for the end of its process.
+//! `store removesrv`: removes a server from the cluster, and waits for its process to exit.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::command_line::RemoveArgs;
 
-/// The process of a removed server must end within this time.
+/// How long to wait for the process of a removed server to exit.
 const STOPS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs `store removesrv`.
@@ -29,8 +29,8 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
     orders::run(&args.cluster, async |mut channel: OrderChannel| {
         let removal =
             |server: String, only_look| Order::Remove { server, force: args.force, only_look };
-        // Once the server is gone, its name may mean another one. And the answer to a removal may
-        // get lost. So the first request only finds the server's id, and changes nothing.
+        // The first request only looks up the server's id. If the reply to a removal were lost, a
+        // retry by name could remove a different server that has the same name.
         let mut wanted = removal(ordered(&args.server), true);
         let mut removed: Option<(String, Option<FolderId>)> = None;
         loop {
@@ -58,7 +58,8 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                     )
                     .await);
                 }
-                // The server was a member before, and has been removed since.
+                // If the lookup found the server earlier, it is now unknown because the removal
+                // succeeded.
                 OrderOutcome::Unknown(why) => match removed {
                     None => return Err(Failure::refused(why)),
                     Some((name, folder)) => {
@@ -79,7 +80,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
     })
 }
 
-/// The node of the data folder with this folder id, if there is one.
+/// Returns the node in the data directory that has the given `FolderId`, if any.
 fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
     let is_it = |node: &Node| {
         let identity = Folder::look(&node.dir).ok().flatten();
@@ -88,11 +89,11 @@ fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
     data_dir.nodes().ok()?.into_iter().find(is_it)
 }
 
-/// Waits until the process of a removed server has ended. Only then can another process use its
-/// folder.
+/// Waits for the process of a removed server to exit, after which another process can use its
+/// directory.
 ///
-/// Both this machine and the load balancer are asked whether it still runs. Returns a report
-/// for people.
+/// Checks both this machine and the load balancer for whether the server is still running. Returns
+/// a message for the user.
 async fn see_it_end(
     channel: &mut OrderChannel,
     wanted: &Order,
@@ -106,11 +107,11 @@ async fn see_it_end(
     let node = folder.and_then(|folder| node_of(data_dir, folder));
     loop {
         let here = node.as_ref().and_then(Node::running);
-        // Without an answer, only the folder counts.
+        // If there is no reply, rely on the local directory alone.
         let there = matches!(channel.ask(wanted).await, Ok(OrderOutcome::Stops(_)));
         let is_last = Instant::now() + RETRY_AFTER >= by;
-        // Usually the process records this itself as it ends. It does not if it hangs, or ended
-        // before.
+        // The process normally records its removal as it exits, but not if it hangs or had already
+        // exited.
         if (here.is_none() || is_last)
             && let Some(Err(error)) = node.as_ref().map(Node::record_removed)
         {

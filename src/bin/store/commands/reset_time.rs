@@ -1,4 +1,4 @@
-//! `store reset-time`: sets a cluster's time back to that of its servers' clocks.
+//! `store reset-time`: resets a cluster time that has run ahead to the time of the servers' clocks.
 
 use cluster::control::Order;
 use host::operator::orders;

@@ -1,17 +1,18 @@
-//! `store restart`: restarts nodes one at a time, so that the cluster serves throughout.
+//! `store restart`: restarts nodes one at a time, so that the cluster keeps serving.
 //!
-//! 1. Everything that can be checked is checked before the first node stops.
-//! 2. A server stops only while the other voters that are ready are a majority. Each is asked itself,
-//!    as a load balancer's view may be a second old. Behind a firewall, its next report counts.
-//! 3. The next one stops only when this one is ready again.
-//! 4. The leader is the last server, so leadership moves once. It hands over as it stops.
-//! 5. Load balancers come last.
-//! 6. The command keeps the sockets of each node from one process to the next.
+//! 1. Everything that can be checked in advance is checked before the first node stops.
+//! 2. A server stops only if the other ready voters form a majority. Each is queried directly,
+//!    because a load balancer's view may be a second old. If a firewall blocks the query, the
+//!    voter's next report is used instead.
+//! 3. The next node stops only after the previous one is ready again.
+//! 4. The leader is the last server, so leadership moves only once. It hands over as it stops.
+//! 5. Load balancers are restarted last.
+//! 6. The command holds each node's sockets open between the old process and the new one.
 //!
-//! The two nodes of `store redis-server` restart within their process. For another program, they restart
-//! together, and the process goes on as that.
+//! The two nodes of `store redis-server` restart inside their shared process. If the binary has
+//! changed, they restart together, and the process re-executes as the new binary.
 //!
-//! The first failure ends the command, and the remaining nodes run on as they were.
+//! The first failure ends the command, and the remaining nodes keep running unchanged.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -34,13 +35,13 @@ use host::supervisor::stop::{self, Process};
 use super::start::{self, CheckedNode};
 use crate::command_line::RestartArgs;
 
-/// The time between two looks at the cluster.
+/// The interval between checks of the cluster.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The command reports what it waits for after this time.
+/// How long the command waits before it reports what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
-/// Runs the command.
+/// Runs `store restart`. `changed` holds the options that the nodes should change.
 pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     let data_dir = DataDir::at(&changed.dir())?;
     let named = start::find(&data_dir, &args.names)?;
@@ -65,7 +66,7 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
         let mut next = vec![left.remove(restart.next(&left))];
         if let Some(pid) = next[0].node.running().filter(|pid| !program::is_run_by(*pid)) {
             next.extend(left.extract_if(.., |it| it.node.running() == Some(pid)));
-            // It needs the server for its last requests.
+            // Stop the load balancer first, because it needs the server for its last requests.
             next.sort_by_key(|it| !it.is_lb());
         }
         restart.together(&next).map_err(|failure| {
@@ -82,7 +83,8 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     Ok(())
 }
 
-/// The nodes that run. The others stay down: somebody may have stopped them on purpose.
+/// Returns the running nodes. Stopped nodes stay down, because they may have been stopped on
+/// purpose.
 fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     let (running, down): (Vec<_>, Vec<_>) =
         data_dir.nodes()?.into_iter().partition(|node| node.running().is_some());
@@ -102,10 +104,12 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     Ok(running)
 }
 
-/// The format of the log of a node that runs in the background. `None`: it has no process of its own.
+/// Returns the log format of a node that runs in the background, or `None` if the node has no
+/// process of its own.
 ///
 /// # Errors
-/// It runs under a supervisor, which would lose it, or start a second one.
+/// Fails if the node runs under an external supervisor, which would lose track of it or start a
+/// second instance.
 fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     let Some(pid) = node.running() else { return Ok(None) };
     if let Some(why) = node.elsewhere(pid) {
@@ -114,7 +118,7 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     if lifeline::is_hosted(&node.dir, pid) {
         return Ok(None);
     }
-    // Without /proc, nothing is known against it.
+    // Without /proc there is no evidence of a supervisor, so allow the restart.
     let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else { return Ok(None) };
     let has = |wanted: &[u8]| line.split(|byte| *byte == 0).any(|word| word == wanted);
     if has(b"--announce") {
@@ -132,23 +136,23 @@ struct Restart<'a> {
     args: &'a RestartArgs,
 }
 
-/// Why the command cannot go on yet.
+/// The reason why the command cannot proceed.
 enum Blocked {
     ForNow(String),
-    /// Waiting does not help.
+    /// The condition is permanent, so waiting does not help.
     ForGood(String),
 }
 
 impl Restart<'_> {
-    /// The cluster as a load balancer sees it, or else as its servers do.
+    /// Fetches the cluster's status from a load balancer, or else from the servers.
     fn status(&self) -> Result<Status, String> {
         let cluster =
             Cluster::of_folder(self.supervisor.data_dir).map_err(|failure| failure.message)?;
         cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
     }
 
-    /// The place of the next node in `left`. Those that are down come first, as they add to the
-    /// majority.
+    /// Returns the index in `left` of the node to restart next. Stopped nodes come first, because
+    /// starting them strengthens the majority.
     fn next(&self, left: &[CheckedNode]) -> usize {
         let status = self.status().ok();
         let leader = status.as_ref().and_then(Status::leader).map(|leader| leader.peer);
@@ -159,9 +163,10 @@ impl Restart<'_> {
         (0..left.len()).min_by_key(|place| rank(&left[*place])).unwrap_or(0)
     }
 
-    /// Restarts a node, or both nodes of one process.
+    /// Restarts one node, or both nodes of a shared process.
     fn together(&self, nodes: &[CheckedNode]) -> CommandResult {
-        // In a cluster without a leader, no restart can make a node ready.
+        // If the cluster has no leader, a restarted node cannot become ready, so do not insist on
+        // that below.
         let had_leader = self.status().is_ok_and(|status| status.leader.is_some());
         for checked in
             nodes.iter().filter(|it| it.node.running().is_some() && !it.is_lb() && !self.args.force)
@@ -198,7 +203,7 @@ impl Restart<'_> {
         Ok(())
     }
 
-    /// Whether the cluster has a majority that is ready without this server.
+    /// Checks that a majority of the voters is ready without this server.
     fn can_spare(&self, checked: &CheckedNode) -> Result<(), Blocked> {
         let status = self.status().map_err(Blocked::ForNow)?;
         let own_ip = checked.settings.client().ip();
@@ -212,8 +217,9 @@ impl Restart<'_> {
         Ok(())
     }
 
-    /// Whether a server on another host is ready. Hosts need to open only their UDP ports to each
-    /// other, so one that does not answer is judged by a report that is newer than `before`.
+    /// Checks whether a server on another host is ready. Hosts need to open only their UDP ports to
+    /// each other, so a server that does not reply over TCP is judged by a report that is newer
+    /// than `before`.
     fn ready_elsewhere(&self, client: SocketAddr, before: &Status) -> Result<(), String> {
         let asked = Instant::now();
         let why = match ready(client) {
@@ -229,7 +235,8 @@ impl Restart<'_> {
         if is_ready { Ok(()) } else { Err(why) }
     }
 
-    /// Looks until the look succeeds, or the time is up. Returns the last reason.
+    /// Polls `look` until it succeeds, fails permanently or times out. The error is the last reason
+    /// for being blocked.
     fn wait(&self, look: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
         let (began, timeout, mut told) = (Instant::now(), self.args.shared.wait, false);
         loop {
@@ -246,13 +253,14 @@ impl Restart<'_> {
     }
 }
 
-/// Asks the server at this address for clients whether it is ready.
+/// Asks the server at the given client address whether it is ready.
 fn ready(client: SocketAddr) -> Result<(), String> {
     let access = access::access();
     query::wait_for(client::status::ready(client, &access)).map_err(|failure| failure.message)?
 }
 
-/// Whether a node that was started is ready. Its file may have given it another address.
+/// Checks whether a restarted node is ready. Its address is read again, because the configuration
+/// file may have changed it.
 fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
     if checked.node.running().is_none() {
         return Err(Blocked::ForGood("it has ended".to_owned()));
@@ -265,7 +273,7 @@ fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
     readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
 }
 
-/// Checks that the voters that are ready are a majority without the server at `peer`.
+/// Checks that the ready voters form a majority without the server at `peer`.
 fn majority_without(
     status: &Status,
     peer: SocketAddr,
@@ -307,7 +315,7 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], number))
     }
 
-    /// The verdict on server 1. Servers after the `voters` are learners.
+    /// Returns when server 1 may stop. Servers numbered above `voters` are learners.
     fn verdict(voters: u16, learners: u16, down: &[u16]) -> &'static str {
         let member = |number: u16| {
             let (folder, name) = (FolderId(number.into()), format!("srv-{number}"));

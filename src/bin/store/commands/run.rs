@@ -1,5 +1,5 @@
-//! `store run`: runs one server of a fixed cluster, which has a configuration file and no load
-//! balancer.
+//! `store run`: runs one server of a fixed cluster, whose members are listed in a configuration
+//! file and which has no load balancer.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use host::output::{CommandResult, Failure};
 
 use crate::command_line::RunArgs;
 
-/// Runs the command.
+/// Runs `store run`.
 pub(crate) fn run(args: &RunArgs, options: &Config) -> CommandResult {
     let paths = paths(args)?;
     let cluster = ClusterFile::load(&paths.config).map_err(|e| Failure::usage(e.to_string()))?;
@@ -28,7 +28,7 @@ fn paths(args: &RunArgs) -> CommandResult<Paths> {
         (Some(config), [log, keystore]) | (None, [config, log, keystore]) => {
             (config, log, keystore)
         }
-        // `--config` has named a file with options.
+        // With all three paths given, `--config` names a TOML file with options.
         (Some(file), [config, log, keystore])
             if file.extension().is_some_and(|it| it == "toml") =>
         {

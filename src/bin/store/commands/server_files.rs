@@ -1,4 +1,4 @@
-//! Finds the files of a server or a backup that an argument names.
+//! Resolves command-line arguments to the files of a server or a backup.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use tools::inspect::tail::LogTail;
 
 use crate::command_line::DataDirArgs;
 
-/// The place that an argument names. It may be a URL.
+/// Parses an argument as a local path or a bucket URL.
 pub(super) fn place(path: &Path) -> CommandResult<Location> {
     match path.to_str() {
         Some(text) => text.parse().map_err(Failure::usage),
@@ -23,7 +23,7 @@ pub(super) fn place(path: &Path) -> CommandResult<Location> {
     }
 }
 
-/// The file on this machine that an argument names. `instead` says how to use a bucket.
+/// Parses an argument as a local path. For a bucket URL, fails with the advice `instead`.
 pub(super) fn local(path: &Path, instead: &str) -> CommandResult<PathBuf> {
     match place(path)? {
         Location::Folder(path) => Ok(path),
@@ -33,8 +33,9 @@ pub(super) fn local(path: &Path, instead: &str) -> CommandResult<PathBuf> {
     }
 }
 
-/// The folder of the node that an argument names, as in `store log srv-2`. Any other argument is a
-/// path, and so is a name that exists in the current folder, unless `--dir` is given.
+/// Resolves a node name, as in `store log srv-2`, to the node's directory. Any other argument is
+/// returned as a path, and so is a name that exists in the current directory, unless `--dir` is
+/// given.
 pub(super) fn named(argument: &Path, data_dir: &DataDirArgs) -> PathBuf {
     let node = data_dir.dir().join(argument);
     let is_name = argument.to_str().is_some_and(|name| values::node_name(name).is_ok());
@@ -44,19 +45,19 @@ pub(super) fn named(argument: &Path, data_dir: &DataDirArgs) -> PathBuf {
     }
 }
 
-/// The files of a server.
+/// The locations of a server's files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Files {
-    /// The server's folder.
+    /// The server's name and directory.
     pub(crate) node: Node,
-    /// The folder with the log's segments.
+    /// The directory that holds the log segments.
     pub(crate) log: PathBuf,
-    /// The file with the checkpoint.
+    /// The checkpoint file.
     pub(crate) keystore: PathBuf,
 }
 
 impl Files {
-    /// Finds the files of the server in `dir`. Returns `None` if it is not a server's folder.
+    /// Finds the files of the server in `dir`. Returns `None` if `dir` is not a server's directory.
     pub(crate) fn of(dir: &Path) -> CommandResult<Option<Files>> {
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let node = Node { name, dir: dir.to_owned() };
@@ -69,8 +70,8 @@ impl Files {
         Ok(is_one.then_some(Files { node, log, keystore }))
     }
 
-    /// Finds the server of a fixed cluster that has this log-file or keystore-file. Its command line
-    /// names these, and not its folder.
+    /// Finds the server of a fixed cluster whose log-file or keystore-file is `path`. Users know
+    /// these paths rather than the server's directory, because `store run` takes them as arguments.
     fn of_fixed(path: &Path) -> CommandResult<Option<Files>> {
         let path = std::path::absolute(path).context("cannot find the current directory")?;
         let Some(beside) = path.parent() else { return Ok(None) };
@@ -81,11 +82,12 @@ impl Files {
         Ok(found)
     }
 
-    /// The last log entry that a command should read, which may be later than the commit index that
-    /// the log has recorded. It is the last committed entry, or with `uncommitted` the last of all.
-    /// Prints a warning if that may leave out acknowledged writes.
+    /// Returns the index of the last log entry that a command should read: the last committed
+    /// entry, or the very last one if `uncommitted` is true. This may be later than the commit
+    /// index recorded in the log. Prints a warning if acknowledged writes may be left out.
     ///
-    /// Returns 0 for a log that cannot be read: the command reports that when it reads the log.
+    /// Returns 0 if the log cannot be read. The command reports that error when it reads the log
+    /// itself.
     pub(crate) fn last_entry(&self, uncommitted: bool) -> u64 {
         if uncommitted {
             return log_file::look(&self.log).map_or(0, |(reader, _)| reader.range().1);
@@ -101,8 +103,9 @@ impl Files {
         }
         let name = &self.node.name;
         let first = tail.committed + 1;
-        // A server that has yielded to a rival never starts again, so it will never learn more, and
-        // the operator is looking for the writes that only its cluster had.
+        // A server that has yielded to a rival never starts again, so it will never learn whether
+        // these entries were committed. Include them, because the operator is looking for the
+        // writes that only its cluster had.
         if superseded::check(&self.node.dir).is_err() {
             complain!(
                 "store: {name} stopped before it recorded whether the entries from {first} on are \
@@ -118,10 +121,10 @@ impl Files {
         tail.committed
     }
 
-    /// The last entry that a running server knows to be committed; 0 if it does not run or does not
-    /// answer.
+    /// Returns the commit index that the running server reports, or 0 if it is not running or does
+    /// not reply.
     ///
-    /// With it, the printed output includes every write that was acknowledged before.
+    /// Reading up to this index includes every write that was acknowledged before the call.
     pub(crate) fn reported_commit(&self) -> u64 {
         let Some(settings) = self.node.running().and_then(|_| self.node.readable_settings()) else {
             return 0;
@@ -139,7 +142,8 @@ impl Files {
         }
     }
 
-    /// Finds the files of the server in `dir`. For a data folder, the error lists its servers.
+    /// Finds the files of the server in `dir`. If `dir` is a data directory, the error lists its
+    /// servers.
     pub(crate) fn find(dir: &Path, command: &str) -> CommandResult<Files> {
         if let Some(files) = Files::of_fixed(dir)? {
             return Ok(files);

@@ -1,4 +1,4 @@
-//! `store start`: starts stopped nodes as they ran before.
+//! `store start`: starts stopped nodes with their previous options.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use host::supervisor::{Reporter, Startup, Supervisor};
 
 use crate::command_line::StartArgs;
 
-/// Runs the command.
+/// Runs `store start`. `changed` holds the options that the nodes should change.
 pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
     let data_dir = DataDir::at(&changed.dir())?;
     let nodes = find(&data_dir, &args.names)?;
     let supervisor = Supervisor::lock(&data_dir)?;
     let mut checked = CheckedNode::all(&data_dir, nodes, changed)?;
-    // Servers register with the load balancers.
+    // Start the load balancers first, because servers register with them.
     checked.sort_by_key(|checked| !checked.is_lb());
     let mut failures = Vec::new();
     for checked in &checked {
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
                 )));
             }
             Some(pid) => say!("{name} runs already (pid {pid})."),
-            // One that does not start must not keep the others down.
+            // A node that fails to start must not prevent the others from starting.
             None => failures.extend(checked.start(&supervisor, args.shared.wait).err()),
         }
     }
@@ -40,13 +40,13 @@ pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
     failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
 }
 
-/// The options of nodes that were typed.
+/// Iterates over the node options that were given on the command line.
 fn typed(options: &Config) -> impl Iterator<Item = &'static Definition> {
     let typed = options.iter().filter(|(_, value)| value.origin == Origin::Typed).map(|(it, _)| it);
     typed.filter(|it| it.is_of(NodeKind::Server) || it.is_of(NodeKind::LoadBalancer))
 }
 
-/// The nodes with these names, each once.
+/// Looks up the named nodes, dropping duplicates.
 pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for name in names {
@@ -58,11 +58,12 @@ pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<No
     Ok(nodes)
 }
 
-/// A node that has run before, and whose next start has been checked as far as that is possible.
+/// A node that has run before, and whose next start has passed the checks that are possible in
+/// advance.
 pub(super) struct CheckedNode {
     pub(super) node: Node,
     pub(super) settings: Settings,
-    /// The options that change.
+    /// The options that this start changes.
     pub(super) changed: Config,
 }
 
@@ -81,7 +82,7 @@ impl CheckedNode {
         let (mut all, several) = (Vec::<CheckedNode>::new(), nodes.len() > 1);
         for node in nodes {
             let settings = settings(&node)?;
-            // As with `store up`, what only one node can have is the first load balancer's.
+            // As with `store up`, exclusive options such as ports go to the first load balancer.
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let mut changed = changed.for_node(settings.kind(), is_first);
@@ -116,7 +117,8 @@ impl CheckedNode {
         self.needs(data_dir)?.check_access()
     }
 
-    /// Checks all else that a start can refuse, before a node is stopped for it.
+    /// Runs the remaining checks that could make the start fail, so that a running node is not
+    /// stopped in vain.
     pub(super) fn check_restart(&self, data_dir: &DataDir, claimed: &mut Claimed) -> CommandResult {
         let checked =
             self.needs(data_dir)?.check_restart(data_dir, (&self.node, &self.settings), claimed);
@@ -135,7 +137,8 @@ impl CheckedNode {
         failure
     }
 
-    /// Starts the node. A server is followed until it votes, if there is a leader, or for `wait`.
+    /// Starts the node. For a server, waits up to `wait` for it to become a voter, provided that
+    /// the cluster has a leader.
     pub(super) fn start(&self, supervisor: &Supervisor<'_>, wait: Duration) -> CommandResult {
         let (name, data_dir) = (&self.node.name, supervisor.data_dir);
         let serves = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
@@ -153,7 +156,8 @@ impl CheckedNode {
     }
 }
 
-/// The settings of a node that these commands may start.
+/// Returns a node's settings, or fails if `store start` and `store restart` may not start that
+/// node.
 fn settings(node: &Node) -> CommandResult<Settings> {
     let name = &node.name;
     let why = match node.settings()? {

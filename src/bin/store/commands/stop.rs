@@ -8,13 +8,13 @@ use host::supervisor::stop::{self, Process};
 
 use crate::command_line::StopArgs;
 
-/// Runs the command.
+/// Runs `store stop`.
 pub(crate) fn run(args: &StopArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
     let find = || data_dir.find(&args.name).map(Process::of);
     let mut found = find();
     if !matches!(found, Ok(Some(_))) && data_dir.lock_file().exists() {
-        // Another command may be starting the node.
+        // Another command may be starting the node, so wait for it and look again.
         let _lock = CommandLock::wait(&data_dir)?;
         found = find();
     }

@@ -1,4 +1,4 @@
-//! `store switchover`: moves the voters to other servers.
+//! `store switchover`: makes a different set of servers the voters.
 
 use std::time::Instant;
 
@@ -8,14 +8,15 @@ use host::output::{CommandResult, Failure, complain};
 
 use crate::command_line::SwitchoverArgs;
 
-/// Runs `store switchover`. It repeats the order to learn how far the leader has come.
+/// Runs `store switchover`. The order is sent repeatedly to learn the leader's progress.
 pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
     let to = args.servers.iter().flat_map(|list| list.split(',')).map(orders::ordered).collect();
     let order = Order::Switchover { to, force: args.force };
     let began = Instant::now();
     let mut told: Vec<String> = Vec::new();
     loop {
-        // Whether the link has carried an answer, and was then lost.
+        // True while the last reply reported progress. If the link is then lost, the command
+        // reconnects.
         let mut may_resume = false;
         let result = orders::run(&args.cluster, async |mut channel: OrderChannel| {
             loop {

@@ -1,4 +1,5 @@
-//! `store user`: the users of a cluster. A password is hashed here, and never leaves this process.
+//! `store user`: manages the users of a cluster. Passwords are hashed here, and never leave this
+//! process in plain text.
 
 use std::io::{IsTerminal, Read, stdin};
 
@@ -15,12 +16,12 @@ use serde_json::json;
 use super::config;
 use crate::command_line::{UserAction, UserArgs};
 
-/// Runs the command.
+/// Runs `store user`.
 pub(crate) fn run(args: &UserArgs) -> CommandResult {
     check_options(args)?;
     let settings = config::settings(&args.cluster)?;
     let name = args.name.as_deref().unwrap_or_default();
-    // One for each password, with the old one last.
+    // A user has one entry per password, with the old password last.
     let known: Vec<_> = settings.users().filter(|user| user.name == name.as_bytes()).collect();
     let (logins, done) = match args.action {
         UserAction::List => {
@@ -41,7 +42,8 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
             return Err(Failure::refused(why));
         }
         UserAction::Remove => (Vec::new(), "is removed, and its connections are closed".to_owned()),
-        // A copy of the file's password would still work after its line is deleted.
+        // Refuse to copy a password from the auth file into the cluster, where it would keep
+        // working after its line is deleted.
         _ if keeps_a_password(args) && !settings.overrides_user(name.as_bytes()) => {
             return Err(Failure::refused(format!(
                 "{name} comes from --auth-file, so change it there: a line has its permissions, and a \
@@ -71,10 +73,12 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     Ok(())
 }
 
-/// Changes a user that has ACL rules. The cluster key can so undo what has locked all clients out.
+/// Changes a user that is defined by ACL rules. This lets the holder of the cluster key undo a
+/// change that has locked out all clients.
 fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> CommandResult {
     let user = defined_users(settings, settings.redis_conf()).remove(name);
-    // An operator's entry would hide all later changes of the file.
+    // Do not override the password of a user from a file, because the override would hide all later
+    // changes to that file.
     let conf = settings.redis_conf();
     let is_of_file = conf.get("aclfile").is_some() || conf.users().any(|it| it.0 == name);
     let (value, done) = match (args.action, user) {
@@ -97,7 +101,7 @@ fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> C
     Ok(())
 }
 
-/// Refuses options that the action would ignore.
+/// Rejects options that the action would ignore.
 fn check_options(args: &UserArgs) -> CommandResult {
     let has_rights = args.prefix.is_some() || args.read_only || args.read_write;
     let why = match args.action {
@@ -120,7 +124,7 @@ fn keeps_a_password(args: &UserArgs) -> bool {
     args.action == UserAction::Set || args.keep_old || args.drop_old
 }
 
-/// Changes the rights that `args` name. Also returns the result in words.
+/// Applies the permissions given in `args`. Also returns a description of the result.
 fn with_rights(args: &UserArgs, mut logins: Vec<StoredUser>) -> (Vec<StoredUser>, String) {
     for login in &mut logins {
         if let Some(prefix) = &args.prefix {
@@ -136,7 +140,7 @@ fn with_rights(args: &UserArgs, mut logins: Vec<StoredUser>) -> (Vec<StoredUser>
     (logins, done)
 }
 
-/// Replaces, adds or drops a password. Also returns the result in words.
+/// Replaces, adds or drops a password. Also returns a description of the result.
 fn with_password(
     args: &UserArgs,
     name: &str,
@@ -167,7 +171,7 @@ fn new_user(args: &UserArgs, name: &str) -> CommandResult<StoredUser> {
     Ok(StoredUser { name: name.into(), prefix, writes: !args.read_only, password })
 }
 
-/// Gets the password of `name` from the file, the terminal or standard input.
+/// Reads the password for `name` from the file, the terminal or standard input, and hashes it.
 fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
     let text = match &args.password_file {
         Some(file) => text_file::read(file).map_err(Failure::usage_of)?,

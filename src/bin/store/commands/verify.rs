@@ -1,4 +1,4 @@
-//! `store verify`: checks all checksums in servers' files and backups.
+//! `store verify`: verifies all checksums in server files and backups.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,7 +28,7 @@ struct Report {
     findings: Vec<Finding>,
 }
 
-/// Runs the command.
+/// Runs `store verify`.
 pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
     let mut reports = Vec::new();
     for path in &args.paths {
@@ -109,7 +109,7 @@ fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     Ok(())
 }
 
-/// Checks scheduled backups. `None`: there are none.
+/// Verifies the scheduled backups at `location`. Returns `None` if there are none.
 fn of_backups(location: &Location) -> CommandResult<Option<Report>> {
     let findings = Repository::open_patiently(location)?.verify()?;
     let report = Report { path: location.to_string(), running: None, findings };

@@ -1,4 +1,4 @@
-//! Makes `docs/reference/directives.md` from the table of directives.
+//! Generates `docs/reference/directives.md` from the table of directives.
 
 use std::collections::BTreeMap;
 

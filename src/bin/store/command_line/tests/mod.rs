@@ -1,4 +1,4 @@
-//! Tests of command lines, up to the options that a node gets.
+//! Tests that parse command lines and check the options that a node receives.
 
 mod directives;
 mod redis;
@@ -15,7 +15,7 @@ use frontend::PortOptions;
 
 use super::{Cli, Invocation};
 
-/// Parses the words of a shell, among which may be variables.
+/// Parses shell arguments. Those that begin with `STORE_` are treated as environment variables.
 fn parse(words: impl IntoIterator<Item = String>) -> Result<Invocation, String> {
     let (variables, words): (Vec<_>, Vec<_>) =
         words.into_iter().partition(|it| it.starts_with("STORE_"));
@@ -47,7 +47,7 @@ fn what_is_typed_counts_then_what_was_typed_before_then_the_default() {
     assert_eq!(options.get(HEARTBEAT), Duration::from_millis(30));
     assert_eq!((options.get(KEEP_LOG), options.get(MEMORY_LIMIT)), (false, 64 << 20));
     assert_eq!(options.get(DEAD_AFTER), Duration::from_secs(30));
-    // As it is recorded.
+    // The record stores the values as they were typed.
     let text = r#"{"heartbeat":"30ms","keep_log":"false","memory_limit":"64"}"#;
     assert_eq!(serde_json::to_string(&Record::of_node(&options, NodeKind::Server)).unwrap(), text);
 }

@@ -1,8 +1,9 @@
-//! Tests of Redis's flags and files, up to the options that they become.
+//! Tests for the translation of Redis's flags and configuration files into options.
 
 use super::*;
 
-/// The sorted options and the notes for a line of a shell. `FILE` is a redis.conf with this text.
+/// Parses a shell command line and returns the sorted options and the notes. `FILE` in the line is
+/// replaced by the path of a redis.conf that contains `text`.
 fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("redis.conf").display().to_string();

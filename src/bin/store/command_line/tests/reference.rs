@@ -1,4 +1,4 @@
-//! Makes `docs/reference/options.md` from the definitions of the command lines.
+//! Generates `docs/reference/options.md` from the clap definitions.
 
 use std::path::Path;
 
@@ -20,10 +20,11 @@ and their variables count only for commands that start nodes; `STORE_DIR` counts
 `--dir`.
 ";
 
-/// Shared options get a section of their own if the same commands share at least so many.
+/// The minimum number of options that the same commands must share for those options to get their
+/// own section.
 const OWN_SECTION: usize = 8;
 
-/// An argument, and the commands that have it with this help and default.
+/// An argument, and the commands that have it with the same help and default.
 struct Row<'a> {
     argument: &'a Arg,
     commands: Vec<&'a str>,
@@ -33,12 +34,13 @@ fn visible(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|argument| !argument.is_hide_set())
 }
 
-/// The commands for people. Those that `client` hides are only started by itself.
+/// Returns the commands to document. The hidden commands of `client` are left out, because only
+/// `client` itself runs them.
 fn commands(program: &Command) -> impl Iterator<Item = &Command> {
     program.get_subcommands().filter(|it| !it.is_hide_set() || program.get_name() == "store")
 }
 
-/// The argument as it is typed: `-m, --memory-limit SIZE`.
+/// Formats an argument as the user types it, such as `-m, --memory-limit SIZE`.
 fn form(argument: &Arg) -> String {
     let name = argument.get_value_names().map_or_else(String::new, |names| names.join(" "));
     let Some(long) = argument.get_long() else { return name };
@@ -50,13 +52,13 @@ fn form(argument: &Arg) -> String {
     }
 }
 
-/// Whether the help of an operand only repeats its name.
+/// Returns whether the help of an operand only repeats its name.
 fn is_self_evident(argument: &Arg) -> bool {
     let (help, default) = help_and_default(argument);
     default.is_empty() && help.trim_end_matches('s').eq_ignore_ascii_case(&form(argument))
 }
 
-/// The command with its operands: `incr KEY [N]`.
+/// Formats a command with its operands, such as `incr KEY [N]`.
 fn usage(command: &Command) -> String {
     let operands = visible(command).filter(|it| it.is_positional()).map(|operand| {
         let more = if matches!(operand.get_action(), ArgAction::Append) { "..." } else { "" };
@@ -67,7 +69,8 @@ fn usage(command: &Command) -> String {
     operands.fold(command.get_name().to_owned(), |line, operand| line + &operand)
 }
 
-/// The help of an argument, and its default, which the help may describe in words.
+/// Returns the help and the default of an argument. The default may come from a `[default: ...]`
+/// suffix in the help.
 fn help_and_default(argument: &Arg) -> (String, String) {
     let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
     if let Some((help, default)) = help.split_once(" [default: ") {
@@ -84,7 +87,7 @@ fn help_and_default(argument: &Arg) -> (String, String) {
 }
 
 impl Row<'_> {
-    /// The variable, and the key in the configuration file.
+    /// Formats the option's environment variable and its key in the configuration file.
     fn sources(&self) -> String {
         let starts_nodes = self.commands.iter().any(|command| Starter::named(command).is_some());
         let variable =
@@ -106,7 +109,7 @@ fn listed(names: &[&str]) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// A table without empty columns.
+/// Formats `rows` as a Markdown table, omitting empty columns.
 fn table<'a>(rows: impl IntoIterator<Item = &'a Row<'a>>, names_commands: bool) -> String {
     let header = ["option", "commands", "default", "variable, key", "meaning"].map(String::from);
     let mut lines = vec![header, ["---"; 5].map(String::from)];
@@ -129,7 +132,7 @@ fn table<'a>(rows: impl IntoIterator<Item = &'a Row<'a>>, names_commands: bool) 
     }
 }
 
-/// The arguments of all commands, the shared options once.
+/// Collects the arguments of all commands, merging shared options into one row.
 fn rows(program: &Command) -> Vec<Row<'_>> {
     let mut rows = Vec::<Row<'_>>::new();
     for command in commands(program) {

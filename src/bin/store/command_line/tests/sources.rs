@@ -1,4 +1,4 @@
-//! Tests of the sources of options, up to the options that a node would get.
+//! Tests for how flags, environment variables, files and records combine into a node's options.
 
 use std::fs;
 
@@ -6,7 +6,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A folder for a configuration file. In lines and variables, `FILE` stands for that file.
+/// A temporary directory with a configuration file. In command lines and variables, `FILE` stands
+/// for the path of that file.
 struct Host(TempDir);
 
 impl Host {
@@ -24,7 +25,7 @@ impl Host {
         self.0.path().join(name).to_str().unwrap().to_owned()
     }
 
-    /// Parses a line of a shell, with variables before the command.
+    /// Parses a shell command line, which may begin with environment variables.
     fn parse(&self, line: &str) -> Result<Invocation, String> {
         let word = |word: &str| match word.strip_suffix("FILE") {
             Some(before) => format!("{before}{}", self.path("store.toml")),
@@ -37,7 +38,8 @@ impl Host {
         self.parse(line).unwrap().config.options
     }
 
-    /// What a server records that starts by `line` after `before`, and the warnings.
+    /// Returns the record and the warnings of a server that is started with `line` and has the
+    /// earlier record `before`.
     fn start(&self, line: &str, before: &Record) -> (Record, Vec<String>) {
         recorded(&self.typed(line), before, NodeKind::Server)
     }
@@ -73,11 +75,13 @@ fn typed_counts_then_a_variable_then_the_file_then_the_record() {
                   max_connections=4 (typed)";
     assert_eq!((&*shown(&now), warnings), (wanted, vec![]));
 
-    // A start without anything runs alike, and says which lines have no effect.
+    // A start without options keeps the same values, and warns about the lines of the file that
+    // have no effect.
     let (again, warnings) = host.start("addsrv", &now);
     assert_eq!((&*shown(&again), warnings.len()), (wanted, 2));
     assert!(warnings.iter().any(|warning| warning.starts_with("`keep` in /")), "{warnings:?}");
-    // Edits count, also a line that is gone. So does a variable that a supervisor gives no longer.
+    // Edits to the file take effect, including removed lines. A variable that the supervisor no
+    // longer sets is dropped too.
     host.save("heartbeat = '20ms'");
     let edited = "heartbeat=20ms (file), keep=1 (typed), max_connections=4 (typed)";
     let (supervised, _) = host.start("addsrv --foreground", &again);
@@ -105,7 +109,7 @@ fn every_option_of_a_node_has_a_variable_and_a_key() {
             .collect();
         assert!(options.len() > 20, "{command} has only {}", options.len());
         for option in options {
-            // No option takes a line end, so the error shows that its source was read.
+            // No option accepts a newline, so the error proves that the source was read.
             let long = option.get_long().unwrap();
             let variable = format!("STORE_{}", long.to_uppercase().replace('-', "_"));
             let why = host.parse(&format!("{variable}=a\nb {command}")).unwrap_err();
@@ -133,7 +137,7 @@ fn variables_with_another_meaning_keep_it() {
     let dir = |line| host.parse(line).unwrap().dir();
     assert_eq!(dir("STORE_DIR=a status"), Some("a".into()));
     assert_eq!(dir("STORE_DIR=a down --dir b"), Some("b".into()));
-    // What is typed excludes these, so they are no error.
+    // The flags conflict with these variables, so the variables are ignored rather than rejected.
     let typed = host.typed("STORE_JOIN=127.0.0.2 STORE_FOREGROUND=1 addsrv --lbport 1 --json");
     assert_eq!(values(&typed), "join=127.0.0.1:1");
 }

@@ -1,4 +1,4 @@
-//! The files of users and certificates of the folder's nodes.
+//! Checks the user files and certificates of the data directory's nodes.
 
 use host::data_dir::DataDir;
 use host::operator::access;
@@ -7,7 +7,8 @@ use super::{Finding, Grade};
 
 const ABOUT: &str = "access";
 
-/// A problem for each file that a node could not start with, and a hint for each warning.
+/// Returns a problem for each file that would prevent a node from starting, and a hint for each
+/// warning.
 pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
     let mut findings = Vec::new();
     let each = access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
@@ -26,7 +27,8 @@ pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
     findings
 }
 
-/// A warning says itself what to do.
+/// Converts a warning into a hint. It needs no separate advice, because the warning already says
+/// what to do.
 fn hint(warning: String) -> Finding {
     Finding { state: Grade::Hint, ..Finding::ok(ABOUT, warning) }
 }

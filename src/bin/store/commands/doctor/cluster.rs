@@ -1,4 +1,5 @@
-//! The cluster: asks for its status, and lists the findings about it.
+//! Checks the cluster: fetches its status, lists the findings about it, and compares the nodes'
+//! clocks.
 
 use cluster::health;
 use cluster::status::{Balancer, Status};
@@ -11,7 +12,7 @@ use crate::command_line::ClusterArgs;
 
 const ABOUT: &str = "cluster";
 
-/// Asks the cluster that the command line or the data folder names.
+/// Checks the cluster that the command line or the data directory identifies.
 pub(super) fn check(
     args: &ClusterArgs,
     data_dir: &DataDir,
@@ -40,7 +41,8 @@ pub(super) fn check(
         Err(why) if !is_named && nodes.iter().all(|known| known.pid.is_none()) => {
             let is_server = |known: &LocalNode| matches!(known.settings, Some(Settings::Server(_)));
             if nodes.iter().all(is_server) {
-                // Its load balancers are on other hosts, which may run.
+                // The directory has only servers, so their load balancers are on other hosts and
+                // should have replied.
                 findings.push(Finding::failed(ABOUT, why));
             }
             findings.push(nothing_runs(nodes));
@@ -61,7 +63,8 @@ pub(super) fn check(
     Ok(findings)
 }
 
-/// The folder's nodes were stopped on purpose, or the machine has just started.
+/// Returns the hint for a directory in which no node is running. This is not a problem, because the
+/// nodes may have been stopped on purpose, or the machine may have just booted.
 fn nothing_runs(nodes: &[LocalNode]) -> Finding {
     let is_fixed = |known: &LocalNode| matches!(known.settings, Some(Settings::Fixed(_)));
     let advice = match nodes.iter().any(is_fixed) {
@@ -71,11 +74,12 @@ fn nothing_runs(nodes: &[LocalNode]) -> Finding {
     Finding::hint(ABOUT, "the nodes of this directory do not run, and no other answers", advice)
 }
 
-/// The findings about the load balancers that have not made the status. Only they know them.
+/// Collects the findings about all load balancers other than `asked`. Each must be queried, because
+/// a load balancer's own state appears only in its own status.
 fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<health::Finding>> {
     let mut others = cluster.clients().unwrap_or_default();
     others.retain(|address| *address != asked.client);
-    // One that does not answer is a finding about the network.
+    // Load balancers that do not reply are reported by the network check.
     let answers = query::all(&others)?.into_iter().flatten();
     let own = |status: Status| {
         let name = status.lb.as_ref().filter(|lb| lb.peer != asked.peer).map(|lb| &lb.name);
@@ -86,7 +90,7 @@ fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<
     Ok(answers.filter_map(|peer| peer.load_balancer().ok()).flat_map(own).collect())
 }
 
-/// The findings, and the facts about each subject that has none.
+/// Returns the `judged` findings, followed by a summary for each subject that has no finding.
 fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
     let (live, all, _) = status.voters();
     let leads = |leader| format!("{leader} leads, and {live} of {all} voters are live");
@@ -100,7 +104,8 @@ fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
     judged.iter().cloned().map(Finding::from).chain(facts).collect()
 }
 
-/// Compares the version of this command with that of the nodes, if they all have the same.
+/// Compares the version of this program with that of the nodes. The result is only listed if all
+/// nodes have the same version.
 fn version(status: &Status) -> Option<Finding> {
     let live = status.servers.values().filter(|server| server.state.is_live());
     let servers = live.filter_map(|server| Some(&server.said.as_ref()?.version));
@@ -117,26 +122,28 @@ fn version(status: &Status) -> Option<Finding> {
     })
 }
 
-// The clocks of the nodes, compared with that of this machine.
+// Comparison of the nodes' clocks with this machine's clock.
 
-/// Clocks may differ by this much. They are compared by whole seconds.
+/// The clock offset at which a problem is reported. Nodes report their time in whole seconds.
 const CLOCK_MS: i64 = 1000;
 
-/// What a node says about its clock.
+/// The measured offset of a node's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Clock {
-    /// By how many milliseconds it is at least ahead of this machine's; negative: behind.
+    /// The minimum number of milliseconds by which the node's clock is ahead of this machine's.
+    /// Negative if it is behind.
     ahead_ms: i64,
 }
 
 impl Clock {
-    /// From the `stats` of a node, which were read between two moments of this machine's clock.
+    /// Computes the offset from a node's `stats`, which were requested at `sent_ms` and received at
+    /// `answered_ms` by this machine's clock.
     pub(super) fn of(stats: &[(String, String)], sent_ms: u64, answered_ms: u64) -> Clock {
         let number = |wanted: &str| {
             let found = stats.iter().find(|(name, _)| name == wanted);
             found.and_then(|(_, value)| value.parse::<i64>().ok())
         };
-        // A server shows the cluster's time, and how far its own clock is from that.
+        // A server reports the cluster's time and the offset of its own clock from that time.
         let own_ahead_ms = number("clock_ahead_ms").unwrap_or(0);
         let cluster_ahead_ms = number("clock_behind_ms").map(|it| it.saturating_sub(own_ahead_ms));
         let ahead_ms = number("time").map_or(0, |time_s| {
@@ -148,7 +155,7 @@ impl Clock {
     }
 }
 
-/// Compares the clocks of all nodes that have answered.
+/// Compares the clocks of all nodes that replied with this machine's clock.
 pub(super) fn compare_clocks(clocks: &[(&str, Clock)]) -> Option<Finding> {
     const ABOUT: &str = "clock";
     if clocks.is_empty() {
@@ -190,7 +197,8 @@ mod tests {
         }
     }
 
-    /// What is listed if, of three voters, those with these numbers have reported.
+    /// Returns the listed findings for a cluster of three voters, of which only those numbered in
+    /// `live` have reported.
     fn states(live: &[u16], version: &str) -> Vec<String> {
         let member = |number: u16| MemberRecord {
             id: ServerId(number.into()),

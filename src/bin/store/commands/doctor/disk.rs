@@ -1,4 +1,5 @@
-//! The speed of the disk: each write waits for syncs on a majority of the servers.
+//! Measures the disk's sync latency, which matters because each write waits for a sync on a
+//! majority of the servers.
 
 use std::fs::File;
 use std::io;
@@ -13,21 +14,23 @@ use host::output::table::micros;
 use super::folder::existing;
 use super::{Finding, LocalNode, shortest_timeout};
 
-/// How long the disk is measured.
+/// How long the measurement runs.
 const DURATION: Duration = Duration::from_secs(1);
 
-/// The file that is written: as the log, its blocks exist before.
+/// The name of the test file. Like the log, it is preallocated before the measured writes.
 const FILE: &str = "disk-speed.tmp";
 const FILE_BYTES: u64 = 1 << 20;
 const WRITE_BYTES: u64 = 4096;
 
-/// A leader whose writes to the log take this long on average hands over.
+/// The sync latency that is reported as a problem. A leader whose log writes take this long on
+/// average hands over leadership.
 const SLOW: Duration = Duration::from_millis(50);
 
-/// Most disks need less, and clients notice more.
+/// The sync latency that is reported as a hint. Most disks are faster, and clients notice anything
+/// slower.
 const MODERATE: Duration = Duration::from_millis(5);
 
-/// Measures the disk of the data folder for a second.
+/// Measures the disk that holds the data directory for one second.
 pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     let place = existing(data_dir.dir());
     match measure(place, DURATION) {
@@ -40,17 +43,17 @@ pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     }
 }
 
-/// Removes the file in any case.
+/// A guard that deletes the file when it is dropped.
 struct Removed(PathBuf);
 
 impl Drop for Removed {
     fn drop(&mut self) {
-        // Another `store doctor` may have removed it.
+        // A concurrent `store doctor` may already have removed the file.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Writes and syncs small pieces for `duration`, and returns the time of each.
+/// Writes and syncs small blocks for `duration`, and returns the latency of each.
 fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
     let path = Removed(dir.join(FILE));
     let file: File = Disk::create(&path.0)?;
@@ -80,7 +83,7 @@ struct Times {
 }
 
 impl Times {
-    /// `times` has at least one.
+    /// Computes the distribution of `times`, which must not be empty.
     fn of(mut times: Vec<Duration>) -> Times {
         times.sort_unstable();
         let at = |percent: usize| times[(times.len() * percent / 100).min(times.len() - 1)];
@@ -104,7 +107,8 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
         let what = format!("{what}: a leader hands over if its disk takes {slow}");
         return Finding::problem(ABOUT, what, find);
     }
-    // A vote is on the disks of both sides before it counts.
+    // An election needs two syncs in sequence, because the candidate and the voter each persist the
+    // vote.
     if 2 * p99 >= election_timeout {
         let timeout = shown(election_timeout);
         return Finding::problem(

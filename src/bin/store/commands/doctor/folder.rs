@@ -1,4 +1,4 @@
-//! The data folder: who can read and write it, its cluster key, and free space.
+//! Checks the data directory: its permissions, its cluster key, and the free space.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,25 +13,25 @@ use transport::ClusterKey;
 
 use super::{Finding, LocalNode};
 
-/// The permission bits of all users except the owner.
+/// The permission bits for everyone except the owner.
 const OTHERS: u32 = 0o077;
 
-/// The same without the group.
+/// The permission bits for everyone except the owner and the group.
 const WORLD: u32 = 0o007;
 
-/// The mark of a folder that is meant to be shared with its group.
+/// The setgid bit, which marks a directory that is meant to be shared with its group.
 const SETGID: u32 = 0o2000;
 
-/// Space that the log of a server takes until its next checkpoint, by default: a segment in use, and
-/// the next one.
+/// The space that a server's log needs between checkpoints with the default options: the current
+/// segment and the next one.
 const LOG_BYTES: u64 = 128 << 20;
 
-/// Checks the data folder, which need not exist.
+/// Checks the data directory, which need not exist.
 pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Vec<Finding> {
     vec![permissions(data_dir, nodes), key(data_dir, nodes), space(data_dir, nodes)]
 }
 
-/// The folder, or the nearest one above that exists.
+/// Returns `dir` if it exists, or else its nearest existing ancestor.
 pub(super) fn existing(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
 }
@@ -66,12 +66,13 @@ fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     }
 }
 
-/// The first of the `inner` folders that other users can use. What is in a private folder is
-/// private, too.
+/// Returns the first of the `inner` directories that other users can access. If `dir` itself is
+/// private, so is everything in it.
 fn open_to_others(dir: &Path, inner: impl Iterator<Item = PathBuf>) -> Option<PathBuf> {
     let is_open = |path: &Path| {
         let mode = path.metadata().map(|about| about.permissions().mode());
-        // Kubernetes opens a volume to the pod's own group at each start, and marks it so.
+        // Kubernetes gives the pod's group access to a volume at every start, and sets the setgid
+        // bit.
         mode.is_ok_and(|mode| mode & (if mode & SETGID == 0 { OTHERS } else { WORLD }) != 0)
     };
     if is_open(dir) { inner.into_iter().find(|path| is_open(path)) } else { None }
@@ -123,7 +124,7 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
 }
 
 fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
-    // The next checkpoint is written beside the last one.
+    // The next checkpoint is written while the previous one still exists.
     let checkpoint = |known: &LocalNode| {
         known.node.dir.join("keystore-file").metadata().map_or(0, |about| about.len())
     };
@@ -139,7 +140,7 @@ fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     }
 }
 
-/// The types differ between systems.
+/// Multiplies two `statvfs` fields, whose integer types differ between platforms.
 fn product(one: impl Into<u64>, other: impl Into<u64>) -> u64 {
     one.into() * other.into()
 }

@@ -1,4 +1,4 @@
-//! Limits of this machine: open files and ports.
+//! Checks this machine's open file limit and the availability of ports.
 
 use std::net::IpAddr;
 
@@ -13,20 +13,21 @@ use super::{Finding, Grade, LocalNode};
 
 const PORTS: &str = "ports";
 
-/// Compares the limit of open files with the clients that the nodes are to serve.
+/// Checks that the open file limit allows the nodes to serve their maximum number of clients.
 pub(super) fn open_files(nodes: &[LocalNode]) -> Finding {
     let running = nodes.iter().filter_map(|known| {
         let limit = open_files::limit_of(known.pid?)?;
         let wanted = access::port(&known.node)?.max_connections;
         Some((known.node.name.as_str(), limit, wanted))
     });
-    // A node raises its limit as far as it is allowed to.
+    // If no node is running, use the hard limit, to which a node raises its soft limit.
     let here = ("a node", open_files::highest(), DEFAULT_MAX_CONNECTIONS);
     let all: Vec<_> = running.collect();
     few_files(if all.is_empty() { std::slice::from_ref(&here) } else { &all })
 }
 
-/// `limits` has a node's name, its limit of open files, and how many clients it is to serve.
+/// Grades the open file limits. Each element of `limits` is a node's name, its open file limit, and
+/// its maximum number of clients.
 fn few_files(limits: &[(&str, u64, usize)]) -> Finding {
     const ABOUT: &str = "files";
     for &(name, limit, wanted) in limits {
@@ -48,8 +49,8 @@ fn few_files(limits: &[(&str, u64, usize)]) -> Finding {
     Finding::ok(ABOUT, format!("a node may open {fewest} files, enough for its clients"))
 }
 
-/// Checks that the ports of stopped nodes are free. Without any node, it checks those that `store
-/// up` needs.
+/// Checks that the ports of stopped nodes are free. If there are no nodes, checks the ports that
+/// `store up` needs.
 pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
     if nodes.is_empty() {
         return vec![default_ports()];
@@ -73,7 +74,8 @@ pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
     findings
 }
 
-/// The address of a node's own, if others reach it at another one.
+/// Returns the node's `--listen` address, which is set if it binds a different address than others
+/// connect to.
 fn listens_at(settings: &Settings) -> Option<IpAddr> {
     match settings {
         Settings::Server(server) => server.options.given(LISTEN),
@@ -87,7 +89,7 @@ fn default_ports() -> Finding {
     let place = ListenAddresses { client: (LOOPBACK, client), peer: (LOOPBACK, peer) };
     match place.bind(None, sockets::choose_another, &[]) {
         Ok(_) => Finding::ok(PORTS, "5002 (TCP) and 5001 (UDP) are free for a load balancer"),
-        // It only matters if a load balancer is to run here.
+        // This is only a hint, because the ports matter only if a load balancer will run here.
         Err(failure) => Finding { state: Grade::Hint, ..Finding::failed(PORTS, failure.message) },
     }
 }
@@ -122,7 +124,7 @@ mod tests {
         assert_eq!((found.len(), found[0].state), (1, Grade::Problem), "{found:?}");
         assert!(found[0].what.contains("is taken by"), "{found:?}");
         assert_eq!(ports(&[known(client)])[0].state, Grade::Ok);
-        // Its own process has them.
+        // The ports of a running node are not checked, because its own process holds them.
         assert_eq!(ports(&[LocalNode { pid: Some(1), ..known(client) }]), []);
     }
 }

@@ -1,4 +1,4 @@
-//! `store doctor`: checks this machine, its data folder and the cluster, and says what to do.
+//! `store doctor`: checks this machine, its data directory and the cluster, and suggests fixes.
 //!
 //! ```text
 //! ok       folder  /srv/store-data: it can be written, and only its owner can read it
@@ -8,9 +8,9 @@
 //!                  -> look at the end of its server.log, then `store addsrv --name srv-2`
 //! ```
 //!
-//! Each module has the checks of one subject. A check first measures or asks, and then judges the
-//! result in a function without input or output, which the tests call. The cluster itself is judged
-//! by [`::cluster::health`]: the checks here are those that need this machine.
+//! Each submodule checks one subject. A check first gathers data, and then grades it in a function
+//! without I/O, which the tests call. The cluster itself is assessed by [`::cluster::health`]; the
+//! checks here are those that must run on this machine.
 
 mod access;
 mod cluster;
@@ -31,13 +31,13 @@ use serde_json::json;
 
 use crate::command_line::DoctorArgs;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Grade {
-    /// All is well.
+    /// Nothing is wrong.
     Ok,
-    /// It works, but could be better.
+    /// The subject works, but could be improved.
     Hint,
     /// Something does not work, or may soon stop working.
     Problem,
@@ -49,11 +49,11 @@ struct Finding {
     /// What was checked: a subject such as `disk`, or the name of a node.
     about: String,
     state: Grade,
-    /// What was found.
+    /// A description of what was found.
     what: String,
-    /// What to do about it.
+    /// The suggested fix, if there is one.
     advice: Option<String>,
-    /// Its kind, if it is a finding about the cluster.
+    /// The kind of finding, if it comes from the cluster's health check.
     id: Option<Kind>,
 }
 
@@ -83,28 +83,28 @@ impl Finding {
         Finding { state: Grade::Problem, ..Finding::hint(about, what, advice) }
     }
 
-    /// A problem whose text also says what to do.
+    /// Creates a problem without separate advice, for a message that already says what to do.
     fn failed(about: &str, what: impl Into<String>) -> Finding {
         Finding { state: Grade::Problem, ..Finding::ok(about, what) }
     }
 
-    /// With suggested commands ready to be typed.
+    /// Completes the suggested commands in the text so that they can be run as shown.
     fn typeable(self) -> Finding {
         let advice = self.advice.map(|advice| suggestions::typeable(&advice));
         Finding { what: suggestions::typeable(&self.what), advice, ..self }
     }
 }
 
-/// A node of the data folder.
+/// A node in the data directory.
 struct LocalNode {
     node: Node,
-    /// `None`: its record is damaged.
+    /// The node's recorded settings, or `None` if they are missing or damaged.
     settings: Option<Settings>,
-    /// The process that runs on its folder.
+    /// The id of the node's process, if it is running.
     pid: Option<u32>,
 }
 
-/// Runs the command.
+/// Runs `store doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     let data_dir = DataDir::at(args.cluster.data_dir.dir())?;
     if args.cluster.data_dir.is_given() && !is_folder(data_dir.dir())? {
@@ -139,7 +139,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     }
 }
 
-/// The nodes of the folder, and a problem for each damaged record.
+/// Returns the nodes in the data directory, and a problem for each node whose settings are damaged.
 fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
     let (mut nodes, mut findings) = (Vec::new(), Vec::new());
     for node in data_dir.nodes()? {
@@ -150,7 +150,8 @@ fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
         let pid = node.running();
         let is_unused = matches!(&settings, Some(Settings::Server(server)) if !server.registered);
         if is_unused && pid.is_none() {
-            // No load balancer has ever accepted it. The next new server uses its folder.
+            // No load balancer has ever accepted this server, and the next new server will reuse
+            // its directory.
             continue;
         }
         nodes.push(LocalNode { node, settings, pid });
@@ -158,7 +159,7 @@ fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
     Ok((nodes, findings))
 }
 
-/// The shortest election timeout of the folder's servers.
+/// Returns the shortest election timeout among the local servers and the default.
 fn shortest_timeout(nodes: &[LocalNode]) -> Duration {
     let typed = nodes.iter().filter_map(|known| match &known.settings {
         Some(Settings::Server(server)) => Some(server.options.clone()),
@@ -199,7 +200,7 @@ mod tests {
         Settings::Server(ServerSettings { registered, ..settings })
     }
 
-    /// A node with the settings of srv-1, which does not run.
+    /// Creates a stopped node with the addresses of srv-1.
     pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {
         let node = data_dir.node(name);
         std::fs::create_dir_all(&node.dir).unwrap();

@@ -1,4 +1,5 @@
-//! The ways to the other nodes, by TCP as clients and by UDP as servers, and their clocks.
+//! Checks that the other nodes are reachable, over TCP as a client would and over UDP as a node
+//! would, and reads their clocks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,39 +19,40 @@ use transport::{ClusterKey, ConnectError};
 use super::cluster::{Clock, compare_clocks};
 use super::{Finding, LocalNode, shortest_timeout};
 
-/// A node must answer within this time.
+/// The timeout for a request over TCP.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// A node to reach.
+/// A node to probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Target {
     name: String,
     is_lb: bool,
-    /// Its address for clients, if it is known.
+    /// The node's address for clients, if it is known.
     client: Option<SocketAddr>,
 }
 
-/// What a node has answered.
+/// The results of probing a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Reached {
-    /// The time for a request and its answer by TCP. `None`: its address for clients is unknown.
+    /// The round-trip time of a request over TCP, or `None` if the node's address for clients is
+    /// unknown.
     tcp: Option<Result<Duration, Miss>>,
-    /// The time for a new link by UDP. `None`: there is no key for it.
+    /// The time to establish a link over UDP, or `None` if the cluster key is unavailable.
     udp: Option<Result<Duration, Miss>>,
-    /// `None`: it has not answered by TCP.
+    /// The node's clock, or `None` if the node did not reply over TCP.
     clock: Option<Clock>,
 }
 
-/// Why a node was not reached.
+/// The reason why a probe failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Miss {
-    /// Nothing has come back. Only this looks like a firewall.
+    /// There was no response at all. This is the only case that suggests a firewall.
     Silence(String),
-    /// Its host says that nothing listens at the port.
+    /// The host reported that nothing listens on the port.
     Closed(String),
-    /// Its port for clients has answered, and wants a login or a certificate.
+    /// The client port replied, but requires a login or a certificate.
     Access(String),
-    /// It has answered by UDP, and one side refuses the other. The text says what to do.
+    /// The node replied, but one side refused the other. The message says what to do.
     Refusal(String),
 }
 
@@ -87,7 +89,7 @@ impl Reached {
         )
     }
 
-    /// The error if the node was asked, and has answered in no way.
+    /// Returns the error if the node was probed and did not reply over either protocol.
     fn silence(&self) -> Option<&str> {
         match (&self.tcp, &self.udp) {
             (_, Some(Ok(_) | Err(Miss::Refusal(_)))) => None,
@@ -98,8 +100,8 @@ impl Reached {
     }
 }
 
-/// Asks all other nodes that this machine has to reach. `judged` are the findings about the cluster,
-/// which are not repeated.
+/// Probes all nodes that this machine must be able to reach. `judged` holds the findings about the
+/// cluster, so that they are not repeated.
 pub(super) fn check(
     data_dir: &DataDir,
     nodes: &[LocalNode],
@@ -114,7 +116,8 @@ pub(super) fn check(
     for target in targets.values_mut().filter(|target| has(&target.name, Kind::NodeClosed)) {
         target.client = None;
     }
-    // Without the key, which is a finding of its own, these cannot be asked at all.
+    // A node without a client address can only be probed with the cluster key. A missing key is
+    // reported separately.
     targets.retain(|_, target| target.client.is_some() || key.is_some());
     let reached = query::wait_for(async {
         let ask = |(&peer, target): (&SocketAddr, &Target)| {
@@ -153,7 +156,8 @@ pub(super) fn check(
     Ok(findings)
 }
 
-/// Whether a standby is at either end of the path to `peer`, so that no election depends on its length.
+/// Returns whether either end of the path to `peer` is a standby, in which case its latency does
+/// not affect elections.
 fn leads_to_standby(nodes: &[LocalNode], status: Option<&Status>, peer: SocketAddr) -> bool {
     let mut servers = status.into_iter().flat_map(|status| &status.servers);
     servers.any(|(name, server)| {
@@ -162,7 +166,7 @@ fn leads_to_standby(nodes: &[LocalNode], status: Option<&Status>, peer: SocketAd
     })
 }
 
-/// All load balancers and live servers that are known here, by their addresses for servers.
+/// Returns all known load balancers and live servers, keyed by their addresses for other nodes.
 fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr, Target> {
     let mut targets = BTreeMap::new();
     for known in nodes {
@@ -192,7 +196,8 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
     targets
 }
 
-/// Whether a host has left this address. Servers remember it, but each host has a member.
+/// Returns whether `lb` is the former address of a host. Servers still remember such an address,
+/// but every current host has a member, and no member has this IP address.
 fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> bool {
     let is_unused = |status: &Status| {
         status.servers.values().all(|it| it.peer.ip() != lb.ip() || it.vote == Some(Vote::Removed))
@@ -224,12 +229,12 @@ async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<Cluster
     Reached { tcp, udp, clock }
 }
 
-/// The time from a request to its answer, and the node's clock.
+/// Returns the round-trip time of a request, and the offset of the node's clock.
 async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
     let access = access::access();
     let options = Options { deadline: ANSWER, access, ..Options::default() };
     let node = client::Cluster::with_servers(vec![client], options);
-    // The first request also connects.
+    // Leave the first request out of the measurement, because it includes connecting.
     node.stats("").await?;
     let (sent_ms, began) = (unix_ms(), Instant::now());
     let stats = node.stats("").await?;
@@ -248,7 +253,7 @@ fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Dura
         }
     }
     let what = format!("it answers {}", ways.join(", "));
-    // A heartbeat and its answer, with room for a lost packet.
+    // The election timeout should cover a heartbeat's round trip, with a margin for a lost packet.
     match &reached.tcp {
         Some(Ok(took)) if 4 * *took >= election_timeout => Finding::hint(
             name,
@@ -259,7 +264,8 @@ fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Dura
     }
 }
 
-/// Hosts need only the UDP ports of each other.
+/// Returns the finding for a server that is reachable only over UDP. This is a hint, because hosts
+/// need only each other's UDP ports.
 fn udp_only(name: &str) -> Finding {
     Finding::hint(
         name,

@@ -1,4 +1,4 @@
-//! `store migrate --from dump.rdb`, or from an AOF.
+//! `store migrate` from an RDB file or an AOF.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
@@ -43,14 +43,15 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     conclude(&copied.map_err(|error| failure(&name, error, STAY))?)
 }
 
-/// The directives with which an AOF is read. Without `--rename-command`, it has the command names of
-/// the `store redis-server` in the data directory.
+/// Returns the directives for reading an AOF. Without `--rename-command`, it uses the renamed
+/// commands of the `store redis-server` in the data directory.
 fn layout(args: &MigrateArgs) -> Layout {
     let mut rename_command = Vec::from_iter(
         args.renames().map(|[old, new]| format!("{old} {new}").to_ascii_lowercase()),
     );
     let dir = args.cluster.data_dir.dir();
-    // The directory may belong to another user, and the target may be another cluster.
+    // Ignore errors: the directory may belong to another user, and the target may be another
+    // cluster.
     if rename_command.is_empty()
         && let Ok(Some(ledger)) = Ledger::read(dir)
     {
@@ -59,7 +60,8 @@ fn layout(args: &MigrateArgs) -> Layout {
     Layout { rename_command, aof_load_truncated: true, ..Layout::default() }
 }
 
-/// Runs the commands of an AOF in memory, and writes the result to a file without a name.
+/// Replays an AOF in memory, and writes the result as an RDB snapshot to an unlinked temporary
+/// file.
 fn snapshot_of(source: &Source, layout: &Layout) -> CommandResult<File> {
     let state = host::launch::redis_files::read(source, layout)?.keystore.freeze();
     let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));

@@ -1,4 +1,5 @@
-//! `store migrate --follow`: the conversation with the operator who moves the programs of a Redis.
+//! `store migrate --follow`: replicates from a live Redis, and guides the operator through
+//! switching its clients to the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,7 @@ pub(super) async fn run(
     args.renames().for_each(|[command, name]| follower.rename_command(command, name));
     let listen = |kind| signal(kind).context("cannot listen to signals");
     let (sender, mut ends) = unbounded_channel();
-    // Under `nohup`, it outlasts its terminal.
+    // Leave SIGHUP ignored under `nohup`, so that the command survives the loss of its terminal.
     for end in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR2]
         .into_iter()
         .filter(|end| *end != SIGHUP || !state::ignores(SIGHUP))
@@ -70,7 +71,7 @@ pub(super) async fn run(
     Err(failure(url, error, &advice))
 }
 
-/// `store migrate --repair`.
+/// Runs `store migrate --repair`, which re-enables expiry after a killed `--follow` run.
 pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
     let repaired = redis::repair(cluster).await;
     repaired.map_err(|error| failure(&"", error, "not all keys may expire yet"))?;
@@ -96,7 +97,8 @@ async fn show_events(events: &mut UnboundedReceiver<Event>, progress: &Progress)
     }
 }
 
-/// Shows the lag until the operator asks for the switch, and the Redis gets no more writes.
+/// Shows the replication lag until the operator requests the switch and the Redis receives no more
+/// writes. Returns the comparison of both sides.
 async fn guide(
     follower: &mut Follower,
     mut switch: Signal,

@@ -1,5 +1,6 @@
-//! `store migrate`: copies the items of a memcached or a Redis while clients continue to use it.
-//! With `--serve`, it also moves the clients of a memcached, and with `--follow` those of a Redis.
+//! `store migrate`: copies the items of a memcached or Redis server while clients continue to use
+//! it. It can also switch the clients over: with `--serve` for memcached, and with `--follow` for
+//! Redis.
 
 mod file;
 mod follow;
@@ -24,10 +25,11 @@ use host::output::{CommandResult, Failure, complain, say};
 
 use crate::command_line::{MigrateArgs, Source};
 
-/// A failover of the cluster costs time, and nothing else.
+/// The request deadline. It is long enough that a failover only delays the migration.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A file with a longer line is no list of keys. Shorter ones are refused one by one.
+/// The maximum line length in `--keys-from`. A longer line means that the file is not a list of
+/// keys. Shorter lines that are invalid keys are rejected individually.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 
 const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls-ca one with the authority of its certificate";
@@ -60,7 +62,7 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     exit_result(written.refused, evicted)
 }
 
-/// Refuses the options that are for another kind of source.
+/// Rejects options that do not apply to this kind of source.
 fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
     let files = [&args.from_login, &args.from_tls_ca, &args.keys_from];
     let is_for_server = args.serve.is_some() || files.iter().any(|file| file.is_some());
@@ -83,7 +85,7 @@ fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
     }))
 }
 
-/// The cluster that gets the keys.
+/// Returns a client for the destination cluster.
 fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
     let cluster = Cluster::find(&args.cluster)?;
     if !cluster.is_of_folder() && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0) {
@@ -96,7 +98,7 @@ fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
     Ok(client::Cluster::new(lbs, options))
 }
 
-/// Fails if items were not copied, or are gone again.
+/// Fails if any items were not copied, or were evicted after they were copied.
 fn exit_result(not_copied: u64, evicted: u64) -> CommandResult {
     match (not_copied, evicted) {
         (0, 0) => Ok(()),
@@ -108,7 +110,8 @@ fn exit_result(not_copied: u64, evicted: u64) -> CommandResult {
     }
 }
 
-/// The login and the TLS for the source. Those of the environment are for the cluster alone.
+/// Returns the login and TLS settings for the source. Those in environment variables apply only to
+/// the destination cluster.
 fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
     let access = AccessArgs {
         login: args.from_login.clone(),
@@ -123,7 +126,8 @@ fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
     access.map_err(|error| Failure::usage(error.to_string()))
 }
 
-/// Fails soon if the memcached does not let us in, and names the options for that.
+/// Checks that the source memcached accepts a connection, so that the command fails quickly and can
+/// suggest the login and TLS options.
 async fn check_source(from: &client::Cluster, at: SocketAddr) -> CommandResult {
     let options = Options { deadline: Options::default().deadline, ..from.options().clone() };
     let why = match from.another(options).version().await {
@@ -170,7 +174,7 @@ fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     })
 }
 
-/// Takes the number of further items that are done, and shows their sum.
+/// Returns a callback that adds a number of finished items to the total shown by `progress`.
 fn counter(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<> {
     let (progress, done) = (progress.clone(), Arc::new(AtomicU64::new(0)));
     move |more| {
@@ -179,7 +183,8 @@ fn counter(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<>
     }
 }
 
-/// Returns the result, and how many of the stored items the cluster has evicted.
+/// Copies the items. Returns the counts of written items, and how many of them the cluster has
+/// since evicted.
 async fn migrate(
     args: &MigrateArgs,
     keys: Option<Vec<Vec<u8>>>,
@@ -197,7 +202,7 @@ async fn migrate(
         transfer::write_and_check(to, batches, args.keep, counter(&progress))
     );
     progress.finish();
-    // If writing fails, reading fails because of that: the first error counts.
+    // A write error also makes the reader fail, so report the write error first.
     let (mut written, evicted) = written?;
     written.add(read?);
     Ok((written, evicted))

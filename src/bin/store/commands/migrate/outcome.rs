@@ -1,4 +1,4 @@
-//! Tells how the copying or the check of a Redis has ended.
+//! Reports the outcome of copying or checking a Redis source.
 
 use std::fmt::Display;
 
@@ -28,7 +28,7 @@ pub(super) fn show_report(report: &Report) {
     }
 }
 
-/// Shows a report, and fails unless the copy is whole.
+/// Prints a report, and fails unless the copy is complete.
 pub(super) fn conclude(report: &Report) -> CommandResult {
     show_report(report);
     exit_result(report.written.refused + report.left.all(), report.evicted)?;
@@ -51,7 +51,8 @@ pub(super) fn show_forecast(forecast: &Forecast) -> CommandResult {
     Ok(())
 }
 
-/// `then` says what the error has left behind.
+/// Converts a copy error into a command failure. `then` describes the state that the error has left
+/// behind.
 pub(super) fn failure(source: &impl Display, error: CopyError, then: &str) -> Failure {
     match error {
         CopyError::Source(error) => {
@@ -64,7 +65,7 @@ pub(super) fn failure(source: &impl Display, error: CopyError, then: &str) -> Fa
     }
 }
 
-/// For an error before the first write.
+/// Converts an error that occurred before the first write into a command failure.
 pub(super) fn failure_to_open(url: &Url, error: CopyError) -> Failure {
     match error {
         CopyError::Source(error) => not_open(url, &error),
@@ -84,7 +85,8 @@ fn not_open(url: &Url, error: &SourceError) -> Failure {
         }
         _ => "",
     };
-    // The library names the options of `client`.
+    // The library's messages name the options of `client`, so translate them to those of `store
+    // migrate`.
     let error = error.to_string().replace(" --tls-", " --from-tls-");
     Failure::unreachable(format!("cannot read the Redis at {url}: {error}{advice}"))
 }

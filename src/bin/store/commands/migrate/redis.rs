@@ -1,4 +1,4 @@
-//! `store migrate --from redis://...`.
+//! `store migrate` from a running Redis server.
 
 use client::transfer::Progress;
 use client::transfer::redis::{CopyError, Follower, Forecast, Source, Url};
@@ -56,7 +56,8 @@ async fn check(
     Ok(forecast)
 }
 
-/// Why a source has only a part of the keys, unless the user knows that.
+/// Returns an error message if the source is a node of a Redis Cluster, which has only some of the
+/// keys, and `--shard` was not given.
 fn partial(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
     (source.is_cluster_node() && !args.shard).then(|| {
         format!(
@@ -66,7 +67,7 @@ fn partial(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
     })
 }
 
-/// Why the options do not fit a Redis.
+/// Returns an error message if the options cannot be used with this Redis source.
 fn conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
     let has_authorities = args.from_tls_ca.is_some();
     let conflicts = [

@@ -1,4 +1,5 @@
-//! `store migrate --serve`: the conversation with the operator who moves the clients.
+//! `store migrate --serve`: proxies memcached's clients, and guides the operator through switching
+//! them to the cluster.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,10 +20,10 @@ use tokio::time::{sleep, timeout};
 use super::show_refused;
 use crate::command_line::{Memcached, MigrateArgs};
 
-/// The pause between two copyings.
+/// The pause between two copy passes.
 const COPY_EVERY: Duration = Duration::from_millis(200);
 
-/// The time between two looks whether the cluster still knows that clients have moved.
+/// The interval between checks that the cluster still records that the clients have switched.
 const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(
@@ -55,7 +56,7 @@ pub(super) fn run(
     })?
 }
 
-/// Guides the operator to the switch and beyond.
+/// Guides the operator through the switch, and then keeps running until it is cancelled.
 async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> CommandResult<Infallible> {
     if !migration.is_over().await {
         say!("Clients of {at} use the memcached for now.");
@@ -78,13 +79,13 @@ async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> Command
          {lb}, then end this command with Ctrl-C."
     );
     loop {
-        // If the cluster cannot be reached, the next time will do.
+        // Ignore errors. If the cluster is unreachable, the next iteration tries again.
         let _ = migration.remember().await;
         sleep(REMEMBER_EVERY).await;
     }
 }
 
-/// Keeps copying until the operator has clients switched.
+/// Keeps copying until the operator has switched the clients.
 async fn until_switched(migration: &Migration) -> CommandResult {
     let (mut enter, mut known) = (listen_for_enter(), BTreeSet::new());
     let mut knows_of_evictions = false;
@@ -137,8 +138,8 @@ async fn until_switched(migration: &Migration) -> CommandResult {
     }
 }
 
-/// Copies what is new, again and again until that succeeds. Clients depend on this process, so it
-/// does not end for an error. Returns the number of refused items.
+/// Copies new items, retrying until it succeeds, and returns the number of rejected items. Errors
+/// do not end the command, because clients depend on this process.
 async fn copy(migration: &Migration) -> u64 {
     loop {
         match migration.copy().await {
@@ -151,7 +152,7 @@ async fn copy(migration: &Migration) -> u64 {
     }
 }
 
-/// How many of the copied items the cluster has evicted. It asks until it knows.
+/// Returns how many of the copied items the cluster has evicted, retrying until the query succeeds.
 async fn evicted(migration: &Migration) -> u64 {
     loop {
         match migration.evicted().await {
@@ -162,11 +163,12 @@ async fn evicted(migration: &Migration) -> u64 {
     }
 }
 
-/// Receives something each time that the operator presses Enter. The channel closes if standard
-/// input ends.
+/// Returns a channel that receives a message each time the operator presses Enter. The channel
+/// closes at the end of standard input.
 pub(super) fn listen_for_enter() -> mpsc::Receiver<()> {
     let (pressed, enter) = mpsc::channel(1);
-    // Not a task of the runtime, which would wait for the next line before it ends.
+    // Use a plain thread, because the runtime's shutdown would wait for a task that is blocked on
+    // the next line.
     std::thread::spawn(move || {
         let mut lines = std::io::stdin().lines();
         while let Some(Ok(_)) = lines.next() {

@@ -12,11 +12,11 @@ const OUTAGE_FOR: Duration = Duration::from_secs(10);
 /// The state of another pod's preStop hook.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Hook {
-    /// No hook runs, so the pod stays.
+    /// No hook is running, so the pod is not being deleted.
     Absent,
-    /// The pod is deleted, but lets this pod stop first.
+    /// The other pod is being deleted, but lets this pod stop first.
     Yields,
-    /// The pod is deleted, and stops before this pod.
+    /// The other pod is being deleted, and stops before this pod.
     Precedes,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Group {
 pub(super) enum Verdict {
     /// The cluster can do without this pod, or all of its pods are being deleted.
     Spare,
-    /// The cluster does not serve anyway. The update may be what repairs it.
+    /// The cluster is not serving anyway, and the update may be what repairs it.
     Outage,
     /// Stopping this pod would cause an outage, for the given reason.
     Needed(String),
@@ -74,7 +74,7 @@ impl Group {
     }
 }
 
-/// Measures for how long the verdicts have allowed the pod to stop.
+/// Tracks how long the current verdict has lasted.
 #[derive(Default)]
 pub(super) struct Countdown {
     /// The current verdict, and the time at which it first appeared.
@@ -98,7 +98,7 @@ impl Countdown {
 mod tests {
     use super::*;
 
-    /// The verdict for a voter whose peers are in the given states.
+    /// Returns the verdict for a voter whose peers are in the given states.
     fn verdict(is_own_ready: bool, states: &str) -> Verdict {
         let peers = Vec::from_iter(states.split(' ').map(|state| Peer {
             name: state.to_owned(),

@@ -30,7 +30,7 @@ use crate::command_line::PreStopArgs;
 /// The pause between two checks of the cluster.
 const POLL: Duration = Duration::from_millis(400);
 
-/// Runs the command.
+/// Runs `store pre-stop`.
 pub(crate) fn run(args: &PreStopArgs) -> CommandResult {
     let began = Instant::now();
     // The pod needs the delay even if the check fails, so that it can leave its services first.

@@ -76,8 +76,8 @@ impl OwnNode {
         let others = status.load_balancers.iter().filter(|lb| lb.name != self.name);
         let peers = others.map(|lb| {
             let is_live = lb.state == LbState::Live;
-            // A live load balancer reaches the leader. It is asked only to see whether it refuses
-            // clients, and a network policy may block that question.
+            // A live load balancer can reach the leader. Query it only to see whether it refuses
+            // clients, and assume that it does not if a network policy blocks the query.
             let is_refusing =
                 || query::status(&[lb.client]).is_ok_and(|it| readiness::balancer(&it).is_err());
             Peer {
@@ -92,8 +92,9 @@ impl OwnNode {
     }
 }
 
-/// Whether a server would pass its readiness probe. A network policy may block the server's client
-/// port, so a server that does not reply is ready if it has reported the `committed` entries.
+/// Returns whether a server would pass its readiness probe. A network policy may block the server's
+/// client port, so a server that does not reply counts as ready if its report shows the `committed`
+/// entries.
 fn is_ready(server: &Server, committed: Option<u64>) -> bool {
     if !server.state.is_live() {
         return false;

@@ -35,7 +35,7 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    /// Announces that the pod of the node `name` is deleted, until this process exits.
+    /// Announces that the pod of the node `name` is being deleted, until this process exits.
     pub(super) fn announce(name: &str, ip: IpAddr, port: u16) -> Presence {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let address = SocketAddr::new(ip, port);

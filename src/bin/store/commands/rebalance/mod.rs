@@ -1,4 +1,5 @@
-//! `store rebalance`: moves the items of several clusters to where their proxy looks for them.
+//! `store rebalance`: moves items between the clusters behind a sharding proxy, so that each item
+//! is in the cluster where the proxy looks for it.
 
 mod envoy;
 mod sharding;
@@ -16,7 +17,7 @@ use sharding::{Shard, Sharding};
 
 use crate::command_line::{Preferred, RebalanceArgs};
 
-/// A failover of a cluster costs time, and nothing else.
+/// The request deadline. It is long enough that a failover only delays the command.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Runs `store rebalance`.
@@ -55,13 +56,13 @@ pub(crate) fn run(args: &RebalanceArgs) -> CommandResult {
     exit_result(&report)
 }
 
-/// A client for the addresses at which the proxy reaches a cluster.
+/// Creates a client for the addresses at which the proxy reaches a cluster.
 fn connect(addresses: &[String], access: Access) -> CommandResult<Cluster> {
     let options = Options { deadline: DEADLINE, access, ..Options::default() };
     if let Some(socket) = addresses.iter().find(|address| address.starts_with('/')) {
         return Ok(Cluster::with_unix_socket(socket, options));
     }
-    // The name of a host that is down may not resolve.
+    // The name of a host that is down may not resolve, so fail only if no name does.
     let lookups = Vec::from_iter(addresses.iter().map(|it| lbs::resolve(it, lbs::CLIENT_PORT)));
     let resolved = Vec::from_iter(lookups.iter().flatten().flatten().copied());
     match lookups.into_iter().find_map(Result::err) {
@@ -108,7 +109,7 @@ fn print_json(plan: &Plan, report: &Report) {
     say!("{result}");
 }
 
-/// Fails unless every item is at its owner, or would be.
+/// Fails unless every item is now in the cluster that owns it, or would be after a real run.
 fn exit_result(report: &Report) -> CommandResult {
     let reasons = [
         (report.conflicts, "keys have two different values: choose with --prefer"),

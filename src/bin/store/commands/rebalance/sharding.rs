@@ -1,17 +1,17 @@
-//! How a proxy spreads keys over clusters, whichever proxy it is.
+//! A proxy-independent description of how keys are distributed over clusters.
 
-/// One of our clusters behind a proxy.
+/// A store cluster behind a proxy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Shard {
     pub(super) name: String,
-    /// Each is `HOST:PORT`, or the path of a Unix socket.
+    /// The cluster's addresses, each either `HOST:PORT` or the path of a Unix socket.
     pub(super) addresses: Vec<String>,
 }
 
 /// Maps a key to the index of its shard.
 pub(super) type Owner = Box<dyn Fn(&[u8]) -> usize>;
 
-/// What `store rebalance` takes from a proxy's configuration.
+/// The information that `store rebalance` extracts from a proxy's configuration.
 pub(super) struct Sharding {
     pub(super) shards: Vec<Shard>,
     /// The databases in which the proxy stores keys.
@@ -19,7 +19,8 @@ pub(super) struct Sharding {
     pub(super) owner: Owner,
 }
 
-/// The part of `key` that a proxy hashes: what stands between the two `braces`, or else all of it.
+/// Returns the part of `key` that a proxy hashes: the hash tag between the two `braces`, or the
+/// entire key if there is no tag or it is empty.
 pub(super) fn hashed_part(key: &[u8], braces: Option<[u8; 2]>) -> &[u8] {
     let hash_tag = |[open, close]: [u8; 2]| {
         let rest = &key[key.iter().position(|byte| *byte == open)? + 1..];

@@ -1,4 +1,4 @@
-//! `store recover`: makes a new cluster from a surviving server.
+//! `store recover`: creates a new cluster from a surviving server after the majority has been lost.
 
 mod rehearsal;
 mod remains;
@@ -107,8 +107,8 @@ fn refuse_incomplete(survivor: &Survivor) -> CommandResult {
     }
 }
 
-/// Refuses a running standby that still follows a leader. It could not be recovered anyway, so the
-/// operator need not stop it first.
+/// Rejects a running standby that still follows a leader. Recovery would be refused anyway, so this
+/// spares the operator from stopping the standby first.
 fn refuse_following_standby(node: &Node) -> CommandResult {
     let Some(settings) = node.running().and_then(|_| node.readable_settings()) else {
         return Ok(());
@@ -120,7 +120,7 @@ fn refuse_following_standby(node: &Node) -> CommandResult {
     leader.map_or(Ok(()), |leader| Err(Obstacle::Leader(leader).refusal()))
 }
 
-/// Says how the new cluster starts: in the same way as the old one.
+/// Prints how to start the new cluster, using the same launcher as the old one.
 fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
     let own = Launcher::read(&data_dir.node(name).dir);
     if let Some(host) = Launcher::read(data_dir.dir()).filter(|_| own.is_none()) {
@@ -146,10 +146,10 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
     );
 }
 
-/// The load balancers of the data directory.
+/// Returns the load balancers of the data directory.
 ///
 /// # Errors
-/// One of them is running.
+/// Fails if one of them is running.
 fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     let lbs: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(node, _)| node).collect();
     match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {

@@ -1,7 +1,8 @@
-//! `store recover --rehearse`: recovers a copy of a server into a new data folder.
+//! `store recover --rehearse`: recovers a copy of a server into a new data directory.
 //!
-//! The copy has an unrelated id and its own key, and knows no address and no place for backups. It
-//! listens on loopback, because clients may have this host among their sentinels.
+//! The copy is isolated from the original: it has an unrelated id and its own key, and knows
+//! neither the other nodes' addresses nor the backup location. It listens on loopback, because
+//! clients may list this host among their sentinels.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ use crate::commands::restore::{self, LB_NAME};
 
 const NAME: &str = "srv-1";
 
-/// Makes the copy in the data folder `into`.
+/// Creates the copy in the data directory `into`.
 pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let data_dir = DataDir::at(into)?;
     if restore::refuse_used(&data_dir).is_err() || data_dir.own_key_file().exists() {
@@ -30,7 +31,8 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let source = survivor.identity().name.clone();
     let reach = time::shown(survivor.clock_ms());
     let state = survivor.into_state()?;
-    // Until now, root has acted as the owner of the original.
+    // A command started by root has so far acted as the owner of the original. Switch to the owner
+    // for the copy.
     acting_user::become_owner(into, Intent::Restore)?;
     restore::in_new_folder(into, NAME, |data_dir| {
         let anywhere = Config::default();

@@ -32,7 +32,7 @@ const LINK_WITHIN: Duration = Duration::from_secs(3);
 /// The timeout for connecting to a node at a loopback address.
 const LOCAL_LINK_WITHIN: Duration = Duration::from_secs(1);
 
-/// A node that has accepted the link must answer within this time.
+/// The timeout for a node's reply after it has accepted the link.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// A reason not to recover a server, with the name of the other server. The variants are ordered
@@ -77,12 +77,12 @@ pub(super) struct Remains<'a> {
     lost: ClusterId,
     /// The most serious obstacle found.
     pub(super) obstacle: Option<Obstacle>,
-    /// The addresses that have not answered, each with the reason.
+    /// The addresses that did not reply, each with the reason.
     pub(super) silent: BTreeMap<SocketAddr, String>,
 }
 
 impl<'a> Remains<'a> {
-    /// Asks all nodes of the `lost` cluster that can be found.
+    /// Surveys all nodes of the `lost` cluster that can be found.
     pub(super) fn ask(
         data_dir: &DataDir,
         survivor: &'a Survivor,
@@ -126,8 +126,8 @@ impl<'a> Remains<'a> {
         self.obstacle.as_ref().map_or(Ok(()), |obstacle| Err(obstacle.refusal()))
     }
 
-    /// Asks the `next` addresses, and all addresses that their answers name. Returns those that
-    /// answered with a `Claim` for the lost cluster or one of its rivals.
+    /// Queries the `next` addresses and, transitively, all addresses that their replies name.
+    /// Returns those that replied with a `Claim` for the lost cluster or one of its rivals.
     async fn survey(
         &mut self,
         mut next: Vec<SocketAddr>,
@@ -151,7 +151,7 @@ impl<'a> Remains<'a> {
                     next = claim.members;
                 }
                 Ok((party, ToServer::Operated(outcome))) => {
-                    // The hello of a load balancer names no cluster.
+                    // A load balancer's hello does not name a cluster, so assume the lost one.
                     let cluster =
                         if let Party::Member { cluster, .. } = party { cluster } else { self.lost };
                     let leader = matches!(outcome, OrderOutcome::Done(_))
@@ -168,11 +168,12 @@ impl<'a> Remains<'a> {
         cluster == self.lost || cluster.is_rival_of(self.lost)
     }
 
-    /// Records the obstacle, if any, in the answer of the server `name`. `last` is the term and the
-    /// index of that server's last entry.
+    /// Records the obstacle, if any, that the reply of the server `name` reveals. `last` is the
+    /// term and the index of that server's last entry.
     fn judge(&mut self, cluster: ClusterId, name: &str, leader: Option<String>, last: (u64, u64)) {
         let own = self.survivor.last();
-        // The others may not have noticed yet that the survivor has stopped.
+        // Ignore a report that the survivor is the leader, because the others may not have noticed
+        // yet that it has stopped.
         let leader = leader.filter(|it| it == name || *it != self.survivor.identity().name);
         let found = match leader {
             _ if !self.is_related(cluster) => None,
@@ -187,13 +188,13 @@ impl<'a> Remains<'a> {
     }
 }
 
-/// The name of the leader according to a server's report. It may be that server itself.
+/// Returns the name of the leader according to a server's report, which may be that server itself.
 pub(super) fn leader_of(report: &Report) -> Option<String> {
     let leader = report.members.iter().find(|member| Some(member.id) == report.leader)?;
     Some(leader.info.name.clone())
 }
 
-/// Passes on a node's answers, and the reason why its link has closed.
+/// Forwards a node's replies, and the reason why its link closed, to a channel.
 struct Answers(mpsc::UnboundedSender<Result<ToServer, String>>);
 
 impl Receive for Answers {
@@ -206,8 +207,8 @@ impl Receive for Answers {
     }
 }
 
-/// Asks one node. A node of an earlier release is asked for the settings instead, because only a
-/// leader answers that request.
+/// Surveys one node. A node of an earlier release is asked for the settings instead, which reveals
+/// a leader because only a leader answers that request.
 async fn ask(
     address: SocketAddr,
     key: Result<ClusterKey, String>,

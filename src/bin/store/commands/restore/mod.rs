@@ -1,4 +1,4 @@
-//! `store restore`: makes a new cluster from a backup.
+//! `store restore`: creates a new cluster from a backup.
 
 mod replay;
 mod scheduled;
@@ -33,7 +33,7 @@ use crate::command_line::RestoreArgs;
 /// The default name of a load balancer.
 pub(super) const LB_NAME: &str = "lb-1";
 
-/// How the other hosts get into a cluster that was restored or recovered.
+/// Advice on how the other hosts join a restored or recovered cluster.
 pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On each \
     other one, move the data directory away, and copy this host's cluster.key into a new one before its start.";
 
@@ -56,13 +56,14 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
     Ok(())
 }
 
-/// Whether a regular file begins like a snapshot of Redis or Valkey.
+/// Returns whether `path` is a regular file that begins like a Redis or Valkey snapshot.
 fn is_rdb(path: &Path) -> bool {
     path.is_file()
         && fs::File::open(path).is_ok_and(|it| Snapshot::open(io::BufReader::new(it)).is_ok())
 }
 
-/// Lets `make` create the server `name` in the unused data folder `dir`, and cleans up if that fails.
+/// Calls `make` to create the server `name` in the unused data directory `dir`, and cleans up if
+/// that fails.
 pub(super) fn in_new_folder(
     dir: &Path,
     name: &str,
@@ -73,14 +74,16 @@ pub(super) fn in_new_folder(
     let is_new = !data_dir.dir().exists();
     let data_dir = DataDir::create(dir)?;
     let mut lock = CommandLock::wait(&data_dir)?;
-    // Another command may have used the folder meanwhile.
+    // Check again under the lock, because another command may have used the directory in the
+    // meantime.
     refuse_used(&data_dir)?;
     lock.note(Work::Restores { node: name.to_owned() })?;
     let made = clear(&data_dir).and_then(|()| make(&data_dir));
     if made.is_err() {
         clear(&data_dir)?;
         if is_new {
-            // Removes only what this command has created. The folder stays if it contains more.
+            // Remove only what this command created. The directory stays if it contains anything
+            // else.
             for path in [data_dir.own_key_file(), data_dir.lock_file()] {
                 let _ = fs::remove_file(path);
             }
@@ -91,7 +94,8 @@ pub(super) fn in_new_folder(
     made.map(|()| data_dir)
 }
 
-/// Says how the new cluster starts. The folder is new, so only its place can tell the user's way.
+/// Prints how to start the new cluster. A new directory has no recorded launcher, so the launcher
+/// is inferred from its location.
 fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     say!("{}", elsewhere(&args.name));
     if let Some(launcher) = Launcher::expected(data_dir) {
@@ -123,7 +127,7 @@ fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     );
 }
 
-/// Restores, and tells the result.
+/// Performs the restore and prints the result.
 fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let mut state = state(args, data_dir)?;
     let index = state.meta.index;
@@ -136,8 +140,8 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let keeps_revisions = args.bump_revision.is_some();
     let founder = Founder { name: args.name.clone(), peer, client, keeps_revisions };
     let node = data_dir.node(&args.name);
-    // Otherwise a load balancer without knowledge might form a cluster of fresh servers before this
-    // server has read its files.
+    // Record the cluster id for the load balancer. Otherwise it might form a new cluster from fresh
+    // servers before this server has read its files.
     let cluster =
         found(data_dir, &founder, &state, |cluster| remember(data_dir, LB_NAME, cluster))?;
     let act = format!("restore: it is the first server of cluster {cluster}");
@@ -154,7 +158,7 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     Ok(())
 }
 
-/// Removes the remains of an unfinished restore. The folder contains nothing else.
+/// Removes the remains of an unfinished restore from the data directory.
 fn clear(data_dir: &DataDir) -> CommandResult {
     for path in entries(data_dir)?.iter().filter(|path| is_left_over(path)) {
         let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
@@ -165,8 +169,8 @@ fn clear(data_dir: &DataDir) -> CommandResult {
     Ok(())
 }
 
-/// Whether this is an unfinished folder of a server, an unfinished key, or the folder of a load
-/// balancer that has never run.
+/// Returns whether `path` was left by an unfinished restore: a partial server directory, a partial
+/// key file, or the directory of a load balancer that has never run.
 fn is_left_over(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let only_remembers = || {
@@ -179,7 +183,7 @@ fn is_left_over(path: &Path) -> bool {
     }
 }
 
-/// The content of the folder; empty if the folder does not exist.
+/// Lists the data directory, or returns an empty list if it does not exist.
 fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
     match fs::read_dir(data_dir.dir()) {
         Ok(entries) => Ok(entries.flatten().map(|entry| entry.path()).collect()),
@@ -188,7 +192,8 @@ fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
     }
 }
 
-/// Refuses a folder with any other content, because that belongs to someone.
+/// Rejects a directory that contains anything but a key, bookkeeping files and the remains of a
+/// restore, so that existing data is never touched.
 pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
     let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
@@ -208,7 +213,7 @@ pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
     Ok(())
 }
 
-/// Copies standard input to a file, which can be read from the beginning again.
+/// Copies standard input to a file, so that the backup can be read more than once.
 fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
     if output::can_prompt() {
         return Err(Failure::usage(
@@ -223,7 +228,7 @@ fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
     Ok(path)
 }
 
-/// Reads the backup `file`.
+/// Reads the backup `file`, or standard input for `-`. Returns its state and the id of its cluster.
 fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Option<ClusterId>)> {
     let spooled = if file == Path::new("-") { Some(spool(data_dir)?) } else { None };
     let file = match &spooled {
@@ -270,7 +275,8 @@ fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState>
     Ok(state)
 }
 
-/// Chooses the server's addresses. They are recorded in the membership, so they must be free now.
+/// Chooses the server's client and peer addresses. They are recorded in the membership, so they
+/// must be free now.
 pub(super) fn addresses(
     data_dir: &DataDir,
     asked: &Config,
@@ -281,7 +287,7 @@ pub(super) fn addresses(
     Ok((sockets.client_address, sockets.peer_address))
 }
 
-/// What to do about load balancers that this command cannot see.
+/// Returns advice about load balancers on other hosts, which this command cannot update.
 pub(super) fn elsewhere(server: &str) -> String {
     let file = saved_state::FILE_NAME;
     format!(

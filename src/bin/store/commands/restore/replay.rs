@@ -1,8 +1,8 @@
-//! Applies a log during a restore, and judges whether the result is the state that was asked for.
+//! Applies a log during a restore, and verifies that the result is the requested state.
 //!
-//! A restore must be able to show that. For `--until TIME`, it has seen a later entry, or knows that
-//! there was none until then. Without `--until`, it has reached the last entry of which it knows.
-//! Anything less fails, unless the user has allowed it.
+//! A restore succeeds only if it can prove that. With `--until TIME`, it must have seen a later
+//! entry, or know that no entry was written before that time. Without `--until`, it must have
+//! reached the last entry that it knows of. Otherwise it fails, unless `--allow-older` is given.
 
 use std::path::Path;
 
@@ -19,20 +19,20 @@ use tools::backup::restore::{self, Until};
 use crate::command_line::RestoreArgs;
 use crate::commands::server_files::Files;
 
-/// Advice for a restore that has used only the place of the backups.
+/// Advice for a restore that used only the backup location and no server's log.
 pub(super) const TRY_A_SERVER: &str =
     "add --log with the directory of a server, such as store-data/srv-1, which may be running";
 
-/// How a replay has ended.
+/// The outcome of replaying a log.
 pub(super) struct Outcome {
-    /// It has got to `--until`, so nothing that it lacks can matter.
+    /// Whether the replay reached `--until`, in which case missing entries do not matter.
     pub(super) is_reached: bool,
-    /// The reasons why there may have been a later state.
+    /// The reasons why a later state may have existed, such as gaps or damage in the log.
     pub(super) lacks: Vec<String>,
 }
 
 impl Outcome {
-    /// Of a replay that has led to `state`, with a log whose last entry is `last`.
+    /// Returns the outcome of a replay that produced `state` from a log whose last entry is `last`.
     fn of(state: &ReplayedState, last: u64, until: Option<Until>) -> Outcome {
         let is_reached = match until {
             None => false,
@@ -44,7 +44,7 @@ impl Outcome {
         Outcome { is_reached, lacks: Vec::new() }
     }
 
-    /// Fails if `state` may be older than the one that was asked for, unless that is allowed.
+    /// Fails if `state` may be older than the requested one, unless `--allow-older` is given.
     pub(super) fn judge(mut self, state: &ReplayedState, args: &RestoreArgs) -> CommandResult {
         let index = state.meta.index;
         if self.is_reached || (self.lacks.is_empty() && args.until.is_none()) {
@@ -80,7 +80,7 @@ impl Outcome {
     }
 }
 
-/// `until`, but no further than a log whose last entry is `last`.
+/// Returns `until`, or `None` if it is an index beyond both `state` and the log's `last` entry.
 fn within(until: Option<Until>, state: &ReplayedState, last: u64) -> Option<Until> {
     match until {
         Some(Until::Index(index)) if index > last.max(state.meta.index) => None,
@@ -88,7 +88,7 @@ fn within(until: Option<Until>, state: &ReplayedState, last: u64) -> Option<Unti
     }
 }
 
-/// Applies the log beside the backups.
+/// Applies the log that is stored with the scheduled backups.
 pub(super) fn of_place(
     state: &mut ReplayedState,
     log: &KeptLog<'_>,
@@ -121,7 +121,8 @@ pub(super) fn of_place(
     Ok(outcome)
 }
 
-/// The failure for a file that is needed, and may be intact. No option skips it.
+/// Returns the failure for a required file that could not be read but may be intact. No option
+/// skips such a file.
 pub(super) fn unread(error: &KeystoreFileError) -> Failure {
     Failure::refused(format!(
         "{error}. That does not mean that it is damaged, so nothing was restored: try again when it \
@@ -140,14 +141,16 @@ pub(super) fn of_server(
     let end = files.last_entry(args.uncommitted);
     let archive = LogArchive::open_up_to(&files.log, end).map_err(anyhow::Error::from)?;
     let (first, last) = archive.range();
-    // The log of a cluster that was restored from the backup begins right behind it.
+    // Skip the check for a log that begins after the backup's last entry, as the log of a cluster
+    // restored from this backup does.
     if !args.allow_other_log && first <= state.meta.index {
         refuse_other(state, cluster, &files)?;
     }
     let until = within(args.until, state, last);
     let replayed = restore::replay_archive(state, &archive, &files.log, until)?;
     say!("{replayed} entries from {} were applied on top.", files.log.display());
-    // Damage in the archive lies before the entries that were applied. This may lie behind them.
+    // Damage in the archive lies before the applied entries and does not matter. Damage elsewhere
+    // may hide later entries.
     let damage = archive
         .damage()
         .iter()
@@ -157,11 +160,12 @@ pub(super) fn of_server(
     Ok(Outcome { lacks: lacks.collect(), ..Outcome::of(state, last, args.until) })
 }
 
-/// Terms do not tell the logs of two clusters apart: both begin with term 1.
+/// Rejects a log that belongs to a different cluster than the backup. This compares ids, because
+/// terms cannot tell clusters apart: every log begins with term 1.
 fn refuse_other(state: &ReplayedState, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
     let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
     let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
-    // After `store recover`, a member continues its log in a cluster with another id.
+    // After `store recover`, a former member continues its log under a new cluster id.
     let was_member = state.meta.membership.members.values().any(|member| {
         serde_json::from_slice::<MemberInfo>(&member.info)
             .is_ok_and(|info| info.folder == identity.folder)

@@ -1,10 +1,12 @@
-//! `store restore --from`: chooses the cluster and the backup.
+//! `store restore --from`: chooses the cluster and the backup among the scheduled backups.
 //!
-//! | a later backup | the restore |
+//! If a newer backup exists but cannot be used, the outcome depends on the reason:
+//!
+//! | the newer backup | the restore |
 //! | --- | --- |
-//! | cannot be read, or a newer program wrote it | fails |
+//! | cannot be read, or was written by a newer release | fails |
 //! | is damaged | fails, unless `--allow-older` is given |
-//! | either, but the log leads to the same state | succeeds |
+//! | is either, but the log leads to the same state | succeeds |
 
 use std::path::Path;
 
@@ -18,7 +20,8 @@ use tools::backup::restore::Until;
 use super::replay::{self, Outcome};
 use crate::command_line::RestoreArgs;
 
-/// Loads the newest backup that has nothing later than `--until`, and applies the log behind it.
+/// Loads the newest backup that contains nothing later than `--until`, and applies the log that
+/// follows it.
 pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {
     if let Location::Folder(dir) = location
         && dir.is_file()
@@ -51,7 +54,7 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
     for (about, error) in &damaged {
         skip(&mut outcome, error, about.index <= index);
     }
-    // Without its head, only the date says what a backup has.
+    // If a backup's header is unreadable, only its timestamp indicates what it contains.
     for listed in generation.backups.iter().filter(|listed| listed.kept.taken_ms > taken_ms) {
         let Err(error) = &listed.about else { continue };
         let is_passed = listed.kept.taken_ms / 1000 < unchanged_ms / 1000;
@@ -72,7 +75,8 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
     Ok(state)
 }
 
-/// Notes a backup that was not used. It `is_passed` if the log has led to its state, or further.
+/// Records a backup that could not be used. `is_passed` means that the replayed log has reached or
+/// passed that backup's state, so nothing is missing.
 fn skip(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
     match is_passed || outcome.is_reached {
         true => complain!("store: {error}. This restore does not need it."),
@@ -80,7 +84,8 @@ fn skip(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
     }
 }
 
-/// Reads the intact backup with the latest entry that is early enough. Later ones are `damaged`.
+/// Reads the newest intact backup that is not later than `until`. Newer candidates that turn out to
+/// be damaged are added to `damaged`.
 fn newest<'a>(
     repository: &Repository,
     generation: &'a Generation,
@@ -124,7 +129,7 @@ fn none_is_intact(
     Failure::refused(format!("{location} has no intact backup{early}"))
 }
 
-/// The only cluster in the place, or the one that the user has named.
+/// Returns the backups of the cluster that the user named, or of the only cluster at the location.
 fn choose(
     repository: &Repository,
     location: &Location,
@@ -171,7 +176,7 @@ fn row(generation: &Generation) -> Vec<String> {
     ]
 }
 
-/// Describes a backup that was read.
+/// Reports that a backup was read completely, and converts it into a state to replay on.
 pub(super) fn complete(file: &Path, read: Backup) -> ReplayedState {
     let items = read.about.visible_items();
     let BackupMeta { index, taken_ms, server, cluster, .. } = read.about;

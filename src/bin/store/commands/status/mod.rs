@@ -1,10 +1,11 @@
-//! `store status`: shows the cluster as a load balancer sees it. If none answers, it shows what the
-//! servers report themselves.
+//! `store status`: shows the cluster as a load balancer sees it. If no load balancer replies, it
+//! shows what the servers themselves report.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `view` | the status at one moment, as text and as JSON |
-//! | `watch`, `screen` | `--watch` at a terminal: asking and keys, and what is drawn |
+//! | `view` | a snapshot of the status, as text and as JSON |
+//! | `watch` | the polling and key handling of `--watch` on a terminal |
+//! | `screen` | the layout of `--watch` |
 
 mod screen;
 mod view;
@@ -23,19 +24,19 @@ use view::View;
 
 use crate::command_line::StatusArgs;
 
-/// The time between two updates in watch mode.
+/// The refresh interval in watch mode.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// Everything that is known at one moment.
+/// The result of one query of the cluster.
 struct Observation {
     view: View,
-    /// Why no load balancer answers, if the servers were asked instead.
+    /// The reason why no load balancer replied, if the servers were queried instead.
     trouble: Option<String>,
-    /// The nodes of the data folder that ended by themselves.
+    /// The nodes of the data directory that exited without being told to stop.
     ended: Vec<(Node, LastExit)>,
 }
 
-/// Runs the command.
+/// Runs `store status`.
 pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     let cluster = Cluster::find(&args.cluster)?;
     launcher::fit_advice(cluster.data_dir());
@@ -46,7 +47,8 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     loop {
         let Observation { view, trouble, ended } = look(&cluster).inspect_err(|_| {
             if !args.json && cluster.is_of_folder() {
-                // The error itself says more than an unreadable folder.
+                // Ignore a failure to list the directory, because the original error is more
+                // informative.
                 let _ = folders(cluster.data_dir());
             }
         })?;
@@ -69,10 +71,10 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     }
 }
 
-/// Asks the cluster: a load balancer, or else the servers.
+/// Queries a load balancer, or the servers if no load balancer replies.
 ///
 /// # Errors
-/// None answers.
+/// Fails if no node replies.
 fn look(cluster: &Cluster) -> CommandResult<Observation> {
     let (status, trouble): (Status, _) = match cluster.status() {
         Ok(status) => (status, None),
@@ -88,7 +90,7 @@ fn look(cluster: &Cluster) -> CommandResult<Observation> {
     Ok(Observation { view: View { status, at: Instant::now() }, trouble, ended })
 }
 
-/// Shows which processes run on the folder, for when nothing answers.
+/// Prints the nodes of the data directory and their processes. Used when no node replies.
 fn folders(data_dir: &DataDir) -> CommandResult {
     let mut rows = Vec::new();
     for node in data_dir.nodes()? {

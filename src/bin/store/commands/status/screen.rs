@@ -1,4 +1,4 @@
-//! What `store status --watch` draws.
+//! The screen layout of `store status --watch`.
 //!
 //! ```text
 //! Cluster b4b5..., leader srv-2 (pid 5679, term 1), version 1.0.0
@@ -25,34 +25,34 @@ use host::output::table::{age, count, micros};
 use super::Observation;
 use super::view::{self, Columns, Tone, View};
 
-/// The width of a chart's name and of its newest value.
+/// The combined width of a chart's name and its latest value.
 const CHART_LABEL: usize = 18;
 
-/// Lines that events get before there are charts.
+/// The number of lines that must remain for events before charts are shown.
 const FEWEST_EVENTS: usize = 4;
 
-/// The last line.
+/// The key help on the last line.
 const KEYS: &str = "q, Esc or Ctrl-C: leave";
 
-/// What the cluster has said, or why nobody answers.
+/// The result of one poll: the cluster's status, or the reason why no node replied.
 pub(super) struct Update {
     pub(super) observed: Result<Observation, String>,
-    /// Oldest first.
+    /// The cluster's recent events, oldest first.
     pub(super) events: Vec<ClusterEvent>,
 }
 
-/// The state of the view.
+/// The state of the live view.
 pub(super) struct Screen {
     is_wide: bool,
     observed: Option<Observation>,
     before: Option<View>,
-    /// Why nobody answers at the moment.
+    /// The reason why the latest poll failed, if it did.
     silence: Option<String>,
     events: Vec<ClusterEvent>,
     samples: Samples,
 }
 
-/// A value with its history.
+/// A sparkline of one metric.
 struct Chart {
     name: &'static str,
     of: fn(&Sample) -> Option<f64>,
@@ -82,10 +82,10 @@ impl Screen {
         }
     }
 
-    /// Takes what the cluster says at `now_ms`, in Unix time.
+    /// Applies the result of a poll. `now_ms` is the current Unix time in milliseconds.
     pub(super) fn update(&mut self, update: Update, now_ms: u64) {
         match update.observed {
-            // What was last heard stays.
+            // Keep showing the last successful observation.
             Err(why) => self.silence = Some(why),
             Ok(observed) => {
                 self.samples.add(&observed.view.status, now_ms);
@@ -96,7 +96,8 @@ impl Screen {
         }
     }
 
-    /// The lines for a terminal of this size. The servers come before charts and events.
+    /// Renders the lines for a terminal of the given size. If space is short, the server table
+    /// takes priority over charts and events.
     pub(super) fn lines(&self, width: usize, height: usize) -> Vec<(Tone, String)> {
         let blank = || (Tone::Usual, String::new());
         let mut lines = self.head(width);
@@ -118,7 +119,8 @@ impl Screen {
         lines.push((Tone::Usual, KEYS.to_owned()));
         lines.truncate(height);
         for (_, line) in &mut lines {
-            // Names, events and reasons come from other nodes. Each stays text, in its own row.
+            // Names, events and reasons come from other nodes. Escape control characters, so that
+            // they cannot alter the terminal or span several rows.
             *line = terminal::escaped(line.as_bytes()).replace(['\n', '\t'], " ");
             if let Some((end, _)) = line.char_indices().nth(width) {
                 line.truncate(end);
@@ -127,7 +129,7 @@ impl Screen {
         lines
     }
 
-    /// The lines about the whole cluster, and about what is wrong with it.
+    /// Renders the summary of the cluster, followed by any connection errors and node exits.
     fn head(&self, width: usize) -> Vec<(Tone, String)> {
         let mut lines = Vec::new();
         let mut add = |tone, text: &str| {
@@ -169,7 +171,7 @@ impl Screen {
         findings.flat_map(parts).collect()
     }
 
-    /// The newest value, and a bar for each second that there is room for.
+    /// Renders a chart: its latest value, and one bar per second for as many seconds as fit.
     fn chart(&self, chart: &Chart, width: usize) -> String {
         const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
         let room = width.saturating_sub(CHART_LABEL + 2);
@@ -190,7 +192,7 @@ impl Screen {
     }
 }
 
-/// Breaks a line between words, so that none of its parts is longer than `width`, unless a word is.
+/// Wraps `text` at spaces, so that no line is longer than `width` unless a single word is.
 fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -218,7 +220,7 @@ mod tests {
         ClusterEvent { number, ago_ms: 60_000 - number * 1000, text, ..ClusterEvent::default() }
     }
 
-    /// After two answers of a cluster that reads ever more.
+    /// Returns a screen after two updates from a cluster whose read rate is rising.
     fn screen() -> Screen {
         let mut screen = Screen::new(false);
         for (now_ms, reads) in [(1000, 1000), (2000, 5000)] {
@@ -230,7 +232,8 @@ mod tests {
         screen
     }
 
-    /// The lines, which fill a terminal of this size exactly.
+    /// Renders the screen, and asserts that it has exactly `height` lines of at most `width`
+    /// characters.
     fn drawn(screen: &Screen, width: usize, height: usize) -> Vec<String> {
         let lines: Vec<_> = screen.lines(width, height).into_iter().map(|(_, line)| line).collect();
         assert_eq!(lines.len(), height, "{lines:#?}");
@@ -252,7 +255,7 @@ mod tests {
         let newest = rows.iter().position(|row| row.contains("event 30")).unwrap();
         assert!(rows[newest].starts_with(" 30s  ") && rows[newest + 1].contains("event 29"));
         assert_eq!(rows.last().unwrap(), KEYS);
-        // All columns, if there is room.
+        // A wide terminal shows all columns.
         assert!(row(&drawn(&screen(), 250, 30), "SERVER").contains("VERSION"));
     }
 

@@ -1,4 +1,4 @@
-//! The status at one moment, as text and as JSON.
+//! Renders a snapshot of the cluster's status as text or JSON.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -13,14 +13,15 @@ use host::output::backup_schedule;
 use host::output::table::{self, age, count, micros, size, uptime};
 use serde_json::json;
 
-/// The status at one moment.
+/// The cluster's status and the time at which it was fetched.
 pub(super) struct View {
     pub(super) status: Status,
     pub(super) at: Instant,
 }
 
 impl View {
-    /// The server's report in the previous view, and the seconds since then.
+    /// Returns the named server's report in the previous view, and the seconds elapsed since that
+    /// view.
     fn said_before<'a>(&self, before: Option<&'a View>, name: &str) -> Option<(&'a Said, f64)> {
         let before = before?;
         let seconds = self.at.duration_since(before.at).as_secs_f64();
@@ -28,7 +29,8 @@ impl View {
         (seconds > 0.0).then_some((said, seconds))
     }
 
-    /// With colours. `before` is the previous view, which turns counts into rates.
+    /// Renders the status as text with ANSI colors. If the previous view `before` is given, counts
+    /// are shown as rates.
     pub(super) fn to_text(&self, before: Option<&View>, is_wide: bool) -> String {
         let mut out = self.head();
         let shown_columns = if is_wide { Columns::All } else { Columns::Usual };
@@ -47,7 +49,8 @@ impl View {
         out
     }
 
-    /// A line for each finding, and one for its advice. For hints, that is only there if wanted.
+    /// Renders one line for each finding and one for its advice. The advice for hints is included
+    /// only if `advises_on_hints` is true.
     pub(super) fn findings(&self, advises_on_hints: bool) -> Vec<(Tone, String)> {
         let mut lines = Vec::new();
         for Finding { severity, cause, advice, .. } in health::findings(&self.status) {
@@ -60,7 +63,7 @@ impl View {
         lines
     }
 
-    /// The lines about the whole cluster.
+    /// Renders the summary of the cluster that precedes the server table.
     pub(super) fn head(&self) -> String {
         let Status { cluster, leader, lb, servers, .. } = &self.status;
         let mut out = match cluster {
@@ -134,7 +137,8 @@ impl View {
     }
 }
 
-/// Adds the fields that release b67f1a9 printed. It wrote yes and no as 1 and 0.
+/// Adds the JSON fields that release b67f1a9 printed, for compatibility. That release wrote
+/// booleans as 1 and 0.
 fn add_fields_of_b67f1a9(status: &Status, json: &mut serde_json::Value) {
     json["address"] = json!(status.lb.as_ref().map(|lb| lb.client));
     if status.lb.is_some() {
@@ -197,7 +201,7 @@ pub(super) mod tests {
         View { status: Status::of_servers(reports), at: Instant::now() }
     }
 
-    /// Without colours.
+    /// Renders the view as text without colors.
     fn text(view: &View, before: Option<&View>, is_wide: bool) -> String {
         anstream::adapter::strip_str(&view.to_text(before, is_wide)).to_string()
     }
@@ -285,27 +289,27 @@ pub(super) mod tests {
     }
 }
 
-/// The columns that there is room for.
+/// Which columns of the server table to show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Columns {
-    /// The most important ones, in 100 characters.
+    /// The most important columns, which normally fit in 100 characters.
     Usual,
-    /// All.
+    /// All columns.
     All,
-    /// As many as fit into so many characters.
+    /// As many columns as fit in the given number of characters.
     Width(usize),
 }
 
-/// What a line says, for its colour.
+/// The kind of a line, which determines its style.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Tone {
-    /// The names of the columns.
+    /// The table header.
     Header,
-    /// Nothing special.
+    /// An ordinary line.
     Usual,
-    /// The leader.
+    /// The leader's row.
     Leader,
-    /// A problem.
+    /// A line that reports a problem.
     Problem,
 }
 
@@ -320,17 +324,17 @@ impl Tone {
     }
 }
 
-/// A row of the table.
+/// A row of the server table.
 struct Row<'a> {
     name: &'a str,
     server: &'a Server,
-    /// The previous report of the server, and the seconds since then. They turn counts into rates.
+    /// The server's previous report and the seconds since then, used to compute rates.
     before: Option<(&'a Said, f64)>,
 }
 
-/// A column of the table. The fields are its name, whether only `--wide` shows it, whether it is
-/// aligned to the right, whether it can be a rate, and its text for a server. In a rate, the name
-/// becomes `NAME/S`.
+/// A column of the server table. Only `--wide` shows columns with `is_wide`, `is_right` aligns to
+/// the right, and `cell` computes the text for a server. A column with `is_rate` is titled `NAME/S`
+/// when it shows a rate.
 struct Column {
     name: &'static str,
     is_wide: bool,
@@ -357,8 +361,8 @@ impl Column {
     }
 }
 
-/// The columns. Without the wide ones, a row has at most 100 characters, unless names are long or
-/// something is wrong.
+/// The columns of the server table. Without the wide ones, a row has at most 100 characters, unless
+/// names are long or a server has a problem.
 const COLUMNS: &[Column] = &[
     Column::text("SERVER", |row| Some(row.name.to_owned())),
     Column::number("ID", |row| Some(row.server.id?.to_string())).wide(),
@@ -400,7 +404,8 @@ const COLUMNS: &[Column] = &[
     Column::text("SERVERS", |row| Some(row.server.peer.to_string())).wide(),
 ];
 
-/// The state of a server. If a live server has a problem, this is the problem's name.
+/// Returns the text of the STATE column. For a live server with a problem, this is the name of the
+/// problem.
 fn state(server: &Server) -> &'static str {
     let trouble = server.said.as_ref().and_then(|said| said.trouble);
     match (server.state, trouble) {
@@ -421,11 +426,11 @@ impl Row<'_> {
         self.server.said.as_ref()
     }
 
-    /// A count, or its rate.
+    /// Formats a counter, or its rate if there is a previous report.
     fn counted(&self, of: fn(&Said) -> u64) -> Option<String> {
         let now = of(self.said()?);
         let Some((before, seconds)) = self.before else { return Some(count(now)) };
-        // The counts of a restarted server begin at zero again.
+        // A restarted server's counters begin at zero, in which case there is no rate.
         Some(count((now.checked_sub(of(before))? as f64 / seconds) as u64))
     }
 
@@ -438,7 +443,7 @@ impl Row<'_> {
     }
 }
 
-/// The lines of the table: a header, then the servers in the order of their numbers.
+/// Renders the server table: a header, then the servers in numerical order.
 pub(super) fn server_lines(
     view: &View,
     before: Option<&View>,
@@ -460,7 +465,7 @@ pub(super) fn server_lines(
         Columns::Usual => draw(&usual),
         Columns::Width(width) => {
             let fits = |text: &String| text.lines().all(|line| line.chars().count() <= width);
-            // The usual columns are sorted by importance.
+            // The usual columns are ordered by importance, so drop them from the end.
             let fewer = (1..=usual.len()).rev().map(|count| draw(&usual[..count]));
             std::iter::once(draw(&all)).chain(fewer).find(fits).unwrap_or_default()
         }

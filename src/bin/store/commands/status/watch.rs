@@ -1,5 +1,5 @@
-//! `store status --watch` at a terminal. One thread asks the cluster, so that the view reacts to keys
-//! also while nobody answers.
+//! `store status --watch` on a terminal. A separate thread polls the cluster, so that the view
+//! responds to keys even while no node replies.
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
@@ -23,14 +23,15 @@ use super::screen::{Screen, Update};
 use super::view::Tone;
 use super::{Observation, WATCH, look};
 
-/// How long a key is waited for before the next look at news and signals.
+/// How long to wait for a key press before checking for updates and signals.
 const BLINK: Duration = Duration::from_millis(50);
 
-/// Shows the cluster until somebody leaves.
+/// Shows the live view until the user quits or a signal arrives.
 pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
-    // A signal must not leave a terminal behind that shows no typed letters.
+    // Catch signals, so that the terminal is not left in raw mode.
     let stopped = signals::listen()?;
-    // The next question comes only after the last answer was taken.
+    // Use a rendezvous channel, so that the next poll starts only after the previous result has
+    // been received.
     let (sender, update) = mpsc::sync_channel(0);
     std::thread::Builder::new()
         .name("status".to_owned())
@@ -41,7 +42,7 @@ pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
     Ok(shown.context("cannot draw on this terminal: `store status` prints the same once")?)
 }
 
-/// Asks the cluster each second, until nobody wants to know any more.
+/// Polls the cluster every second until the receiver is dropped.
 fn follow(cluster: &Cluster, update: &SyncSender<Update>) {
     loop {
         let observed = look(cluster).map_err(|failure| failure.message);
@@ -53,7 +54,7 @@ fn follow(cluster: &Cluster, update: &SyncSender<Update>) {
     }
 }
 
-/// The latest events, which only a load balancer knows.
+/// Fetches the latest cluster events, which only a load balancer knows.
 fn events(observed: &Observation) -> Vec<ClusterEvent> {
     let lb = observed.view.status.lb.as_ref();
     lb.and_then(|lb| query::events(lb.client).ok()).unwrap_or_default()
@@ -99,7 +100,8 @@ fn leaves(key: &KeyEvent) -> bool {
     }
 }
 
-/// The terminal, which shows what it had before once this is dropped.
+/// A guard that keeps the terminal in raw mode on the alternate screen, and restores it when
+/// dropped.
 struct Terminal {
     has_colors: bool,
 }
@@ -109,7 +111,8 @@ impl Terminal {
         terminal::enable_raw_mode()?;
         let has_colors = AutoStream::choice(&io::stdout()) != ColorChoice::Never;
         let terminal = Terminal { has_colors };
-        // A release build ends at a panic without dropping anything.
+        // Restore the terminal in a panic hook too, because a release build aborts without running
+        // destructors.
         let report = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             leave();
@@ -119,7 +122,7 @@ impl Terminal {
         Ok(terminal)
     }
 
-    /// Draws everything anew, in one write, so that nothing flickers.
+    /// Redraws the entire screen in a single write, to avoid flicker.
     fn draw(&self, screen: &Screen) -> io::Result<()> {
         let (width, height) = terminal::size()?;
         let draw = |(tone, line): &(Tone, String)| {
@@ -138,7 +141,7 @@ impl Drop for Terminal {
     }
 }
 
-/// Leaves the terminal as it was, as far as it is still there.
+/// Restores the terminal. Errors are ignored, because the terminal may be gone.
 fn leave() {
     let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
     let _ = terminal::disable_raw_mode();

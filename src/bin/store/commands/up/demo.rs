@@ -1,5 +1,5 @@
-//! `store up --demo`: kills the leader under a gentle load and a job queue. It measures the pause
-//! that a client sees, and counts the jobs.
+//! `store up --demo`: kills the leader while a light load and a job queue are running. The demo
+//! measures the pause that a client sees, and checks that no job is lost or repeated.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,28 +18,28 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::task::JoinSet;
 
-/// The data set: `demo:1`, `demo:2` and so on.
+/// The number of items in the data set: `demo:1`, `demo:2` and so on.
 const ITEMS: usize = 1000;
 
-/// The time between two requests of the load.
+/// The pause between two requests of the load.
 const BEAT: Duration = Duration::from_millis(10);
 
-/// How long the load runs before the leader is killed, and after.
+/// How long the load runs before the leader is killed, and again afterwards.
 const PHASE: Duration = Duration::from_secs(3);
 
-/// Whoever waits longer for an answer gives up.
+/// The deadline for each request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shows what happens when the leader dies. `bring_back` starts the killed server again.
+/// Runs the demo. `bring_back` restarts the killed server.
 ///
 /// # Errors
-/// The cluster does not answer, or is too small to lose a server.
+/// Fails if the cluster does not reply, or is too small to lose a server.
 pub(crate) fn run(
     data_dir: &DataDir,
     lb: SocketAddr,
     bring_back: impl FnOnce(&str) -> CommandResult,
 ) -> CommandResult {
-    // A plain connection to the load balancer, like that of any memcached client.
+    // Use a plain connection to the load balancer, as any memcached client would.
     let options = Options { deadline: TIMEOUT, access: access::access(), ..Options::default() };
     let client = Cluster::with_servers(vec![lb], options);
     let failed = |error: Error| Failure::unreachable(format!("the demo ends: {error}"));
@@ -73,7 +73,7 @@ async fn fill(client: &Cluster) -> Result<(), Error> {
     Ok(())
 }
 
-/// What a client has seen.
+/// The request count and latencies that the client observed.
 struct ClientRecord {
     requests: usize,
     median: Duration,
@@ -93,7 +93,7 @@ impl std::fmt::Display for ClientRecord {
     }
 }
 
-/// Writes and reads in turn for a while.
+/// Alternates writes and reads for the duration of `PHASE`.
 async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
     let began = Instant::now();
     let mut times = Vec::new();
@@ -112,12 +112,13 @@ async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
     Ok(ClientRecord { requests, median, longest: times[requests - 1] })
 }
 
-/// The leader's name.
+/// Returns the leader's name, or fails if there is no leader.
 fn leader(status: &Status) -> CommandResult<String> {
     status.leader.clone().ok_or_else(|| Failure::unreachable("the cluster has no leader"))
 }
 
-/// The leader's name and process, if it runs on this folder and others can take over.
+/// Returns the leader's name and process id. Fails unless the leader runs in this data directory
+/// and other servers can take over.
 fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
     let name = leader(status)?;
     let live = status.servers.values().filter(|server| server.state.is_live()).count();
@@ -130,22 +131,23 @@ fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
     }
 }
 
-// The job queue of `store up --demo`. It runs on a thread, so it is busy when the leader dies.
+// The job queue of `store up --demo`. It runs on its own thread, so that it is active when the
+// leader dies.
 
 const KEY: &str = "demo:jobs";
 const PRODUCERS: usize = 2;
 const WORKERS: usize = 4;
 
-/// The time between two jobs of a producer.
+/// The pause between two jobs of a producer.
 const JOB_BEAT: Duration = Duration::from_millis(10);
 
 /// The timeout of a worker's `BRPOP`.
 const WAIT: Duration = Duration::from_millis(500);
 
-/// The jobs that a client has added or taken.
+/// The ids of the jobs that a client has pushed or popped.
 type Jobs = Result<Vec<usize>, SourceError>;
 
-/// Producers and workers that are running.
+/// A handle to the running producers and workers.
 pub(super) struct Running {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<CommandResult<Tally>>,
@@ -163,7 +165,7 @@ impl Running {
         Running { is_over, thread }
     }
 
-    /// Stops the producers, lets the workers empty the queue, and tells what became of the jobs.
+    /// Stops the producers, lets the workers drain the queue, and reports lost or repeated jobs.
     pub(super) fn finish(self) -> CommandResult {
         self.is_over.store(true, Ordering::Relaxed);
         let ended = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -200,7 +202,7 @@ impl Tally {
 async fn run_queue(lb: SocketAddr, is_over: Arc<AtomicBool>) -> Result<Tally, SourceError> {
     let access = access::access();
     let open = || Queue::open(lb, &access, KEY);
-    // An interrupted demo may have left jobs.
+    // An interrupted demo may have left jobs in the queue.
     open().await?.clear().await?;
     let are_all_pushed = Arc::<AtomicBool>::default();
     let mut workers = JoinSet::new();

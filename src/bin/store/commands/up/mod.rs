@@ -1,4 +1,4 @@
-//! `store up`: starts a whole cluster on this machine with one command.
+//! `store up`: starts a complete cluster on this machine with one command.
 
 mod demo;
 mod next_steps;
@@ -20,16 +20,17 @@ use nodes::Nodes;
 
 use crate::command_line::UpArgs;
 
-/// The whole cluster must have a leader within this time.
+/// How long to wait for the cluster to elect a leader.
 const LEADER: Duration = Duration::from_secs(20);
 
-/// The same with a file of users. Each new server first hashes their passwords, which is slow on purpose.
+/// How long to wait for a leader if there is a user file. Each new server first hashes the
+/// passwords, which is deliberately slow.
 const LEADER_WITH_USERS: Duration = Duration::from_secs(120);
 
-/// The time between two questions for the leader.
+/// The interval between checks for a leader.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Runs the command.
+/// Runs `store up` or `store redis-server`.
 pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     let began = Instant::now();
     if args.demo && config.options.get(MEMORY_ONLY) {
@@ -69,8 +70,8 @@ pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     Ok(())
 }
 
-/// Starts what does not run, and lists all nodes. Returns a load balancer's address for clients, and the
-/// new processes of servers.
+/// Starts the nodes that are not running, and prints all nodes. Returns a load balancer's client
+/// address and the newly started server processes.
 fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, Vec<Background>)> {
     let supervisor = Supervisor::lock(data_dir)?;
     if data_dir.nodes()?.iter().all(|it| it.running().is_none())
@@ -88,14 +89,14 @@ fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, 
     Ok((lb.map_or_else(|| load_balancer_elsewhere(data_dir), Ok)?, processes))
 }
 
-/// The address for clients of a load balancer that the folder's servers register with.
+/// Returns the client address of a load balancer that the data directory's servers register with.
 fn load_balancer_elsewhere(data_dir: &DataDir) -> CommandResult<SocketAddr> {
     let lbs = Cluster::of_folder(data_dir)?.clients().map_err(Failure::unreachable)?;
     lbs.first().copied().ok_or_else(|| Failure::unreachable("no load balancer is known"))
 }
 
-/// Asks the load balancer until it names a leader. Returns the leader's name and its address for
-/// clients, and the address of the dashboard.
+/// Polls the load balancer until it reports a leader. Returns the leader's name, its client
+/// address, and the address of the dashboard.
 fn wait_for_leader(
     lb: SocketAddr,
     processes: &mut [Background],
@@ -125,10 +126,10 @@ fn wait_for_leader(
     )))
 }
 
-/// Shows a set and a get, with a key that has no other use, and deletes the key again.
+/// Demonstrates a set and a get with a temporary key, and deletes the key afterwards.
 async fn demonstrate(lb: SocketAddr, began: Instant) -> Result<(), client::Error> {
     let key = format!("store-up-check-{}", std::process::id());
-    // The leader may have been elected just now, or may change.
+    // Use a long deadline, because the leader may have only just been elected, or may change.
     let access = access::access();
     let options = client::Options { deadline: LEADER, access, ..client::Options::default() };
     let cluster = client::Cluster::new(vec![lb], options);

@@ -1,4 +1,4 @@
-//! The commands that `store up` suggests at its end, ready to be typed.
+//! The ready-to-run commands that `store up` suggests when it finishes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -45,7 +45,7 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     }
 }
 
-/// The command line that opens Redis's prompt.
+/// Returns the `redis-cli` command line that connects to the load balancer.
 fn redis_cli(lb: SocketAddr, files: &AccessFiles, has_users: bool) -> String {
     let mut line = "redis-cli".to_owned();
     if lb.ip() != Ipv4Addr::LOCALHOST {
@@ -64,19 +64,20 @@ fn redis_cli(lb: SocketAddr, files: &AccessFiles, has_users: bool) -> String {
     line
 }
 
-/// How `client` gets in at a port.
+/// The arguments that `client` needs to access the port.
 struct Client {
-    /// Each with a blank before it.
+    /// The login and TLS options, each preceded by a space.
     options: String,
-    /// A key that the user may use, as a word of a command line.
+    /// A key that the user may access, quoted for the shell.
     key: String,
     writes: bool,
-    /// Explains the files in `options` that only the user knows.
+    /// Explanations of the placeholders in `options` that the user must replace with file names.
     missing: Vec<&'static str>,
 }
 
 impl Client {
-    /// The cluster may have users that are in no file. Options are left out if their variables are set.
+    /// Derives the arguments from the port's access files. `has_users` covers users that the
+    /// cluster stores itself. An option is omitted if its environment variable is set.
     fn of(files: &AccessFiles, has_users: bool) -> Client {
         let is_set = |variable| std::env::var_os(variable).is_some();
         let mut client =
@@ -102,7 +103,8 @@ impl Client {
         client
     }
 
-    /// `--login` takes the first user of the file, who may have a prefix, or may only read.
+    /// Adds `--login`. That option uses the first user in the file, so adapt the example to that
+    /// user's key prefix and write permission.
     fn log_in(&mut self, users: &Path) {
         let here = std::env::current_dir().unwrap_or_default();
         let shown = suggestions::path(users.strip_prefix(here).unwrap_or(users));

@@ -1,4 +1,4 @@
-//! What `store up` says about the nodes that it has found or started.
+//! The report that `store up` prints about the nodes that it found or started.
 
 use std::net::SocketAddr;
 
@@ -13,18 +13,18 @@ use host::supervisor::Background;
 #[derive(Default)]
 pub(super) struct Nodes {
     rows: Vec<(NodeKind, Vec<String>)>,
-    /// The client address of the first load balancer that answers.
+    /// The client address of the first load balancer that replies.
     pub(super) lb: Option<SocketAddr>,
     /// The servers that an operator has removed.
     removed: Vec<String>,
     /// The running nodes whose options differ from the given ones.
     differing: Vec<String>,
-    /// The failures of nodes that were refused, or do not answer.
+    /// The failures of nodes that were rejected or do not reply.
     failures: Vec<Failure>,
 }
 
 impl Nodes {
-    /// Looks at the nodes before any is started.
+    /// Collects the state of the existing nodes, before any node is started.
     pub(super) fn find(options: &Config, data_dir: &DataDir) -> CommandResult<Self> {
         let mut nodes = Nodes::default();
         nodes.find_servers(options, data_dir)?;
@@ -113,7 +113,8 @@ impl Nodes {
         self.rows.sort_by_key(|(kind, _)| *kind);
     }
 
-    /// Prints all nodes, and what the user may not expect about them. `names` are the servers.
+    /// Prints the table of nodes, with notes on anything that the user may not expect. `names` are
+    /// the names of the servers.
     pub(super) fn list(&self, options: &Config, names: &[String]) {
         let rows = Vec::from_iter(self.rows.iter().map(|(_, row)| row.clone()));
         let header = ["NODE", "PID", "CLIENTS", "SERVERS", ""];
@@ -134,7 +135,8 @@ impl Nodes {
         }
     }
 
-    /// Fails if a node that should run does not, or if its options differ from the given ones.
+    /// Fails if a node did not start or reply, or if a running node has options other than the
+    /// given ones.
     pub(super) fn finish(self) -> CommandResult {
         if let Some(first) = self.failures.first() {
             let each = Failure::messages(&self.failures);
@@ -153,7 +155,7 @@ impl Nodes {
     }
 }
 
-/// Whether any of `options` has a different value in `wanted` than in a node's record.
+/// Returns whether any of `options` has a different value in `wanted` than in a node's record.
 fn differ<'a>(
     wanted: &Config,
     record: &Record,
@@ -162,7 +164,7 @@ fn differ<'a>(
     record.config().ok().is_none_or(|before| options.any(|it| wanted.differs(&before, it)))
 }
 
-/// Fails if another address is requested for a running load balancer, because it cannot move.
+/// Fails if the options request a different address for a running load balancer, which cannot move.
 fn stays_where_it_is(
     options: &Config,
     name: &str,

@@ -1,8 +1,8 @@
-//! The owner of a key, as Envoy's Redis proxy computes it with `lb_policy: MAGLEV`.
+//! Computes the owner of a key as Envoy's Redis proxy does with `lb_policy: MAGLEV`.
 //!
-//! Each endpoint prefers the slots of a table in an order that follows from its `hash_key`. The
-//! endpoints take turns, and each takes its next free slot. A key belongs to the slot of its hash.
-//! `tests/shipping/scaling/envoy.rs` compares the result with Envoy itself.
+//! Each endpoint ranks the slots of a lookup table in an order derived from its `hash_key`. The
+//! endpoints take turns claiming their next free slot. A key belongs to the owner of the slot that
+//! its hash selects. `tests/shipping/scaling/envoy.rs` compares the result with Envoy itself.
 
 use xxhash_rust::xxh64::xxh64;
 
@@ -15,7 +15,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The table for endpoints of equal weight. There must be at least one.
+    /// Builds the table for endpoints of equal weight. `hash_keys` must not be empty.
     pub(super) fn new(hash_keys: &[&str]) -> Table {
         let mut turns = Vec::from_iter(hash_keys.iter().enumerate());
         turns.sort_by_key(|(_, hash_key)| **hash_key);
@@ -32,24 +32,24 @@ impl Table {
         Table { owners: owners.into_iter().flatten().collect() }
     }
 
-    /// The index of the endpoint that owns the keys with this hashed part.
+    /// Returns the index of the endpoint that owns a key, given the part of the key that is hashed.
     pub(super) fn owner(&self, hashed: &[u8]) -> usize {
         self.owners[(murmur2(hashed) % SLOTS) as usize]
     }
 }
 
-/// The slot that an endpoint takes first.
+/// Returns the slot that the endpoint with this `hash_key` claims first.
 pub(super) fn first_slot(hash_key: &str) -> u64 {
     xxh64(hash_key.as_bytes(), 0) % SLOTS
 }
 
-/// A `hash_key` of the form `NAME-NUMBER` whose first slot is `slot`.
+/// Finds a `hash_key` of the form `NAME-NUMBER` whose first slot is `slot`.
 pub(super) fn hash_key_for(name: &str, slot: u64) -> String {
     let mut candidates = (0_u64..).map(|number| format!("{name}-{number}"));
     candidates.find(|it| first_slot(it) == slot % SLOTS).expect("every slot is reached")
 }
 
-/// The hash of keys: MurmurHash64A, with the seed of libstdc++.
+/// Hashes a key with MurmurHash64A, using the seed of libstdc++.
 fn murmur2(bytes: &[u8]) -> u64 {
     let multiply = |word: u64| word.wrapping_mul(0xc6a4_a793_5bd1_e995);
     let shift = |word: u64| word ^ (word >> 47);

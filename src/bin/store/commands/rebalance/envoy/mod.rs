@@ -1,4 +1,6 @@
-//! The Redis proxies in a configuration of Envoy, as far as they decide where a key is.
+//! Reads the parts of an Envoy configuration that determine which cluster owns a key.
+//!
+//! The *ring* is the Envoy cluster whose endpoints are the shards.
 //!
 //! ```text
 //! redis_proxy -> further redis_proxy filters -> the ring -> an endpoint
@@ -18,7 +20,8 @@ use yaml::Node;
 
 use super::sharding::{Shard, Sharding, hashed_part};
 
-/// The fields of a ring that are read here, or do not affect the owners. Any other one might.
+/// The fields of a ring that are either read here or known not to affect key ownership. Any other
+/// field might affect it, and is rejected.
 const RING_FIELDS: [&str; 12] = [
     "name",
     "type",
@@ -34,13 +37,14 @@ const RING_FIELDS: [&str; 12] = [
     "upstream_connection_options",
 ];
 
-/// Whether a text is meant for Envoy. twemproxy has no such words.
+/// Returns whether `text` is an Envoy configuration. A twemproxy configuration has no
+/// `static_resources`.
 pub(super) fn is_configuration(text: &str) -> bool {
     let mut code = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     code.any(|line| line.contains("static_resources") || line.contains("staticResources"))
 }
 
-/// The sharding of the ring `wanted`, or of the only one.
+/// Returns the sharding of the ring named `wanted`, or of the only ring.
 pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, String> {
     let tree = yaml::load(text)?;
     let resources = Node(Some(&tree)).at("static_resources");
@@ -82,7 +86,8 @@ fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard
         }
         let shard = shard(resources, entry)?;
         let hash_key = entry.at("metadata/filter_metadata/envoy.lb/hash_key").text();
-        // Envoy sends a command for all clusters to the owners of the first slots.
+        // Envoy sends a command that is meant for all shards to the owners of the first slots, so
+        // endpoint N must own slot N.
         let Some(hash_key) = hash_key.filter(|it| maglev::first_slot(it) == slot) else {
             let name = shard.name.escape_debug().to_string();
             return Err(format!(
@@ -99,7 +104,7 @@ fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard
     Ok((Table::new(&hash_keys), shards))
 }
 
-/// The cluster that an endpoint of the ring leads to.
+/// Returns the store cluster that an endpoint of the ring leads to.
 fn shard(resources: Node<'_>, entry: Node<'_>) -> Result<Shard, String> {
     let Some(listener) = internal_listener(entry) else {
         return address(entry).map(|it| Shard { name: it.clone(), addresses: vec![it] });
@@ -117,13 +122,13 @@ fn shard(resources: Node<'_>, entry: Node<'_>) -> Result<Shard, String> {
     Ok(Shard { name: listener.to_owned(), addresses })
 }
 
-/// The `lb_endpoints` of a cluster.
+/// Iterates over the `lb_endpoints` of an Envoy cluster.
 fn endpoints(cluster: Node<'_>) -> impl Iterator<Item = Node<'_>> {
     let groups = cluster.at("load_assignment/endpoints").items();
     groups.flat_map(|group| group.at("lb_endpoints").items())
 }
 
-/// The name of the internal listener that an endpoint leads to, if it leads to one.
+/// Returns the name of the internal listener that an endpoint leads to, if any.
 fn internal_listener(entry: Node<'_>) -> Option<&str> {
     entry.at("endpoint/address/envoy_internal_address/server_listener_name").text()
 }
@@ -139,7 +144,7 @@ fn address(entry: Node<'_>) -> Result<String, String> {
     }
 }
 
-/// The configurations of a listener's filters whose type ends in `suffix`.
+/// Iterates over the configurations of a listener's filters whose type ends in `suffix`.
 fn filters<'a>(listener: Node<'a>, suffix: &'static str) -> impl Iterator<Item = Node<'a>> {
     let chains = listener.at("filter_chains").items().chain([listener.at("default_filter_chain")]);
     let configs =
@@ -147,13 +152,14 @@ fn filters<'a>(listener: Node<'a>, suffix: &'static str) -> impl Iterator<Item =
     configs.filter(move |config| config.at("@type").text().is_some_and(|it| it.ends_with(suffix)))
 }
 
-/// The entry with this name in the list of listeners or clusters.
+/// Finds the entry called `name` in `list`, which is `listeners` or `clusters`.
 fn named<'a>(resources: Node<'a>, list: &str, name: &str) -> Result<Node<'a>, String> {
     let found = resources.at(list).items().find(|it| it.at("name").text() == Some(name));
     found.ok_or_else(|| format!("`{list}` has no entry with the name `{}`", name.escape_debug()))
 }
 
-/// The value of a field that has a default. `None` if it has another type.
+/// Reads a field, or returns `default` if it is absent. Returns `None` if the field has the wrong
+/// type.
 fn optional<'a, T>(node: Node<'a>, read: fn(Node<'a>) -> Option<T>, default: T) -> Option<T> {
     if node.exists() { read(node) } else { Some(default) }
 }

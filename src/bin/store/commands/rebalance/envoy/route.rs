@@ -9,7 +9,7 @@ use std::iter::successors;
 use super::yaml::Node;
 use super::{endpoints, filters, internal_listener, named, optional};
 
-/// The maximum length of a chain of proxies. It ends the search if they form a cycle.
+/// The maximum length of a chain of proxies. It ends the search if the proxies form a cycle.
 const MAX_CHAIN: usize = 8;
 
 const REDIS_PROXY: &str = ".RedisProxy";
@@ -19,7 +19,8 @@ const UNSUPPORTED_FORMATTER: &str = "`key_formatter` is supported only if it add
 const UNSUPPORTED_ROUTES: &str = "`routes` is supported only to remove the prefix of a \
                                   `key_formatter`, or to refuse keys: remove the other entries";
 
-/// The name of the ring to which the Redis proxies send keys, and whether they use hash tags.
+/// Returns the name of the ring to which the Redis proxies send keys, and whether they use hash
+/// tags.
 pub(super) fn route<'a>(
     resources: Node<'a>,
     wanted: Option<&str>,
@@ -62,7 +63,8 @@ fn catch_all_cluster(proxy: Node<'_>) -> Option<&str> {
     proxy.at("prefix_routes/catch_all_route/cluster").text()
 }
 
-/// The internal listener with a further Redis proxy to which `proxy` forwards all commands.
+/// Returns the internal listener to which `proxy` forwards all commands, if that listener has
+/// another Redis proxy.
 fn next_listener<'a>(resources: Node<'a>, proxy: Node<'a>) -> Option<Node<'a>> {
     let cluster = named(resources, "clusters", catch_all_cluster(proxy)?).ok()?;
     let [entry] = Vec::from_iter(endpoints(cluster))[..] else { return None };
@@ -70,7 +72,8 @@ fn next_listener<'a>(resources: Node<'a>, proxy: Node<'a>) -> Option<Node<'a>> {
     filters(listener, REDIS_PROXY).next().map(|_| listener)
 }
 
-/// Checks that every key that is not refused passes along the whole chain, and leaves it unchanged.
+/// Checks that every key that is not rejected passes through the entire chain and leaves it
+/// unchanged.
 fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(), String> {
     let mut added_prefix = None;
     for proxy in chain {
@@ -103,7 +106,8 @@ fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(
     added_prefix.map_or(Ok(()), |_| Err(UNSUPPORTED_FORMATTER.to_owned()))
 }
 
-/// Whether Envoy refuses every command that is routed to this cluster.
+/// Returns whether the named Envoy cluster has no hosts, so that Envoy rejects every command routed
+/// to it.
 fn has_no_hosts(resources: Node<'_>, name: &str) -> bool {
     named(resources, "clusters", name).is_ok_and(|it| it.other_field(&["name"]).is_none())
 }

@@ -1,13 +1,15 @@
-//! Envoy's configuration as a tree. Errors quote no value, as one may be a password.
+//! Parses Envoy's configuration into a tree. Errors never quote a value, because it may be a
+//! password.
 
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::{ScanError, Yaml, YamlLoader};
 
-/// Aliases of aliases let a short file stand for billions of nodes and bytes.
+/// The maximum size of the tree after aliases are expanded. With nested aliases, a short file can
+/// expand to billions of nodes.
 const MAX_EXPANDED_BYTES: usize = 64 << 20;
 const MAX_DEPTH: usize = 100;
 
-/// Reads the first document of a text in YAML or JSON.
+/// Parses the first document of a YAML or JSON text.
 pub(super) fn load(text: &str) -> Result<Yaml, String> {
     check_size(text)?;
     let documents = YamlLoader::load_from_str(text).map_err(|error| no_yaml(&error))?;
@@ -18,11 +20,11 @@ fn no_yaml(error: &ScanError) -> String {
     format!("line {}: this is no YAML: {}", error.marker().line(), error.info())
 }
 
-/// Refuses a text whose tree would exhaust the memory or the stack.
+/// Rejects a text whose tree would exhaust memory or the stack.
 fn check_size(text: &str) -> Result<(), String> {
     let mut parser = Parser::new_from_str(text);
     let mut anchor_bytes = std::collections::HashMap::new();
-    // For each list and mapping that is not complete: its anchor, and the bytes before it.
+    // For each open list or mapping: its anchor, and the expanded size at its start.
     let mut open = Vec::new();
     let mut bytes = 0;
     while bytes <= MAX_EXPANDED_BYTES && open.len() <= MAX_DEPTH {
@@ -47,12 +49,12 @@ fn check_size(text: &str) -> Result<(), String> {
     Err("it is too large, or nested too deeply, for a configuration".to_owned())
 }
 
-/// A place in the tree, which may be absent.
+/// A node of the tree, or `None` if the path to it does not exist.
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a>(pub(super) Option<&'a Yaml>);
 
 impl<'a> Node<'a> {
-    /// The node at a path with `/` between its names. As in Envoy, `lbPolicy` is `lb_policy`.
+    /// Returns the descendant at a `/`-separated path. As in Envoy, `lbPolicy` matches `lb_policy`.
     pub(super) fn at(self, path: &str) -> Node<'a> {
         path.split('/').fold(self, |node, wanted| {
             let found = node.fields().find(|(name, _)| is_same_name(name, wanted));
@@ -64,13 +66,14 @@ impl<'a> Node<'a> {
         self.0.is_some()
     }
 
-    /// The items of a list. Envoy takes anything else for a list of one.
+    /// Iterates over the items of a list. As in Envoy, any other value is treated as a list with
+    /// one item.
     pub(super) fn items(self) -> impl Iterator<Item = Node<'a>> {
         let items = self.0.map(|it| it.as_vec().map_or(std::slice::from_ref(it), Vec::as_slice));
         items.into_iter().flatten().map(|item| Node(Some(item)))
     }
 
-    /// The name of a field of this mapping that is not among the `known` ones.
+    /// Returns the name of the first field of this mapping that is not in `known`.
     pub(super) fn other_field(self, known: &[&str]) -> Option<&'a str> {
         let mut names = self.fields().map(|(name, _)| name);
         names.find(|name| !known.iter().any(|known| is_same_name(name, known)))
@@ -80,12 +83,12 @@ impl<'a> Node<'a> {
         self.0?.as_str()
     }
 
-    /// A whole number, also in quotes.
+    /// Returns the value as an unsigned integer, which may be quoted.
     pub(super) fn number(self) -> Option<u64> {
         self.0?.as_i64().map_or_else(|| self.text()?.parse().ok(), |it| it.try_into().ok())
     }
 
-    /// A boolean in any spelling of YAML 1.1.
+    /// Returns the value as a boolean, accepting the spellings of YAML 1.1.
     pub(super) fn boolean(self) -> Option<bool> {
         self.0?.as_bool().or_else(|| base::input::boolean(self.text()?).ok())
     }

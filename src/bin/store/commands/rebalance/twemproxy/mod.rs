@@ -1,4 +1,4 @@
-//! The pools in the configuration of twemproxy 0.5, as far as they decide where an item is.
+//! Reads the parts of a twemproxy 0.5 configuration that determine which cluster owns a key.
 
 mod ring;
 
@@ -11,7 +11,7 @@ use yaml_rust2::parser::{Event, Parser};
 
 use super::sharding::{Shard, Sharding};
 
-/// Settings that do not affect the owners. Any unknown one might.
+/// Pool settings that do not affect key ownership. An unknown setting might, and is rejected.
 const IGNORED: [&str; 9] = [
     "listen",
     "timeout",
@@ -24,10 +24,11 @@ const IGNORED: [&str; 9] = [
     "tcpkeepalive",
 ];
 
-/// Some versions of twemproxy cut longer names short before they hash them.
+/// The maximum length of a server name. Some versions of twemproxy truncate longer names before
+/// hashing them.
 const MAX_NAME_BYTES: usize = 80;
 
-/// The name of a server without one is its address, without this port.
+/// The port suffix that twemproxy omits when it names an unnamed server after its address.
 const MEMCACHED_PORT: &str = ":11211";
 
 struct Pool {
@@ -35,7 +36,7 @@ struct Pool {
     db: u8,
 }
 
-/// The sharding of the pool `wanted`, or of all pools.
+/// Returns the sharding of the pool named `wanted`, or the one that all pools share.
 pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, String> {
     let (placement, databases) = choose(text, wanted)?;
     let ring = Ring::new(&placement)?;
@@ -44,7 +45,7 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
     Ok(Sharding { shards, databases, owner: Box::new(move |key| ring.owner(key)) })
 }
 
-/// The placement and the databases of the pool `wanted`, or of all pools.
+/// Returns the placement and the databases of the pool named `wanted`, or of all pools.
 fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
     let (mut chosen, mut others, mut names) = (Vec::new(), Vec::new(), Vec::new());
     for (name, settings) in read_yaml(text)? {
@@ -52,7 +53,7 @@ fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), Stri
         if wanted.is_none_or(|wanted| wanted == name) {
             chosen.push(pool.map_err(|why| format!("pool {shown}: {why}"))?);
         } else {
-            // Pools for other stores may have any settings.
+            // Ignore errors in other pools, which may be for other stores and have any settings.
             others.extend(pool.ok().map(|pool| (shown.clone(), pool)));
         }
         names.push(shown);
@@ -76,7 +77,8 @@ fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), Stri
 }
 
 impl Pool {
-    /// Whether a move for this pool would take items from where the other one looks for them.
+    /// Returns whether rebalancing this pool would move items away from where `other` looks for
+    /// them.
     fn contradicts(&self, other: &Pool) -> bool {
         let (ours, theirs) = (&self.placement, &other.placement);
         let is_shared = |one: &Server| theirs.servers.iter().any(|it| it.address == one.address);
@@ -126,7 +128,7 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
     Ok(Pool { placement, db: if is_redis { db } else { 0 } })
 }
 
-/// The servers, in the order of their names.
+/// Parses the entries of `servers`, and sorts them by name.
 fn servers(lines: &[&str]) -> Result<Vec<Server>, String> {
     let mut servers = Vec::new();
     for line in lines {
@@ -144,7 +146,7 @@ fn servers(lines: &[&str]) -> Result<Vec<Server>, String> {
     }
 }
 
-/// Reads `HOST:PORT:WEIGHT [NAME]` or `/SOCKET:WEIGHT NAME`.
+/// Parses `HOST:PORT:WEIGHT [NAME]` or `/SOCKET:WEIGHT NAME`.
 fn server(line: &str) -> Option<Server> {
     let (place, name) = line.rsplit_once(' ').map_or((line, None), |(a, b)| (a, Some(b)));
     let (address, weight) = place.rsplit_once(':')?;
@@ -159,9 +161,11 @@ fn server(line: &str) -> Option<Server> {
     Some(Server { name, address, weight })
 }
 
-// The part of YAML that twemproxy reads: pools with settings, each a text or a list of texts.
+// A parser for the subset of YAML that twemproxy reads: pools whose settings are strings or lists
+// of strings.
 //
-// As there, a value has no type, and aliases are refused. Errors quote no value: one is a password.
+// As in twemproxy, values are untyped and aliases are rejected. Errors never quote a value, because
+// it may be a password.
 
 /// A setting of a pool.
 struct Setting {
@@ -172,11 +176,11 @@ struct Setting {
 
 struct Events<'a> {
     parser: Parser<std::str::Chars<'a>>,
-    /// The line of the last event.
+    /// The line number of the most recent event.
     line: usize,
 }
 
-/// The names of the pools, with their settings.
+/// Returns the name and the settings of each pool.
 fn read_yaml(text: &str) -> Result<Vec<(String, Vec<Setting>)>, String> {
     let mut events = Events { parser: Parser::new_from_str(text), line: 1 };
     let mut pools = Vec::new();
@@ -215,7 +219,7 @@ impl Events<'_> {
         }
     }
 
-    /// The next key of a mapping. `None` at its end.
+    /// Returns the next key of a mapping, or `None` at the end of the mapping.
     fn name(&mut self) -> Result<Option<String>, String> {
         match self.next()? {
             Event::Scalar(name, ..) => Ok(Some(name)),

@@ -1,8 +1,9 @@
-//! The owner of a key, as twemproxy computes it with `distribution: ketama`.
+//! Computes the owner of a key as twemproxy does with `distribution: ketama`.
 //!
-//! Each server has points on a ring of 32-bit numbers, which follow from its name and its share of
-//! the weights. A key belongs to the first point at or after its hash. Every oddity here is
-//! twemproxy's, and `tests/shipping/scaling` compares the result with that program.
+//! Each server has points on a ring of 32-bit numbers, derived from its name and its share of the
+//! total weight. A key belongs to the first point at or after its hash. This module deliberately
+//! reproduces twemproxy's quirks, and `tests/shipping/scaling` compares the result with twemproxy
+//! itself.
 
 use std::ffi::c_char;
 
@@ -10,10 +11,10 @@ use md5::{Digest, Md5};
 
 use crate::commands::rebalance::sharding::hashed_part;
 
-/// The points of a server of average weight.
+/// The number of points for a server of average weight.
 const POINTS: f32 = 160.0;
 
-/// The hash functions, by their names in the configuration.
+/// The supported hash functions and their names in the configuration.
 pub(super) const HASHES: [(&str, Hash); 6] = [
     ("md5", Hash::Md5),
     ("murmur", Hash::Murmur),
@@ -33,7 +34,7 @@ pub(super) enum Hash {
     Fnv1a64,
 }
 
-/// An entry of `servers`: one of our clusters.
+/// An entry of `servers`, which is one store cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Server {
     pub(super) name: String,
@@ -41,11 +42,11 @@ pub(super) struct Server {
     pub(super) weight: u32,
 }
 
-/// All that decides where a key is.
+/// The settings that determine which server owns a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Placement {
     pub(super) hash: Hash,
-    /// If a key has something between these two characters, only that is hashed.
+    /// The hash tag delimiters. If a key has text between them, only that text is hashed.
     pub(super) tag: Option<[u8; 2]>,
     pub(super) servers: Vec<Server>,
 }
@@ -53,19 +54,20 @@ pub(super) struct Placement {
 pub(super) struct Ring {
     hash: Hash,
     tag: Option<[u8; 2]>,
-    /// In ascending order, each with the index of its server.
+    /// The points in ascending order, each with the index of its server.
     points: Vec<(u32, usize)>,
 }
 
 impl Ring {
-    /// The placement must have a server.
+    /// Builds the ring. `placement` must have at least one server.
     pub(super) fn new(placement: &Placement) -> Result<Self, String> {
         let servers = &placement.servers;
         let total = servers.iter().try_fold(0_i32, |sum, it| sum.checked_add_unsigned(it.weight));
         let total = total.ok_or("the weights are too large")?;
         let mut points = Vec::new();
         for (at, server) in servers.iter().enumerate() {
-            // The rounding of 32-bit floats decides whether a server has 39 digests or 40.
+            // Use `f32` as twemproxy does, because its rounding decides whether a server gets 39
+            // digests or 40.
             let share = server.weight as f32 / total as f32;
             for number in 0..(share * POINTS / 4.0 * servers.len() as f32) as u32 {
                 let words = md5_words(format!("{}-{number}", server.name).as_bytes());
@@ -73,7 +75,8 @@ impl Ring {
             }
         }
         points.sort_unstable();
-        // Which of the two twemproxy takes depends on the sort function of its C library.
+        // If two servers share a point, twemproxy's choice depends on its C library's sort function
+        // and cannot be predicted.
         if let Some(pair) = points.windows(2).find(|it| it[0].0 == it[1].0 && it[0].1 != it[1].1) {
             let [one, other] = [0, 1].map(|at| servers[pair[at].1].name.escape_debug());
             return Err(format!("`{one}` and `{other}` share a point of the ring: rename one"));
@@ -81,7 +84,7 @@ impl Ring {
         Ok(Ring { hash: placement.hash, tag: placement.tag, points })
     }
 
-    /// The index of the server that owns `key`.
+    /// Returns the index of the server that owns `key`.
     pub(super) fn owner(&self, key: &[u8]) -> usize {
         let key = hashed_part(key, self.tag);
         let hash = if key.is_empty() { 0 } else { self.hash.of(key) };
@@ -92,10 +95,12 @@ impl Ring {
 
 impl Hash {
     fn of(self, key: &[u8]) -> u32 {
-        // The offset and the prime. Of the 64-bit ones, only the lower halves reach the result.
+        // The FNV offset basis and prime. Only the lower halves of the 64-bit constants affect the
+        // 32-bit result.
         const FNV_32: (u32, u32) = (0x811c_9dc5, 0x0100_0193);
         const FNV_64: (u32, u32) = (0x8422_2325, 0x0000_01b3);
-        // C's `char` is signed on x86-64 and unsigned on ARM. We take the proxy's to be like ours.
+        // C's `char` is signed on x86-64 and unsigned on ARM. Assume that the proxy runs on the
+        // same architecture as this program.
         let chars = || key.iter().map(|byte| c_char::from_ne_bytes([*byte]) as u32);
         let fnv1 = |(offset, prime)| chars().fold(offset, |h: u32, c| h.wrapping_mul(prime) ^ c);
         let fnv1a = |(offset, prime)| chars().fold(offset, |h: u32, c| (h ^ c).wrapping_mul(prime));
@@ -115,7 +120,7 @@ fn md5_words(bytes: &[u8]) -> [u32; 4] {
     std::array::from_fn(|at| little_endian(&digest[4 * at..4 * at + 4]))
 }
 
-/// MurmurHash2, with a seed that depends on the length.
+/// Computes MurmurHash2 with a seed derived from the key's length.
 fn murmur2(key: &[u8]) -> u32 {
     let mix = |word: u32| word.wrapping_mul(0x5bd1_e995);
     let length = key.len() as u32;
