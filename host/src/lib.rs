@@ -1,18 +1,20 @@
-//! A *host* is one machine's part of a cluster: usually a load balancer and a server, with their data
-//! directory. This library starts, watches and stops them. [`run::run`] is `store redis-server`.
+//! Starts, supervises and stops the nodes of a host.
 //!
-//! | room | contents |
+//! A *host* is one machine's part of a cluster: usually a load balancer and a server, with their
+//! data directory. [`run::run`] is the entry point of `store redis-server`.
+//!
+//! | module | contents |
 //! | --- | --- |
-//! | `run` | the process of a host, from loading to stopping |
-//! | `launch` | which nodes a host lacks, at which addresses, and with which data |
-//! | `supervisor` | starts nodes in this process or in others, follows their start, and stops them |
-//! | `node` | one node: its sockets, its start and end, its restart after a failure |
-//! | `operator` | finds a running cluster, asks it, and gives it orders |
-//! | `data_dir` | the data directory: its nodes, their recorded settings, its lock |
+//! | `run` | the life cycle of a host's process, from loading to stopping |
+//! | `launch` | decides which nodes to start, at which addresses, and with which data |
+//! | `supervisor` | starts nodes in this process or in others, follows their startup, and stops them |
+//! | `node` | a single node: its sockets, its start and exit, and its restart after a failure |
+//! | `operator` | finds a running cluster, queries it, and sends it orders |
+//! | `data_dir` | the data directory: its nodes, their recorded settings, and its lock |
 //! | `output` | what commands print: errors, exit codes and suggested commands |
-//! | `process` | this process and the operating system: signals, the log, open files |
+//! | `process` | the interface to the operating system: signals, logging, open files |
 //!
-//! Each room imports only those below it.
+//! Each module imports only those below it in the table.
 
 pub mod data_dir;
 pub mod launch;

@@ -1,4 +1,5 @@
-//! Who may use the port: the pages of which sites, and the token of administrators.
+//! Access control for the HTTP port: the administrator token, and protection against pages from
+//! other sites.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,29 +18,30 @@ use axum::response::{IntoResponse, Response};
 use base::telemetry::audit;
 use ring::digest::{Digest, SHA256, digest};
 
-// The token of administrators. Each of their requests has it in a header, which no page of another
-// site, no form and no link can set:
+// The administrator token. Every administrative request carries it in a header, which a cross-site
+// page, form or link cannot set:
 //
 // ```text
 // Authorization: Bearer 5f1c0a...
 // ```
 
-/// The shortest token. Nobody guesses 16 random characters.
+/// The minimum length of a token. 16 random characters cannot be guessed.
 const MIN_BYTES: usize = 16;
 
-/// A wrong token is answered after this time.
+/// The delay before a request with a wrong token is answered.
 const PENALTY: Duration = Duration::from_millis(500);
 
-/// Wrong tokens take one line of the log in this time, so that nobody fills it with them.
+/// The minimum interval between audit log lines about wrong tokens, so that they cannot flood the
+/// log.
 const ONE_LINE_IN: Duration = Duration::from_secs(1);
 
-/// The file with the token.
+/// The administrator token, which is read from a file.
 pub(crate) struct Token {
     file: PathBuf,
     wrong: Mutex<WrongTokens>,
 }
 
-/// The wrong tokens that the log does not have yet.
+/// Counts the wrong tokens that have not been logged yet.
 #[derive(Default)]
 struct WrongTokens {
     count: u64,
@@ -47,16 +49,16 @@ struct WrongTokens {
 }
 
 impl Token {
-    /// The token in `file`.
+    /// Creates a token that is backed by `file`, without reading it yet.
     pub(crate) fn of(file: PathBuf) -> Self {
         Token { file, wrong: Mutex::default() }
     }
 
-    /// Reads the file, which may have changed. Digests are compared instead of the tokens, so the
-    /// duration of a comparison reveals nothing about the token.
+    /// Reads the file, which may have changed, and returns the token's digest. Comparing digests
+    /// instead of tokens ensures that the duration of a comparison reveals nothing about the token.
     ///
     /// # Errors
-    /// The file cannot be read, or its token could be guessed.
+    /// Fails if the file cannot be read, or if the token is too short or malformed.
     pub(crate) fn read(&self) -> io::Result<Digest> {
         let file = self.file.display();
         let text = base::input::text_file::read_decoded(&self.file)
@@ -71,7 +73,7 @@ impl Token {
         Ok(digest(&SHA256, token))
     }
 
-    /// Notes a wrong token in the audit log.
+    /// Records a wrong token in the audit log, subject to a rate limit.
     fn note_wrong(&self, from: SocketAddr) {
         let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
         wrong.count += 1;
@@ -82,7 +84,7 @@ impl Token {
     }
 }
 
-/// Lets only requests with the token pass.
+/// Middleware that rejects requests without the correct token.
 pub(crate) async fn demand_token(
     State(token): State<Arc<Token>>,
     Extension(from): Extension<SocketAddr>,
@@ -114,18 +116,19 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ").map(<[u8]>::trim_ascii)
 }
 
-// Refuses what a page of another site asks for.
+// Rejection of requests from other sites' pages.
 //
 // A browser lets a page read only from its own site, which is its host name. But the owner of a
-// name can have it resolved to this port's address (DNS rebinding), and only the `Host` header
-// tells. So the dashboard must be opened by an IP address, by a name without dots, which no site on
-// the internet has, or by a name that the operator has allowed. The `Origin` header names the site
-// of a page that sends something.
+// name can make it resolve to this port's address (DNS rebinding), which only the `Host` header
+// reveals. The dashboard must therefore be opened by an IP address, by a name without dots, which
+// no site on the internet has, or by a name that the operator has allowed. The `Origin` header
+// names the site of a page that sends data.
 //
-// A proxy may speak TLS at another port than this one, and may change the `Host` header. So for the
-// pages of allowed names, only the name counts.
+// A proxy may terminate TLS at a different port, and may rewrite the `Host` header. For pages from
+// allowed names, only the name is therefore compared.
 
-/// Refuses requests of pages that another site has served. `allowed` are names of this one.
+/// Middleware that rejects requests from pages served by another site. `allowed` lists the
+/// additional names of this site.
 pub(crate) async fn refuse_others(
     State(allowed): State<Arc<[String]>>,
     request: Request,
@@ -145,8 +148,9 @@ pub(crate) async fn refuse_others(
     next.run(request).await
 }
 
-/// Refuses the same pages, but no programs: these may know a node by any name, as Prometheus does. Only
-/// browsers say which languages somebody reads, and no page can keep them from that.
+/// Like `refuse_others`, but only for browsers, because programs such as Prometheus may address a
+/// node by any name. Browsers are recognized by the `Accept-Language` header, which only they send
+/// and which a page cannot suppress.
 pub(crate) async fn refuse_other_pages(
     allowed: State<Arc<[String]>>,
     request: Request,
@@ -167,7 +171,7 @@ fn is_own_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
     })
 }
 
-/// Whether the page that asks is from this site, or none does.
+/// Returns whether the request comes from a page of this site, or from no page at all.
 fn is_own_page(allowed: &[String], headers: &HeaderMap) -> bool {
     headers.get(ORIGIN).is_none_or(|origin| {
         let site = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
@@ -244,7 +248,7 @@ mod tests {
             is_own_page(&allowed(), &HeaderMap::from_iter(headers))
         };
         assert!(is_own("http://lb:5080", "lb:5080") && is_own_page(&[], &HeaderMap::new()));
-        // Proxies pass the name on, leave out its port, or name this port.
+        // A proxy may forward the name without its port, or replace it with this port's address.
         for host in ["store.example.com", "127.0.0.1:5080"] {
             assert!(is_own("https://store.example.com", host), "{host}");
             assert!(is_own("https://store.example.com:8443", host), "{host}");

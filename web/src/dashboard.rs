@@ -1,4 +1,4 @@
-//! The dashboard of a load balancer: its page, and the data behind it.
+//! The dashboard of a load balancer: its static files, and the event stream that feeds it.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,16 +25,17 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::auth;
 use crate::node::Node;
 
-/// The time between two updates.
+/// The interval between updates.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A browser that has lost the stream waits so long before it connects again.
+/// How long a browser waits before it reconnects after losing the stream.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Most open pages. The port's other connections are for those who ask for metrics and health.
+/// The maximum number of open dashboards. The port's remaining connections are reserved for metrics
+/// and health checks.
 const MAX_PAGES: usize = 48;
 
-/// A file of the page: path, media type, content.
+/// Expands to the path, media type and contents of a static file.
 macro_rules! asset {
     ($name:literal, $media_type:expr) => {
         (concat!("/", $name), $media_type, include_str!(concat!("../assets/", $name)))
@@ -68,10 +69,10 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("watch.js", SCRIPT),
 ];
 
-/// Has nginx pass each update on at once, instead of collecting some first.
+/// The header that makes nginx forward each update immediately instead of buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
-/// The dashboard.
+/// The dashboard's shared state.
 pub(crate) struct Dashboard {
     current: Mutex<Current>,
     /// See [`HttpAccess::hosts`](crate::HttpAccess::hosts).
@@ -79,13 +80,13 @@ pub(crate) struct Dashboard {
 }
 
 impl Dashboard {
-    /// The dashboard of `node`.
+    /// Creates the dashboard for `node`.
     pub(crate) fn of(node: &Node) -> Self {
         let current = Mutex::new(Current::new(node.token.is_some()));
         Dashboard { current, hosts: Arc::clone(&node.hosts) }
     }
 
-    /// Follows the state of the cluster. Never returns.
+    /// Polls the state of the cluster and publishes updates. Never returns.
     pub(crate) async fn follow(&self, node: &Node) {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -97,7 +98,7 @@ impl Dashboard {
         }
     }
 
-    /// The paths of the page and its data.
+    /// Returns the routes for the static files and the event stream.
     pub(crate) fn paths(self: &Arc<Self>) -> Router {
         let files = FILES.iter().fold(Router::new(), |router, (path, media_type, content)| {
             router.route(path, get(([(CONTENT_TYPE, *media_type)], *content)))
@@ -111,12 +112,13 @@ impl Dashboard {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        // No panic within a critical section can leave the state half changed.
+        // Ignore poisoning, because no panic within a critical section can leave the state
+        // inconsistent.
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Answers with a stream: first the whole state, then each second what is new.
+/// Handles `/api/stream`, which sends the complete state, and then an update every second.
 async fn open(State(dashboard): State<Arc<Dashboard>>) -> Response {
     let mut current = dashboard.current();
     if current.pages() >= MAX_PAGES {
@@ -126,8 +128,8 @@ async fn open(State(dashboard): State<Arc<Dashboard>>) -> Response {
     (UNBUFFERED, Sse::new(updates(&mut current))).into_response()
 }
 
-/// The whole state, then all updates. A page that reads too slowly loses the stream, and connects
-/// again.
+/// Returns a stream of the complete state followed by all updates. The stream ends if the browser
+/// reads too slowly, and the browser then reconnects.
 fn updates(current: &mut Current) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
     let (whole, updates) = current.open();
     let updates = stream::unfold(updates, |mut updates| async move {
@@ -137,16 +139,16 @@ fn updates(current: &mut Current) -> impl Stream<Item = Result<Event, Infallible
     stream::iter([whole]).chain(updates).map(event)
 }
 
-// What the dashboard shows: the state of the cluster and its findings, its latest events, and the
-// load of the last minutes.
+// The data that the dashboard shows: the state of the cluster and its findings, its latest events,
+// and the load of the last few minutes.
 
-/// Most updates that wait for a page.
+/// The maximum number of updates queued for one browser.
 const MAX_WAITING: usize = 8;
 
-/// Most events that a page gets when it connects.
+/// The maximum number of events that a browser receives when it connects.
 const MAX_EVENTS: usize = 256;
 
-/// An event with its time.
+/// A cluster event with an absolute timestamp.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 struct DatedEvent {
     number: u64,
@@ -155,7 +157,8 @@ struct DatedEvent {
     is_warning: bool,
     text: String,
     is_failover: bool,
-    /// A page drops those of them that it has listed as events.
+    /// The events that make up this failover. The page removes those that it has already listed
+    /// separately.
     steps: Vec<DatedEvent>,
 }
 
@@ -172,24 +175,24 @@ impl DatedEvent {
     }
 }
 
-/// What a page gets at once, as JSON.
+/// One message of the event stream, serialized as JSON.
 #[derive(Serialize)]
 struct Update<'a> {
-    /// `null` if the load balancer does not answer.
+    /// The cluster's status, or `null` if the load balancer does not reply.
     status: Option<&'a Status>,
-    /// The health of the cluster, the worst first.
+    /// The findings about the cluster, most severe first.
     findings: Vec<Finding>,
-    /// `null` if there is no schedule.
+    /// The state of the scheduled backups, or `null` if there is no schedule.
     backups: Option<Backups>,
     /// New events, oldest first.
     events: &'a [DatedEvent],
     /// New samples, oldest first.
     samples: Vec<&'a Sample>,
-    /// Whether there is a token with which administrators log in.
+    /// Whether an administrator token is configured.
     administered: bool,
 }
 
-/// The current state, and the pages that follow it.
+/// The current state, and the channel to the browsers that follow it.
 struct Current {
     status: Option<Status>,
     events: Vec<DatedEvent>,
@@ -199,7 +202,7 @@ struct Current {
 }
 
 impl Current {
-    /// Nothing is known yet. `administered`: whether administrators can log in.
+    /// Creates an empty state. `administered` says whether administrators can log in.
     fn new(administered: bool) -> Self {
         Current {
             status: None,
@@ -210,18 +213,18 @@ impl Current {
         }
     }
 
-    /// How many pages are open.
+    /// Returns the number of open dashboards.
     fn pages(&self) -> usize {
         self.updates.receiver_count()
     }
 
-    /// The whole state for a new page, and the updates that follow.
+    /// Returns the complete state for a new browser, and a subscription to later updates.
     fn open(&self) -> (Arc<str>, broadcast::Receiver<Arc<str>>) {
         let samples = self.samples.list().iter().collect();
         (self.to_json(&self.events, samples), self.updates.subscribe())
     }
 
-    /// Takes what the load balancer says now, and tells the pages what is new.
+    /// Applies the load balancer's latest status and events, and sends what is new to the browsers.
     fn update(&mut self, status: Option<Status>, events: Vec<ClusterEvent>, now_ms: u64) {
         let last = self.events.last().map_or(0, |event| event.number);
         let new = events.into_iter().filter(|event| event.number > last);
@@ -229,7 +232,7 @@ impl Current {
         let sample = status.as_ref().map(|status| self.samples.add(status, now_ms));
         self.status = status;
         if self.pages() > 0 {
-            // Fails if the last page has just gone.
+            // Sending fails only if the last browser has just disconnected.
             let _ = self.updates.send(self.to_json(&new, sample.iter().collect()));
         }
         let steps = || new.iter().flat_map(|event| &event.steps);
@@ -239,7 +242,7 @@ impl Current {
         self.events.drain(..surplus);
     }
 
-    /// An update with the current status.
+    /// Serializes an update with the current status and the given events and samples.
     fn to_json(&self, events: &[DatedEvent], samples: Vec<&Sample>) -> Arc<str> {
         let status = self.status.as_ref();
         let update = Update {
@@ -250,7 +253,7 @@ impl Current {
             samples,
             administered: self.administered,
         };
-        // Always succeeds, because the fields are names, numbers and texts.
+        // Serialization cannot fail, because all fields are names, numbers and strings.
         serde_json::to_string(&update).unwrap_or_default().into()
     }
 }

@@ -1,4 +1,4 @@
-//! The findings about the cluster, at `/health/cluster`.
+//! The `/health/cluster` endpoint, which reports the findings about the cluster.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::node::Node;
 
-/// The cluster as this node knows it. `None` if the node does not answer.
+/// Returns the cluster's status as this node sees it, or `None` if the node does not reply.
 pub(crate) async fn status(node: &Node) -> Option<Status> {
     match node.kind {
         NodeKind::Server => node.report().await.as_ref().map(health::status_of_server),
@@ -23,8 +23,8 @@ pub(crate) fn findings(status: Option<&Status>) -> Vec<Finding> {
     status.map_or_else(|| vec![health::no_answer()], health::findings)
 }
 
-/// Answers `/health/cluster`. Plain `/health` must not fail with the cluster: a supervisor restarts
-/// the process then, which mends none of this.
+/// Handles `/health/cluster`. This is separate from `/health`, which must not fail because of
+/// cluster problems: a supervisor would restart the process, and that would fix none of them.
 pub(crate) async fn cluster(
     State(node): State<Arc<Node>>,
 ) -> (StatusCode, [(HeaderName, &'static str); 1], String) {

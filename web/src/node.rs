@@ -1,4 +1,4 @@
-//! The server or load balancer whose port this is.
+//! The HTTP port's handle to the server or load balancer that it belongs to.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -18,75 +18,75 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::auth::Token;
 
-/// A request is given up so long after its deadline. The node answers sooner, unless the thread
-/// that runs it is busy: a server that starts may read its disk for long.
+/// How long after its deadline a request is abandoned. The node replies sooner unless its thread is
+/// busy, as when a starting server reads its disk.
 const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 
-/// An answer of the node is used again for so long. So it costs the node nothing if many people ask
-/// for metrics.
+/// How long a reply from the node is cached, so that frequent scrapes put almost no load on it.
 const FRESH: Duration = Duration::from_millis(200);
 
-/// Most key browsers that wait for changes at a time. Each holds a connection of the port, so further
-/// ones are answered at once.
+/// The maximum number of key browsers that wait for changes at the same time. Each holds one of the
+/// port's connections, so further ones get an immediate response.
 const MAX_WATCHERS: usize = 4;
 
 type Readiness = Result<(), NotReady>;
 
-/// Who may use the HTTP port.
+/// The access control settings of the HTTP port.
 #[derive(Clone, Default, Debug)]
 pub struct HttpAccess {
-    /// The file with the token of administrators. `None`: there are none.
+    /// The file with the administrator token, or `None` to disable administration.
     pub token_file: Option<PathBuf>,
-    /// Names with dots by which browsers may open the port, for example those of a proxy.
+    /// Host names with dots under which browsers may access the port, such as that of a proxy.
     pub hosts: Vec<String>,
-    /// Other machines see the dashboard and the metrics only while clients need no login.
+    /// Whether other machines may see the dashboard and the metrics only while clients need no
+    /// login.
     pub follows_clients: bool,
 }
 
 impl HttpAccess {
-    /// Reads the token, as the start of a port does.
+    /// Checks that the token can be read, as starting the port would.
     ///
     /// # Errors
-    /// Its file cannot be used.
+    /// Fails if the token file is unreadable or its token is invalid.
     pub fn check(&self) -> std::io::Result<()> {
         self.token_file.iter().try_for_each(|file| Token::of(file.clone()).read().map(drop))
     }
 }
 
-/// An administrator at the HTTP port, who gives orders to the leader.
+/// The channels through which an administrator at the HTTP port sends orders to the leader.
 #[derive(Debug)]
 pub struct Administrator {
     /// The address of the browser.
     pub from: SocketAddr,
-    /// The orders. The administrator is gone when this ends.
+    /// The administrator's orders. The channel closes when the HTTP request ends.
     pub orders: mpsc::Receiver<Order>,
-    /// Takes the outcome of each order.
+    /// The channel for the outcome of each order.
     pub outcomes: mpsc::Sender<OrderOutcome>,
 }
 
-/// The server or load balancer, as its HTTP port sees it.
+/// A server or load balancer, as seen by its HTTP port.
 pub struct Node {
     pub(crate) kind: NodeKind,
     service: Arc<dyn Service>,
     pub(crate) counters: Arc<Counters>,
-    /// Administrators need it. Without one, there are none.
+    /// The administrator token. Without one, administration is disabled.
     pub(crate) token: Option<Arc<Token>>,
     /// See [`HttpAccess::hosts`].
     pub(crate) hosts: Arc<[String]>,
     /// See [`HttpAccess::follows_clients`].
     follows_clients: bool,
-    /// Takes administrators who give orders.
+    /// The channel that hands administrators' orders to the load balancer.
     pub(crate) orders: Option<mpsc::Sender<Administrator>>,
-    /// The places of key browsers that wait for changes.
+    /// The permits for key browsers that wait for changes.
     pub(crate) watchers: Semaphore,
-    /// The latest answer to each `stats WHAT`, and when it came.
+    /// The cached reply to each `stats WHAT`, and when it arrived.
     answers: tokio::sync::Mutex<HashMap<&'static str, (Instant, Bytes)>>,
-    /// The latest answer of [`Node::ready`], and when it came.
+    /// The cached result of [`Node::ready`], and when it was computed.
     readiness: tokio::sync::Mutex<Option<(Instant, Readiness)>>,
 }
 
 impl Node {
-    /// A node with this service and these counters behind its port for clients.
+    /// Creates a handle from the service and the counters behind the node's client port.
     pub fn new(kind: NodeKind, service: Arc<dyn Service>, counters: Arc<Counters>) -> Self {
         let (hosts, follows_clients, answers, readiness) = Default::default();
         let (token, orders, watchers) = (None, None, Semaphore::new(MAX_WATCHERS));
@@ -104,8 +104,8 @@ impl Node {
         }
     }
 
-    /// The same node, for those that `access` names, too. A load balancer takes the `orders` of
-    /// administrators.
+    /// Applies the `access` settings. A load balancer also passes the channel on which it receives
+    /// administrators' `orders`.
     #[must_use]
     pub fn open_to(self, access: HttpAccess, orders: Option<mpsc::Sender<Administrator>>) -> Self {
         let HttpAccess { token_file, hosts, follows_clients } = access;
@@ -113,30 +113,31 @@ impl Node {
         Node { token, hosts: hosts.into(), follows_clients, orders, ..self }
     }
 
-    /// Whether only this machine may see the dashboard and the metrics now.
+    /// Returns whether the dashboard and the metrics are currently restricted to this machine.
     pub(crate) fn is_private(&self) -> bool {
         self.follows_clients
             && (self.counters.needs_login() || self.counters.closed_because().is_some())
     }
 
-    /// A server's view of itself and its cluster. `None` if it does not answer.
+    /// Returns a server's report on itself and its cluster, or `None` if it does not reply.
     pub(crate) async fn report(&self) -> Option<Report> {
         self.data("json", "report").await
     }
 
-    /// A load balancer's view of the cluster. `None` if it does not answer.
+    /// Returns a load balancer's view of the cluster, or `None` if it does not reply.
     pub(crate) async fn status(&self) -> Option<Status> {
         self.data("json", "status").await
     }
 
-    /// The data with this name in the answer to `stats WHAT`.
+    /// Parses the JSON value called `name` in the reply to `stats WHAT`.
     pub(crate) async fn data<T: Json>(&self, what: &'static str, name: &str) -> Option<T> {
         read_json(name, &self.stats(what).await)
     }
 
-    /// The answer to `stats WHAT`. It is empty if there is none.
+    /// Returns the reply to `stats WHAT`, which may be cached, or an empty buffer if the node does
+    /// not reply.
     async fn stats(&self, what: &'static str) -> Bytes {
-        // Whoever else asks meanwhile waits here, and gets the same answer.
+        // Hold the lock during the request, so that concurrent callers wait and share the reply.
         let mut answers = self.answers.lock().await;
         if let Some((at, answer)) = answers.get(what)
             && at.elapsed() < FRESH
@@ -149,8 +150,8 @@ impl Node {
         answer
     }
 
-    /// Asks the node itself, past its port for clients. No limit or counter of that port concerns
-    /// the request. `None` if there is no answer.
+    /// Sends a request directly to the node, bypassing the client port with its limits and
+    /// counters. Returns `None` if there is no reply.
     pub(crate) async fn call(&self, request: Request) -> Option<Bytes> {
         let (origin, answered) = return_channel();
         let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
@@ -162,15 +163,15 @@ impl Node {
         }
     }
 
-    /// Whether the node is ready: see [`readiness`].
+    /// Checks whether the node is ready; see [`readiness`].
     ///
     /// # Errors
-    /// The reason why not.
+    /// Returns the reason if the node is not ready.
     pub(crate) async fn ready(&self) -> Readiness {
         if systemd::is_stopping() {
             return Err(NotReady { needs: Needs::Time, why: "the node is stopping".to_owned() });
         }
-        // Whoever else asks meanwhile waits here, and gets the same answer.
+        // Hold the lock during the check, so that concurrent callers wait and share the result.
         let mut latest = self.readiness.lock().await;
         if let Some((at, answer)) = &*latest
             && at.elapsed() < FRESH
@@ -190,7 +191,7 @@ impl Node {
         latest.insert((Instant::now(), answer)).1.clone()
     }
 
-    /// The report in the server's answer to a new `stats WHAT`.
+    /// Requests a fresh report from the server with `stats WHAT`, bypassing the cache.
     async fn new_report(&self, what: &'static str) -> Result<Report, String> {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
         let answer = self.call(request).await.unwrap_or_default();

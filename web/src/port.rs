@@ -1,4 +1,4 @@
-//! The port itself: its thread, its limits, and its paths.
+//! The HTTP listener: its thread, its limits and its routes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,42 +30,43 @@ use crate::dashboard::Dashboard;
 use crate::node::Node;
 use crate::{admin, auth, health, metrics};
 
-/// Most connections at a time. A process keeps 128 files for itself when it decides how many
-/// clients it serves, and these are among them.
+/// The maximum number of concurrent connections. They count toward the 128 files that a process
+/// reserves for itself when it computes how many clients it can serve.
 const MAX_CONNECTIONS: usize = 64;
 
-/// Most bytes of a request's line and headers.
+/// The maximum size of a request's line and headers.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
-/// A client must send a request's line and headers within this time.
+/// The timeout for reading a request's line and headers.
 const HEAD_WITHIN: Duration = Duration::from_secs(5);
 
-/// A connection is closed after this time, so that clients that read nothing cannot hold all of
-/// them for ever. A dashboard connects again by itself.
+/// The maximum lifetime of a connection, so that clients that read nothing cannot hold all
+/// connections forever. A dashboard reconnects by itself.
 const LIFETIME: Duration = Duration::from_secs(120);
 
-/// The pause between two connections. Each has one request, so greedy clients get some hundred
-/// answers each second, and leave the processor to the node.
+/// The pause before each accept. A connection carries only one request, so this limits greedy
+/// clients to a few hundred responses per second and leaves the CPU to the node.
 const PACE: Duration = Duration::from_millis(2);
 
 /// The pause after a failed accept. The most likely reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection from another machine ends within this time once the node is private.
+/// How often a connection from another machine checks whether the node has become private.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
 
 const PRIVATE: &str = "Clients of this cluster must log in, so only the load balancer's own machine \
                        sees this page. Use ssh -L, or open it to all with the option --http.\n";
 
-/// At a restart, the connections that are accepted already have this long for their answers.
+/// The time that already accepted connections get to finish at a restart.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);
 
-/// A page loads and asks only what is on this port, and no other site shows it in a frame.
+/// The content security policy: a page may load and request only resources from this port, and no
+/// other site may frame it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
 
-/// An HTTP port that is open. It is closed when this is dropped.
+/// A running HTTP port, which is closed when this is dropped.
 #[derive(Debug)]
 pub struct HttpPort {
     stop: CancellationToken,
@@ -76,7 +77,7 @@ impl HttpPort {
     /// Serves HTTP on `listener`, on a new thread.
     ///
     /// # Errors
-    /// The system gives no thread, the socket cannot be used, or the file with the token.
+    /// Fails if the thread cannot be spawned, or if the socket or the token file cannot be used.
     pub fn start(listener: TcpListener, node: Node) -> io::Result<Self> {
         node.token.as_ref().map(|token| token.read()).transpose()?;
         listener.set_nonblocking(true)?;
@@ -123,7 +124,7 @@ async fn serve(listener: &tokio::net::TcpListener, node: Node) {
     }
 }
 
-/// The paths that every node has.
+/// Returns the routes that every node has.
 fn paths(node: &Arc<Node>) -> Router {
     let own_pages = from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_other_pages);
     Router::new()
@@ -136,10 +137,11 @@ fn paths(node: &Arc<Node>) -> Router {
         .merge(public_paths(node))
 }
 
-/// The paths that other machines keep while the node is private: probes, and those behind the token.
+/// Returns the routes that other machines can still use while the node is private: the probes, and
+/// those that require the token.
 fn public_paths(node: &Arc<Node>) -> Router {
     Router::new()
-        // haproxy checks with OPTIONS, unless it is told otherwise.
+        // HAProxy's health checks use OPTIONS by default.
         .route("/health", get("alive\n").options("alive\n"))
         .route("/ready", get(ready).options(ready))
         .with_state(Arc::clone(node))
@@ -159,7 +161,8 @@ async fn no_dashboard() -> (StatusCode, &'static str) {
     (StatusCode::NOT_FOUND, paths)
 }
 
-/// Headers of every answer. No browser keeps it, or gives it to another site.
+/// Adds the security headers to a response, so that browsers neither cache it nor expose it to
+/// another site.
 async fn guarded(mut answer: Response) -> Response {
     for (name, value) in [
         (CACHE_CONTROL, "no-store"),
@@ -182,10 +185,11 @@ async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Ro
         tokio::time::sleep(PACE).await;
         match listener.accept().await {
             Ok((socket, mut from)) => {
-                // At `[::]`, a client with IPv4 has a mapped address.
+                // On a `[::]` listener, an IPv4 client has an IPv4-mapped address.
                 from.set_ip(from.ip().to_canonical());
                 open.retain(|connection| !connection.is_finished());
-                // Clients that send nothing must not keep out those that ask for the health.
+                // At the limit, drop the oldest connection, so that idle clients cannot block
+                // health checks.
                 if open.len() >= MAX_CONNECTIONS
                     && let Some(oldest) = open.pop_front()
                 {
@@ -211,13 +215,14 @@ async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Ro
     }
 }
 
-/// Whether the client is on this machine.
+/// Returns whether the client is on this machine.
 fn is_local(socket: &TcpStream, from: SocketAddr) -> bool {
     from.ip().is_loopback()
         || socket.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip())
 }
 
-/// Ends a connection when the node becomes private. An open dashboard would still get updates.
+/// Drives a connection until it finishes or the node becomes private. An open dashboard would
+/// otherwise keep receiving updates.
 async fn until_private(node: Arc<Node>, serving: impl Future<Output = ()>) {
     let mut serving = std::pin::pin!(serving);
     while tokio::time::timeout(REVIEW_EVERY, &mut serving).await.is_err() && !node.is_private() {}
@@ -231,8 +236,8 @@ async fn serve_one(socket: TcpStream, from: SocketAddr, paths: Router) {
         .header_read_timeout(HEAD_WITHIN)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(socket), TowerToHyperService::new(paths));
-    // Requests that are malformed, too long or too slow end the connection. Only administrators may
-    // send a body.
+    // Malformed, oversized or slow requests end the connection. Only administrators may send a
+    // body.
     if let Ok(Err(error)) = tokio::time::timeout(LIFETIME, serving).await {
         tracing::debug!(%error, "an HTTP connection ended early");
     }

@@ -1,16 +1,16 @@
-//! Tells the supervisor, such as systemd, when the start of this node is complete, and its state
-//! from then on.
+//! Notifies a supervisor such as systemd when this node's start is complete, and of its state
+//! afterwards.
 //!
-//! So `systemctl restart` returns once the node is ready, and the next server may stop. But a node
-//! must not wait for others that are started only after it:
+//! `systemctl restart` then returns only once the node is ready, so that the next server may be
+//! stopped. A node must not, however, wait for others that are started only after it:
 //!
-//! | the node | its start is complete |
+//! | the node | is its start complete? |
 //! | --- | --- |
-//! | is ready, as `/ready` says | yes |
-//! | reads its disk, or catches up | not yet, however long that takes |
-//! | is new, and hears of no cluster | after two seconds: the other nodes may not be there |
-//! | reaches no leader | after ten seconds of that: the others may be down, too |
-//! | cannot write, or serves no clients | no: the start fails when the supervisor's time is up |
+//! | is ready, as `/ready` reports | yes |
+//! | is reading its disk or catching up | not yet, however long that takes |
+//! | is new and has not heard of a cluster | after two seconds, since the other nodes may not exist yet |
+//! | cannot reach a leader | after ten seconds of that, since the others may be down too |
+//! | cannot write, or serves no clients | no, so the start fails when the supervisor times out |
 
 use std::time::{Duration, Instant};
 
@@ -19,18 +19,18 @@ use cluster::readiness::Needs;
 
 use crate::node::Node;
 
-/// A new node waits so long to hear of a cluster.
+/// How long a new node waits to hear of a cluster before its start counts as complete.
 const CLUSTER_WITHIN: Duration = Duration::from_secs(2);
 
-/// A node that knows its cluster waits so long for a leader.
+/// How long a node that knows its cluster waits for a leader before its start counts as complete.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The time between two looks at the node: during its start, and later.
+/// The interval between readiness checks, during the start and afterwards.
 const POLL_AT_START: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_secs(1);
 
-/// Reports the start and the state of `node` until it is dropped. Ends at once if there is no
-/// supervisor.
+/// Reports the start and the state of `node` until the future is dropped. Returns immediately if
+/// there is no supervisor.
 pub async fn report_start(node: Node) {
     let (mut told, mut start) = (String::new(), Start::default());
     while systemd::listens() {
@@ -52,12 +52,13 @@ pub async fn report_start(node: Node) {
 
 #[derive(Default)]
 struct Start {
-    /// Since when the node has been waiting for others.
+    /// The time since which the node has been waiting for other nodes.
     alone_since: Option<Instant>,
 }
 
 impl Start {
-    /// Takes what the node `needs` now; `None` if it is ready.
+    /// Returns whether the start counts as complete, given what the node `needs` now. `None` means
+    /// that it is ready.
     fn is_complete(&mut self, now: Instant, needs: Option<Needs>) -> bool {
         let since = self.alone_since.take().unwrap_or(now);
         let timeout = match needs {
@@ -83,7 +84,7 @@ mod tests {
             (1, Needs::Time, false),
             (600, Needs::Time, false),
             (700, Needs::Operator, false),
-            // The time that it has spent on catching up does not count.
+            // Time spent catching up does not count toward the timeout.
             (701, Needs::Cluster, false),
             (704, Needs::Leader, false),
             (711, Needs::Leader, false),

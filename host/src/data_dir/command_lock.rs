@@ -1,17 +1,18 @@
-//! Only one command at a time changes a data folder, and the next one notices if a command was
-//! killed.
+//! A lock that lets only one command at a time change a data directory, and that reveals a killed
+//! command to the next one.
 //!
-//! A command holds the lock of `commands.lock` while it works, and writes its own command line
-//! there. It empties the file when it ends in an orderly way. So if a command finds text there, an
-//! earlier one was killed:
+//! A command holds a lock on `commands.lock` while it works, and writes a note with its command
+//! line into that file. It empties the file when it exits cleanly, so a command that finds a note
+//! knows that an earlier one was killed:
 //!
-//! - After most commands, the next one only reports that. The nodes that were started run, or can
-//!   be started.
-//! - After an unfinished `restore` or `recover`, nothing starts until that command was run again.
-//!   Another start on its folder would form an empty cluster, or a second one.
+//! - In most cases, the next command only reports this. The nodes that were started are running, or
+//!   can be started.
+//! - After an unfinished `restore` or `recover`, no node starts until that command has been run
+//!   again. A start would otherwise form an empty cluster, or a second one.
 //!
-//! A started node has the lock as its standard input until it holds the lock of its own folder. So
-//! a node that is still starting never goes unnoticed, even if the command that started it is gone.
+//! A newly started node inherits the locked file as its standard input, and holds it until it has
+//! locked its own directory. A node that is still starting therefore never goes unnoticed, even if
+//! the command that started it is gone.
 
 use std::fs::{self, File};
 use std::io;
@@ -28,32 +29,34 @@ use super::{DataDir, owner};
 use crate::output::{CommandResult, Failure, complain, suggestions};
 use crate::process::state;
 
-/// A command that waits longer than this reports what it waits for.
+/// How long a command waits for the lock before it reports what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_millis(500);
 
-/// The time between two attempts to take the lock.
+/// The interval between attempts to take the lock.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The kind of change to the folder.
+/// The kind of change that the lock holder makes to the data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "work")]
 pub enum Work {
-    /// It starts nodes.
+    /// The command starts nodes.
     Starts,
-    /// It creates the folder of a server, which gets its name once it is complete.
+    /// The command creates a server's directory, which gets its final name only once it is
+    /// complete.
     Restores {
-        /// The name of that folder.
+        /// The final name of the server's directory.
         node: String,
     },
-    /// It makes a server the only voter of a new cluster, in several steps.
+    /// The command makes a server the only voter of a new cluster, which takes several steps.
     Recovers {
-        /// The server's folder and its cluster before the first step. Earlier releases noted neither.
+        /// The id of the server's directory, and its cluster before the first step. `None` in notes
+        /// written by earlier releases.
         #[serde(default)]
         lost: Option<(FolderId, ClusterId)>,
     },
 }
 
-/// The content of `commands.lock`.
+/// The contents of `commands.lock`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Note {
     pid: u32,
@@ -63,21 +66,22 @@ struct Note {
     work: Work,
 }
 
-/// The right to change a data folder, until this is dropped.
+/// A guard that grants exclusive permission to change a data directory until it is dropped.
 #[derive(Debug)]
 pub struct CommandLock {
     file: File,
     data_dir: DataDir,
-    /// Whether the note is removed with the lock. Otherwise, it stays for the next command.
+    /// Whether dropping the guard clears the note. Otherwise the note stays for the next command to
+    /// find.
     clears_note: bool,
 }
 
 impl CommandLock {
-    /// Waits for the lock, for a command that starts nodes.
+    /// Waits for the lock on behalf of a command that starts nodes.
     ///
     /// # Errors
-    /// The folder cannot be used, an unfinished command has to be run again first, or nodes run whose
-    /// folders were deleted.
+    /// Fails if the directory cannot be used, if an unfinished command must be run again first, or
+    /// if nodes are still running whose directories were deleted.
     pub fn to_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut lock = Self::wait(data_dir)?;
         super::refuse_orphans(data_dir)?;
@@ -89,14 +93,15 @@ impl CommandLock {
         Ok(lock)
     }
 
-    /// Takes a node's share of the lock from its standard input, which is empty from then on.
+    /// Takes over the lock that this node inherited as its standard input, and redirects standard
+    /// input to `/dev/null`.
     pub fn inherit(data_dir: &DataDir) -> Option<CommandLock> {
         let file = io::stdin().as_fd().try_clone_to_owned().ok()?.into();
         nix::unistd::dup2_stdin(File::open("/dev/null").ok()?).ok()?;
         Some(CommandLock { file, data_dir: data_dir.clone(), clears_note: false })
     }
 
-    /// Gives up the share of the lock, if this process has one as its standard input.
+    /// Releases this process's share of the lock, if its standard input is the lock file.
     pub(crate) fn release_share(data_dir: &DataDir) {
         let input =
             io::stdin().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
@@ -107,13 +112,13 @@ impl CommandLock {
         }
     }
 
-    /// The lock, as the standard input for a node that is started.
+    /// Duplicates the locked file, to be passed as standard input to a node that is being started.
     pub fn share(&self) -> io::Result<File> {
         self.file.try_clone()
     }
 
-    /// Waits until no other command changes the folder. Reports what it waits for if that takes
-    /// long.
+    /// Waits until no other command holds the lock, and takes it. Reports what it is waiting for if
+    /// that takes long.
     pub fn wait(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut waited = Duration::ZERO;
         loop {
@@ -128,7 +133,7 @@ impl CommandLock {
         }
     }
 
-    /// Takes the lock if it is free.
+    /// Takes the lock, or returns `None` if another process holds it.
     pub fn try_take(data_dir: &DataDir) -> CommandResult<Option<CommandLock>> {
         let path = data_dir.lock_file();
         let failed = |error: io::Error| {
@@ -143,14 +148,15 @@ impl CommandLock {
             Err(fs::TryLockError::WouldBlock) => return Ok(None),
             Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
         }
-        // A failed `restore` removes its folder, and this file with it.
+        // Check that the locked file is still the one at `path`, because a failed `restore` removes
+        // its directory, including this file.
         let is_there = fs::metadata(&path).is_ok_and(|there| {
             file.metadata().is_ok_and(|held| (held.dev(), held.ino()) == (there.dev(), there.ino()))
         });
         Ok(is_there.then(|| CommandLock { file, data_dir: data_dir.clone(), clears_note: false }))
     }
 
-    /// Describes the command that has the lock, for people who wait.
+    /// Returns a message for the user that says which command holds the lock.
     pub fn whose(data_dir: &DataDir) -> String {
         let dir = data_dir.dir().display();
         match Note::read(data_dir) {
@@ -169,21 +175,23 @@ impl CommandLock {
         Note::read(&self.data_dir).map_or(Ok(()), |note| note.refuse(&self.data_dir))
     }
 
-    /// The cluster that an interrupted recovery was taking this server's `folder` from.
+    /// Returns the cluster that the server with this `folder` id belonged to before an interrupted
+    /// recovery, if there was one.
     pub fn interrupted_recovery(&self, folder: FolderId) -> Option<ClusterId> {
         let Work::Recovers { lost } = Note::read(&self.data_dir)?.work else { return None };
         lost.filter(|(noted, _)| *noted == folder).map(|(_, cluster)| cluster)
     }
 
-    /// Durably notes the work that begins now. If this command is killed, the next one finds the
-    /// note.
+    /// Records the work that is about to begin, so that the next command finds the note if this one
+    /// is killed. Except for `Work::Starts`, the note is synced to disk.
     pub fn note(&mut self, work: Work) -> CommandResult {
         let (file, dir) = (&self.file, self.data_dir.dir());
         let note = Note { pid: std::process::id(), command: suggestions::own_command_line(), work };
         let text = serde_json::to_string(&note).context("cannot encode a command")? + "\n";
         let written = file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0));
         self.clears_note = note.work == Work::Starts;
-        // A full disk must not keep nodes from starting.
+        // Ignore write errors for a start, because a full disk must not prevent nodes from
+        // starting.
         if note.work != Work::Starts {
             written
                 .and_then(|()| file.sync_all())
@@ -193,7 +201,8 @@ impl CommandLock {
         Ok(())
     }
 
-    /// Releases the lock. The work is complete, or has changed nothing.
+    /// Clears the note and releases the lock. Call this once the work is complete or has changed
+    /// nothing.
     pub fn done(mut self) {
         self.clears_note = true;
     }
@@ -202,20 +211,20 @@ impl CommandLock {
 impl Drop for CommandLock {
     fn drop(&mut self) {
         if self.clears_note {
-            // If this fails, the next command reports a killed command that was not killed. That
-            // does no harm.
+            // If this fails, the next command wrongly reports that this one was killed, which is
+            // harmless.
             let _ = self.file.set_len(0);
         }
     }
 }
 
 impl Note {
-    /// The note of the command that has the lock, or of one that was killed.
+    /// Reads the note of the command that holds the lock, or of one that was killed.
     fn read(data_dir: &DataDir) -> Option<Note> {
         serde_json::from_slice(&fs::read(data_dir.lock_file()).ok()?).ok()
     }
 
-    /// Fails if the command has not completed its work on the folder.
+    /// Fails if the note describes a `restore` or `recover` that did not finish.
     fn refuse(&self, data_dir: &DataDir) -> CommandResult {
         let (command, dir) = (&self.command, data_dir.dir().display());
         Err(Failure::refused(match &self.work {
@@ -231,7 +240,7 @@ impl Note {
         }))
     }
 
-    /// Reports the running nodes, because the killed command did not.
+    /// Reports the killed command, and the running nodes that it did not get to report.
     fn tell(&self, data_dir: &DataDir) -> CommandResult {
         let nodes = data_dir.nodes()?;
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));

@@ -1,5 +1,7 @@
-//! The note about a node that ended by itself: the reason, and when it restarts. The note is in the
-//! node's folder, for `store status`. Load balancers do not know it.
+//! A note that records why a node exited on its own, and when it will restart.
+//!
+//! The note is stored in the node's directory, where `store status` reads it, because load
+//! balancers do not have this information.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,14 +15,14 @@ use super::{DataDir, Node};
 use crate::output::CommandResult;
 use crate::output::table::uptime;
 
-/// The note.
+/// The reason and time of a node's last unrequested exit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LastExit {
-    /// The reason, for people.
+    /// A human-readable reason.
     pub why: String,
-    /// The time of the end, in milliseconds since 1970.
+    /// The time of the exit, in Unix milliseconds.
     pub at_ms: u64,
-    /// The time of the restart, in milliseconds since 1970; `None` if there is none.
+    /// The time of the planned restart in Unix milliseconds, or `None` if the node stays down.
     pub again_ms: Option<u64>,
 }
 
@@ -28,8 +30,8 @@ fn path(node: &Node) -> PathBuf {
     node.dir.join("ended")
 }
 
-/// Writes the note: why the node ended, and the pause before it restarts. The note is only a hint,
-/// because the disk itself may have failed.
+/// Records why the node exited, and the `pause` before it restarts. Errors are ignored, because the
+/// disk itself may have failed.
 pub fn note(node: &Node, why: &str, pause: Option<Duration>) {
     let at_ms = unix_ms();
     let again_ms = pause.map(|pause| at_ms + pause.as_millis() as u64);
@@ -37,13 +39,13 @@ pub fn note(node: &Node, why: &str, pause: Option<Duration>) {
     let _ = serde_json::to_vec(&ended).map(|text| Disk::replace(&path(node), &text));
 }
 
-/// Removes the note, because the node serves again or was asked to end.
+/// Removes the note, after the node has begun to serve again or was asked to stop.
 pub(crate) fn forget(node: &Node) {
-    // Usually there is no note.
+    // Ignore errors, because usually there is no note.
     let _ = fs::remove_file(path(node));
 }
 
-/// The notes of all nodes in the folder.
+/// Returns the notes of all nodes in the data directory that have one.
 pub fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
     let noted = |node: Node| {
         let text = fs::read(path(&node)).ok()?;
@@ -52,7 +54,7 @@ pub fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
     Ok(data_dir.nodes()?.into_iter().filter_map(noted).collect())
 }
 
-/// One line for each note.
+/// Formats the notes for the user, one per line.
 pub fn lines(ended: &[(Node, LastExit)]) -> String {
     lines_at(ended, unix_ms())
 }

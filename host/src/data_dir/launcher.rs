@@ -1,8 +1,11 @@
-//! What has started the nodes of a folder, so that messages advise the same way again. `store up` after
-//! `store redis-server` would add two servers, and a node that is started by hand escapes its unit.
+//! Records how the nodes of a data directory were started, so that messages suggest starting them
+//! the same way again.
 //!
-//! A process in the foreground leaves a note: in the data folder if it stands for the whole host, or else in
-//! the folder of its node. The note has no arguments, as those may be passwords.
+//! The wrong advice would do harm: `store up` after `store redis-server` would add two servers, and
+//! a node that is started by hand runs outside its systemd unit.
+//!
+//! A foreground process writes a note to the data directory if it runs the entire host, or else to
+//! its node's directory. The note contains no arguments, because they may include passwords.
 
 use std::fmt;
 use std::fs;
@@ -17,27 +20,28 @@ use super::DataDir;
 use crate::output::suggestions;
 use crate::process::lifeline;
 
-/// The name of the note.
+/// The file name of the note.
 pub const FILE: &str = "launcher.json";
 
-/// The package's unit for a host, its file, and its folder.
+/// The name and the file of the package's systemd unit for a host.
 const UNIT: &str = "store";
 const UNIT_FILE: &str = "/usr/lib/systemd/system/store.service";
-/// The `dir` of the package's unit.
+/// The `dir` of the package's systemd unit.
 pub const UNIT_DIR: &str = "/var/lib/store";
 
-/// A way to start. It is shown as the subject or the object of a sentence.
+/// A way of starting nodes. Its `Display` form is a noun phrase, to be used as the subject or
+/// object of a sentence.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Launcher {
-    /// A unit of systemd.
+    /// A systemd unit.
     Unit {
         /// The unit's name.
         name: String,
         /// Whether the unit needs `systemctl --user`.
         is_of_user: bool,
     },
-    /// Our image.
+    /// The project's container image.
     Container,
     /// `store redis-server`.
     RedisServer,
@@ -62,12 +66,13 @@ impl fmt::Display for Launcher {
 }
 
 impl Launcher {
-    /// The container or the unit that runs this process, if any.
+    /// Returns the container or systemd unit that runs this process, if any.
     pub(crate) fn of_process() -> Option<Launcher> {
         if container::is_image() {
             return Some(Launcher::Container);
         }
-        // A shell or a CI job may be within some unit, too. Only newer systemds name their process.
+        // A shell or a CI job may also be inside a unit, so check that this is the unit's main
+        // process. Only newer versions of systemd set `SYSTEMD_EXEC_PID`.
         let is_main = std::env::var("SYSTEMD_EXEC_PID")
             .map_or(systemd::listens(), |pid| pid.parse() == Ok(std::process::id()));
         Self::of_cgroups(&fs::read_to_string("/proc/self/cgroup").ok().filter(|_| is_main)?)
@@ -80,7 +85,8 @@ impl Launcher {
         Some(Launcher::Unit { name: name.to_owned(), is_of_user: above.contains("/user@") })
     }
 
-    /// What will start a folder that has never run, if its place tells.
+    /// Returns the launcher that is expected to start a data directory that has never run, if its
+    /// location implies one.
     pub fn expected(data_dir: &DataDir) -> Option<Launcher> {
         if container::is_image() {
             return Some(Launcher::Container);
@@ -91,12 +97,13 @@ impl Launcher {
             .then(|| Launcher::Unit { name: UNIT.to_owned(), is_of_user: false })
     }
 
-    /// The note in a data folder, or in the folder of a node.
+    /// Reads the note in `dir`, which is a data directory or a node's directory.
     pub fn read(dir: &Path) -> Option<Launcher> {
         serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()
     }
 
-    /// Writes or removes that note. Only advice depends on it, so a full disk is no error.
+    /// Writes the note in `dir`, or removes it if `launcher` is `None`. Errors such as a full disk
+    /// are ignored, because only advice depends on the note.
     pub fn record(dir: &Path, launcher: Option<&Launcher>) {
         match launcher.map(serde_json::to_vec) {
             _ if Launcher::read(dir).as_ref() == launcher => {}
@@ -106,13 +113,14 @@ impl Launcher {
     }
 }
 
-/// From now on, messages advise the way in which this folder was started.
+/// Makes all later messages suggest the launcher with which this data directory was started.
 pub fn fit_advice(data_dir: &DataDir) {
     let data_dir = data_dir.clone();
     suggestions::replace_by(Box::new(move |command| instead_of(&data_dir, command)));
 }
 
-/// What to advise in place of a command, if that does not fit.
+/// Returns the advice to give instead of `command`, or `None` if the command suits this data
+/// directory.
 fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
     let host = Launcher::read(data_dir.dir());
     match command.split(' ').collect::<Vec<_>>()[..] {
@@ -123,7 +131,7 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
         ["store", "start", name] => {
             let dir = data_dir.node(name).dir;
             if !dir.exists() {
-                // It is on another host, which probably starts as this one does.
+                // The node is on another host, which is probably started the same way as this one.
                 return Some(format!("{}, or `{command}` if the rest of its host runs", host?));
             }
             let host = host.filter(|_| lifeline::listener(data_dir.dir()).is_none());
@@ -133,7 +141,7 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
     }
 }
 
-/// What starts all nodes of the folder.
+/// Describes the launchers that together start all nodes of the data directory.
 fn for_all(data_dir: &DataDir) -> Option<String> {
     let nodes = data_dir.nodes().ok()?;
     let mut each = Vec::from_iter(nodes.iter().filter_map(|it| Launcher::read(&it.dir)));

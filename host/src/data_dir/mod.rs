@@ -1,5 +1,5 @@
-//! The data folder. It has one folder for each node, the cluster key, and the recorded settings
-//! with which each node can be started again.
+//! The data directory, which holds the cluster key and one directory per node, with the recorded
+//! settings from which that node can be started again.
 //!
 //! ```text
 //! store-data/
@@ -18,11 +18,11 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `settings` | the recorded settings of a node |
-//! | `command_lock` | one command at a time on a data folder, and the rest of a killed one |
-//! | `last_exit` | why a node ended by itself |
-//! | `launcher` | what has started the nodes, and advice that fits it |
-//! | `owner` | the user that a folder belongs to |
-//! | `acting_user` | the user as whom root's commands write there |
+//! | `command_lock` | the lock that serializes commands, and the detection of killed ones |
+//! | `last_exit` | why a node exited on its own |
+//! | `launcher` | how the nodes were started, and advice that matches |
+//! | `owner` | the user that a directory belongs to |
+//! | `acting_user` | the user that commands run by root switch to |
 
 pub mod acting_user;
 pub mod command_lock;
@@ -50,43 +50,45 @@ use crate::process::state::ProcessState;
 pub(crate) const SETTINGS: &str = "settings.json";
 const LOCK: &str = "lock";
 
-/// A folder that belongs to root, at the top of a disk.
+/// The root-owned directory at the top of a file system, which is not a node.
 pub const LOST_FOUND: &str = "lost+found";
 
-/// The longest wait for the end of a process that was killed. Its disk may hang.
+/// The maximum time to wait for a killed process to exit. The wait is bounded because its disk may
+/// hang.
 const ENDING: Duration = Duration::from_secs(5);
 
-/// The variable with the path of the cluster key, if that is not in the data folder.
+/// The environment variable that gives the path of the cluster key, if the key is not in the data
+/// directory.
 const KEY_VARIABLE: &str = "STORE_KEY_FILE";
 
-/// The end of a folder's name while `restore` creates the server in it. Such a folder is not yet a
+/// The suffix of a server's directory while `restore` is creating it. Such a directory is not yet a
 /// node.
 pub const RESTORING: &str = ".restoring";
 
-/// The data folder.
+/// A data directory, identified by its absolute path.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     dir: PathBuf,
 }
 
-/// The folder of one node.
+/// A node's directory within a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
-    /// The name of the node and of its folder.
+    /// The name of the node and of its directory.
     pub name: String,
-    /// The path of the folder.
+    /// The path of the node's directory.
     pub dir: PathBuf,
 }
 
 impl DataDir {
-    /// The data folder at `dir`, which need not exist.
+    /// Returns the data directory at `dir`, which need not exist.
     pub fn at(dir: &Path) -> CommandResult<Self> {
         let dir = std::path::absolute(dir)
             .with_context(|| format!("cannot find the directory {}", dir.display()))?;
         Ok(DataDir { dir })
     }
 
-    /// The data folder at `dir`, created if it does not exist.
+    /// Returns the data directory at `dir`, creating it if necessary.
     pub fn create(dir: &Path) -> CommandResult<Self> {
         let data_dir = DataDir::at(dir)?;
         files::make_dirs(&data_dir.dir).map_err(|error| {
@@ -99,46 +101,47 @@ impl DataDir {
         Ok(data_dir)
     }
 
-    /// The absolute path of the folder.
+    /// Returns the absolute path of the data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The path of the cluster key. The variable comes first: containers and hosts with a store of
-    /// secrets have the key elsewhere.
+    /// Returns the path of the cluster key. `STORE_KEY_FILE` takes precedence, because containers
+    /// and hosts with a secret store keep the key elsewhere.
     pub fn key_file(&self) -> PathBuf {
         let named = std::env::var_os(KEY_VARIABLE).filter(|path| !path.is_empty());
         let named = named.filter(|_| !(image::lacks_key() && self.own_key_file().exists()));
         named.map_or_else(|| self.own_key_file(), PathBuf::from)
     }
 
-    /// Where a new key for all nodes of this folder belongs. In the image, that is the one volume.
+    /// Returns the path at which to create a new key for all nodes of this directory. In the
+    /// container image without a mounted key, that is in the data volume.
     pub(crate) fn place_for_key(&self) -> PathBuf {
         if image::lacks_key() { self.own_key_file() } else { self.key_file() }
     }
 
-    /// Makes the cluster key if there is none, and returns its path.
+    /// Creates the cluster key if there is none, and returns its path.
     pub(crate) fn ensure_key(&self) -> CommandResult<PathBuf> {
         ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_of)?;
         Ok(self.key_file())
     }
 
-    /// The path of the key that the folder makes for itself.
+    /// Returns the path of `cluster.key` in the data directory, regardless of `STORE_KEY_FILE`.
     pub fn own_key_file(&self) -> PathBuf {
         self.dir.join("cluster.key")
     }
 
-    /// The path of the file that a command locks while it changes the folder.
+    /// Returns the path of the file that a command locks while it changes the data directory.
     pub fn lock_file(&self) -> PathBuf {
         self.dir.join("commands.lock")
     }
 
-    /// The folder of a node, which need not exist.
+    /// Returns the node called `name`, whose directory need not exist.
     pub fn node(&self, name: &str) -> Node {
         Node { name: name.to_owned(), dir: self.dir.join(name) }
     }
 
-    /// All nodes in the folder, sorted by name, with numbers in their order.
+    /// Returns all nodes, sorted by name with numeric suffixes in numerical order.
     pub fn nodes(&self) -> CommandResult<Vec<Node>> {
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
@@ -153,8 +156,8 @@ impl DataDir {
                 continue;
             }
             let node = self.node(&name);
-            // The file is opened to find out whether this user may read it. Otherwise another
-            // user's running node could be reported as stopped.
+            // Open the file to find out whether this user may read it. Otherwise another user's
+            // running node could be reported as stopped.
             let has = |file| match fs::File::open(node.dir.join(file)) {
                 Ok(_) => Ok(true),
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -170,7 +173,7 @@ impl DataDir {
         Ok(nodes)
     }
 
-    /// The node with that name, which must exist.
+    /// Returns the node called `name`, or an error that lists the existing nodes.
     pub fn find(&self, name: &str) -> CommandResult<Node> {
         let names: Vec<_> = self.nodes()?.into_iter().map(|node| node.name).collect();
         if names.iter().any(|known| known == name) {
@@ -184,12 +187,12 @@ impl DataDir {
         )))
     }
 
-    /// The nodes whose recorded settings are damaged, so that their kind is unknown.
+    /// Returns the nodes whose recorded settings are damaged, so that their kind is unknown.
     pub fn unreadable(&self) -> CommandResult<Vec<Node>> {
         Ok(self.nodes()?.into_iter().filter(|node| node.settings().is_err()).collect())
     }
 
-    /// The servers, with their recorded settings.
+    /// Returns the servers and their recorded settings, except for servers of a fixed cluster.
     pub fn servers(&self) -> CommandResult<Vec<(Node, ServerSettings)>> {
         let mut servers = Vec::new();
         for node in self.nodes()? {
@@ -200,7 +203,7 @@ impl DataDir {
         Ok(servers)
     }
 
-    /// The load balancers, with their recorded settings.
+    /// Returns the load balancers and their recorded settings.
     pub fn load_balancers(&self) -> CommandResult<Vec<(Node, LbSettings)>> {
         let mut lbs = Vec::new();
         for node in self.nodes()? {
@@ -211,7 +214,7 @@ impl DataDir {
         Ok(lbs)
     }
 
-    /// Whether any of its nodes has belonged to a cluster, or may have.
+    /// Returns whether any node has, or may have, belonged to a cluster.
     pub(crate) fn has_cluster(&self) -> CommandResult<bool> {
         Ok(self.nodes()?.iter().any(|node| {
             let saved = lb::cluster::saved_state::peek(&node.dir);
@@ -220,8 +223,9 @@ impl DataDir {
         }))
     }
 
-    /// The name for a new server: the first srv-N whose folder does not exist, or has a stopped
-    /// server that no load balancer has ever accepted.
+    /// Returns the name for a new server: the first srv-N that is not in `reserved`, and whose
+    /// directory either does not exist or holds a stopped server that no load balancer has ever
+    /// accepted.
     pub fn next_server_name(&self, reserved: &[String]) -> CommandResult<String> {
         for number in 1.. {
             let node = self.node(&format!("srv-{number}"));
@@ -242,11 +246,11 @@ impl DataDir {
 }
 
 impl Node {
-    /// The pid of the process that runs on this folder. The recorded pid counts only while the lock
-    /// is held, so a stale one is never signalled.
+    /// Returns the pid of the node's process, or `None` if it is not running. The recorded pid is
+    /// used only while the lock is held, so a stale pid is never signalled.
     ///
-    /// Waits for a process that is ending. After `kill -9`, the system may have to close thousands
-    /// of connections before it releases the lock.
+    /// If the process is exiting, this waits for it. After `kill -9`, the kernel may have to close
+    /// thousands of connections before it releases the lock.
     pub fn running(&self) -> Option<u32> {
         let until = Instant::now() + ENDING;
         loop {
@@ -258,11 +262,12 @@ impl Node {
         }
     }
 
-    /// Why the process that runs on this folder, by the id `pid`, is no process of this system;
-    /// `None`: it is one, as far as can be seen.
+    /// Returns an explanation if the node's lock names `pid`, but is held by a process in a
+    /// container or on another host. Returns `None` if the process is local, as far as can be
+    /// determined.
     pub fn elsewhere(&self, pid: u32) -> Option<String> {
         let is_here = folder_lock::is_held_by(&self.dir, pid).unwrap_or(true);
-        // It may have ended since.
+        // Check the lock again, because the process may have exited in the meantime.
         (!is_here && self.running() == Some(pid)).then(|| {
             format!(
                 "{} runs in a container or on another host that shares {}: no process here has the \
@@ -273,16 +278,16 @@ impl Node {
         })
     }
 
-    /// The log of the background process.
+    /// Returns the path of the log that the node writes when it runs in the background.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("server.log")
     }
 }
 
-/// Whether this folder exists.
+/// Returns whether `path` is an existing directory.
 ///
 /// # Errors
-/// This is unknown, for example because the folder belongs to another user.
+/// Fails if that cannot be determined, for example because the path belongs to another user.
 pub fn is_folder(path: &Path) -> CommandResult<bool> {
     match fs::metadata(path) {
         Ok(found) => Ok(found.is_dir()),
@@ -293,17 +298,18 @@ pub fn is_folder(path: &Path) -> CommandResult<bool> {
     }
 }
 
-/// The error for a folder that cannot be read.
+/// Returns the failure for a directory that cannot be read, with advice if another user owns it.
 pub fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
     let advice = owner::advice(dir, error);
     Failure::usage(format!("cannot read {}: {error}{advice}", dir.display()))
 }
 
-// Nodes that run although their folder was deleted, for example by `rm -rf store-data`. They keep
-// their ports, and no lock names them any more. But they still have their lock files open.
+// Orphans are nodes that keep running after their directory was deleted, for example by `rm -rf
+// store-data`. They still hold their ports, but no lock file names them. They can be found by the
+// deleted lock files that they still have open.
 
-/// Finds those whose folders were in the data folder, which may be gone as well. Returns them with
-/// their process ids.
+/// Returns the orphans of this data directory, with their pids. The data directory itself may have
+/// been deleted too.
 pub(crate) fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let dir = canonical(data_dir.dir());
@@ -312,13 +318,14 @@ pub(crate) fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
     pids.filter_map(orphan).collect()
 }
 
-/// The path as the system shows it, also of a folder that does not exist.
+/// Canonicalizes `dir` to match the paths in /proc, even if `dir` no longer exists.
 fn canonical(dir: &Path) -> PathBuf {
     let beside = || Some(dir.parent()?.canonicalize().ok()?.join(dir.file_name()?));
     dir.canonicalize().ok().or_else(beside).unwrap_or_else(|| dir.to_owned())
 }
 
-/// The name of the deleted folder in `dir` that the process uses.
+/// Returns the name of the deleted node directory in `dir` whose lock file the process has open, if
+/// any.
 fn deleted(dir: &Path, pid: u32) -> Option<String> {
     let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
     files.flatten().find_map(|file| {
@@ -329,7 +336,7 @@ fn deleted(dir: &Path, pid: u32) -> Option<String> {
     })
 }
 
-/// Fails if there are any. They would be in the way of new nodes.
+/// Fails if the data directory has orphans, which would conflict with new nodes.
 pub(crate) fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
     let orphans = orphans_of(data_dir);
     if orphans.is_empty() {

@@ -1,4 +1,4 @@
-//! The owners of folders and processes, for errors about missing permissions.
+//! Looks up the owners of directories and processes, to explain permission errors.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -8,12 +8,13 @@ use nix::unistd::{Uid, User};
 
 use crate::output::{CommandResult, Failure, suggestions};
 
-/// Advice for `error`, which came from `path`. Empty unless the path belongs to another user.
+/// Returns advice to append to the message for `error`, which occurred at `path`. It is empty
+/// unless permission was denied and the path belongs to another user.
 pub fn advice(path: &Path, error: &io::Error) -> String {
     if error.kind() != ErrorKind::PermissionDenied {
         return String::new();
     }
-    // The problem may be a folder above.
+    // The inaccessible directory may be an ancestor of `path`.
     let seen = path.ancestors().find_map(|path| Some((path, path.metadata().ok()?.uid())));
     match seen {
         Some((path, uid)) if uid != Uid::effective().as_raw() => {
@@ -23,10 +24,11 @@ pub fn advice(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// Fails if a node's `folder` is another user's. Its process would run as this user from now on, and
-/// leave files that the owner cannot read.
+/// Fails if a node's directory belongs to another user. The node would otherwise run as the current
+/// user, and create files that the owner cannot read.
 pub fn expect_own(folder: &Path) -> CommandResult {
-    // On some shares, all files belong to root, and everybody may use them.
+    // Allow world-writable directories, because on some network shares all files belong to root and
+    // everybody may use them.
     match folder.metadata().map(|found| (found.uid(), found.mode() & 0o7)) {
         Ok((uid, ..0o7)) if uid != Uid::effective().as_raw() => {
             Err(Failure::refused(format!("{} belongs to {}", folder.display(), run_as(uid))))
@@ -35,7 +37,8 @@ pub fn expect_own(folder: &Path) -> CommandResult {
     }
 }
 
-/// Explains why another user's process cannot be ended, and who can end it.
+/// Explains that a process cannot be stopped because it belongs to another user, and who can stop
+/// it.
 pub(crate) fn of_process(pid: u32) -> String {
     match Path::new("/proc").join(pid.to_string()).metadata() {
         Ok(process) => format!("process {pid} belongs to {}", run_as(process.uid())),
@@ -43,10 +46,11 @@ pub(crate) fn of_process(pid: u32) -> String {
     }
 }
 
-/// Returns, for example, `user alice: run this as that user, ...`.
+/// Returns advice to rerun the command as the user `uid`, such as `user alice: run this as that
+/// user, ...`.
 pub(super) fn run_as(uid: u32) -> String {
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
-    // `sudo` also accepts a number.
+    // `sudo` also accepts a numeric uid, written as `#uid`.
     let (name, sudo) = match user {
         Some(user) => (user.name.clone(), user.name),
         None => (uid.to_string(), format!("'#{uid}'")),

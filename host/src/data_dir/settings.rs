@@ -1,7 +1,7 @@
-//! The recorded settings of a node, with which it can be started again.
+//! The recorded settings of a node, from which it can be started again.
 //!
-//! `settings.json` exists twice. If both copies are damaged, a server is started with the addresses
-//! in its identity, and a load balancer needs them on the command line.
+//! `settings.json` is stored twice. If both copies are damaged, a server starts with the addresses
+//! in its identity file, and a load balancer needs its addresses on the command line.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,45 +26,46 @@ use crate::output::{CommandResult, Failure, complain};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Settings {
-    /// A load balancer.
+    /// The settings of a load balancer.
     LoadBalancer(LbSettings),
-    /// A server.
+    /// The settings of a server that registers with load balancers.
     Server(ServerSettings),
-    /// A server of a fixed cluster.
+    /// The settings of a server in a fixed cluster, which is started by `store run`.
     Fixed(FixedSettings),
 }
 
 /// The settings of a load balancer's last start.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LbSettings {
-    /// Its address for clients.
+    /// The address where the load balancer serves clients.
     pub client: SocketAddr,
-    /// Its address for servers.
+    /// The address where the load balancer listens for servers.
     pub server: SocketAddr,
-    /// The options that it was given.
+    /// The options that the load balancer was given.
     pub options: Record,
 }
 
 /// The settings of a server's last start.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServerSettings {
-    /// Its address for clients.
+    /// The address where the server serves clients.
     pub client: SocketAddr,
-    /// Its address for other servers and load balancers.
+    /// The address where the server listens for other servers and load balancers.
     pub peer: SocketAddr,
-    /// Its load balancers.
+    /// The load balancers that the server registers with.
     pub lbs: Vec<Remote>,
-    /// The options that it was given.
+    /// The options that the server was given.
     pub options: Record,
-    /// Whether a load balancer has ever accepted it. A folder that was never registered can be used
-    /// for the next new server.
+    /// Whether a load balancer has ever accepted the server. If not, the next new server may reuse
+    /// its directory.
     pub registered: bool,
-    /// Whether an operator has removed it from its cluster. `up` does not start it then.
+    /// Whether an operator has removed the server from its cluster, in which case `store up` does
+    /// not start it.
     pub removed: bool,
 }
 
 impl ServerSettings {
-    /// The settings of a server that was never accepted, and that has only addresses.
+    /// Creates the settings of a server that has no options and has never been accepted.
     pub fn new(client: SocketAddr, peer: SocketAddr, lbs: Vec<Remote>) -> Self {
         let (options, registered, removed) = (Record::default(), false, false);
         ServerSettings { client, peer, lbs, options, registered, removed }
@@ -74,18 +75,18 @@ impl ServerSettings {
 /// The settings of the last start of a server in a fixed cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FixedSettings {
-    /// Its address for clients.
+    /// The address where the server serves clients.
     pub client: SocketAddr,
-    /// Its address for other servers.
+    /// The address where the server listens for other servers.
     pub peer: SocketAddr,
-    /// Its log-file.
+    /// The path of the server's log-file.
     pub log_file: PathBuf,
-    /// Its keystore-file.
+    /// The path of the server's keystore-file.
     pub keystore_file: PathBuf,
 }
 
 impl Settings {
-    /// The kind of the node.
+    /// Returns whether the node is a load balancer or a server.
     pub fn kind(&self) -> NodeKind {
         match self {
             Settings::LoadBalancer(_) => NodeKind::LoadBalancer,
@@ -93,7 +94,7 @@ impl Settings {
         }
     }
 
-    /// The node's address for clients.
+    /// Returns the address where the node serves clients.
     pub fn client(&self) -> SocketAddr {
         match self {
             Settings::LoadBalancer(lb) => lb.client,
@@ -102,7 +103,8 @@ impl Settings {
         }
     }
 
-    /// The options of the node's last start. A server of a fixed cluster records none.
+    /// Returns the options of the node's last start, or `None` for a server of a fixed cluster,
+    /// which records none.
     pub fn options(&self) -> Option<&Record> {
         match self {
             Settings::LoadBalancer(lb) => Some(&lb.options),
@@ -111,7 +113,7 @@ impl Settings {
         }
     }
 
-    /// The node's address for servers.
+    /// Returns the address where the node listens for other nodes.
     pub fn peer(&self) -> SocketAddr {
         match self {
             Settings::LoadBalancer(lb) => lb.server,
@@ -122,14 +124,14 @@ impl Settings {
 }
 
 impl Node {
-    /// The paths of the settings and of their copy.
+    /// Returns the paths of `settings.json` and its copy.
     pub fn settings_files(&self) -> [PathBuf; 2] {
         let path = self.dir.join(SETTINGS);
         [path.clone(), files::copy_of(&path)]
     }
 
-    /// The recorded settings. If a server's settings are lost, its identity provides all of them
-    /// except the options.
+    /// Reads the recorded settings, or returns `None` if there are none. If a server's settings are
+    /// lost, everything except the options is recovered from its identity file.
     pub fn settings(&self) -> CommandResult<Option<Settings>> {
         let lost = match files::either(&self.dir.join(SETTINGS), Self::read_settings) {
             Ok(Some(settings)) => return Ok(Some(settings)),
@@ -187,8 +189,8 @@ impl Node {
             .map_err(|error| Failure::refused(format!("{} is damaged ({error})", path.display())))
     }
 
-    /// The recorded settings. If they are damaged, it prints a warning and returns `None`, because
-    /// one node must not stop a command for all nodes.
+    /// Like `settings`, but prints a warning and returns `None` if the settings are damaged, so
+    /// that one node does not make a command fail for all nodes.
     pub fn readable_settings(&self) -> Option<Settings> {
         self.settings().unwrap_or_else(|failure| {
             self.warn_once(&failure.message);
@@ -215,7 +217,8 @@ impl Node {
         Ok(())
     }
 
-    /// Records the settings. An unreadable file is kept under another name.
+    /// Writes both copies of the settings. An unreadable `settings.json` is first renamed with the
+    /// suffix `.damaged`.
     pub fn record(&self, settings: &Settings) -> anyhow::Result<()> {
         let path = self.dir.join(SETTINGS);
         let mut text = serde_json::to_vec_pretty(settings)?;
@@ -231,8 +234,9 @@ impl Node {
     }
 }
 
-/// Earlier releases took any number for MiB, also one that is now refused as meant in bytes. Such a
-/// record gets its unit, so that the node starts with the limit that it had.
+/// Appends the unit `m` to a recorded memory limit that would now be rejected. Earlier releases
+/// read every plain number as MiB, whereas large ones are now assumed to be meant as bytes and
+/// refused. The unit lets the node start with the limit that it had.
 fn keep_memory_limit(settings: &mut serde_json::Value) {
     if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
         && limit.parse::<u32>().is_ok()
@@ -242,7 +246,7 @@ fn keep_memory_limit(settings: &mut serde_json::Value) {
     }
 }
 
-/// Restricts the files of a node at `path` to their owner. That includes older files with wider
+/// Restricts the node's files at `path` to their owner, including existing files with wider
 /// permissions.
 pub(crate) fn keep_private(path: &Path) {
     match files::narrow(path) {
@@ -254,9 +258,11 @@ pub(crate) fn keep_private(path: &Path) {
     }
 }
 
-// The `settings.json` of format 0. It has a field for each option, whether it was typed or not.
+// Conversion from the `settings.json` of format 0, which has a field for every option, whether it
+// was given or not.
 
-/// Each option: its field, its name today, its unit, and its default in format 0.
+/// For each option of format 0: its field, its current name, its unit, and its default in that
+/// format.
 const OPTIONS: [(&str, &str, &str, &str); 9] = [
     ("dead_after_ms", "dead_after", "ms", "30000ms"),
     ("heartbeat_ms", "heartbeat", "ms", "50ms"),
@@ -269,8 +275,8 @@ const OPTIONS: [(&str, &str, &str, &str); 9] = [
     ("policy", "policy", "", "leader"),
 ];
 
-/// Gives settings of format 0 today's form: an option counts as typed unless it has its default.
-/// Other settings stay as they are.
+/// Converts settings of format 0 to the current form, and leaves other settings unchanged. An
+/// option is treated as given unless it has its default value.
 fn convert_format0(settings: &mut Value) {
     let Some(fields) = settings.as_object_mut() else { return };
     if fields.contains_key("options") || !fields.contains_key("max_item_bytes") {
@@ -326,7 +332,7 @@ mod tests {
             failure.contains("srv-2/settings.json") && failure.contains("command line"),
             "{failure}"
         );
-        // The next start writes it again.
+        // The next start writes the settings again.
         data_dir.node("srv-2").record(&server(true)).unwrap();
         assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"]);
         assert_eq!(fs::read(files::beside(&first, ".damaged")).unwrap(), b"{");

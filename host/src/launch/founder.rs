@@ -1,4 +1,5 @@
-//! The first server of a cluster that begins with data: from a backup, or from Redis's files.
+//! Creates the *founder*: the first server of a cluster that starts with existing data, from a
+//! backup or from Redis's files.
 
 use std::fs;
 
@@ -11,8 +12,9 @@ use tools::backup::restore::{self, Founder};
 use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings, Settings};
 use crate::output::{CommandResult, Failure};
 
-/// Creates the folder of a new cluster's first server. It gets its name in the last step, after
-/// `prepare`, so it is either complete or absent.
+/// Creates the directory of a new cluster's first server, and returns the cluster's id. The
+/// directory is renamed into place as the last step, after `prepare`, so it is either complete or
+/// absent.
 pub fn found(
     data_dir: &DataDir,
     founder: &Founder,
@@ -29,7 +31,7 @@ pub fn found(
     Ok(cluster)
 }
 
-/// Creates that folder under a name that is not yet a node's.
+/// Builds the founder's directory under a temporary name that is not recognized as a node.
 pub(super) fn build(
     data_dir: &DataDir,
     founder: &Founder,
@@ -37,7 +39,7 @@ pub(super) fn build(
     settings: ServerSettings,
 ) -> CommandResult<(Node, ClusterId)> {
     let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
-    // A command that was killed may have left it.
+    // A killed command may have left the temporary directory behind.
     let _ = fs::remove_dir_all(&beside.dir);
     let cluster = restore::found(&beside.dir, founder, state)
         .inspect_err(|_| _ = fs::remove_dir_all(&beside.dir))?;
@@ -45,7 +47,7 @@ pub(super) fn build(
     Ok((beside, cluster))
 }
 
-/// Makes the folder's load balancer `name` remember that it belongs to `cluster`.
+/// Records in the saved state of the load balancer `name` that it belongs to `cluster`.
 pub fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> CommandResult {
     let dir = data_dir.node(name).dir;
     files::make_dirs(&dir)

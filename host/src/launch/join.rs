@@ -1,7 +1,7 @@
-//! The hosts of `--join`: their addresses, which of them is this host, and how many there are.
+//! Resolves the hosts of `--join`, identifies this host among them, and counts them.
 //!
-//! A name may have no address yet, or an outdated one. So the names are looked up again until this
-//! host is in a cluster.
+//! A name may not resolve yet, or may resolve to an outdated address. The names are therefore
+//! looked up repeatedly until this host is in a cluster.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -41,11 +41,12 @@ pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> Com
     Ok(())
 }
 
-/// Whether this host can start with only the resolved hosts: the cluster already exists, in this
-/// data directory or at one of them.
+/// Returns whether this host can start with only the resolved hosts, which is the case if the
+/// cluster already exists in this data directory or on one of them.
 fn can_start_with_found(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<bool> {
     if location::brings_cluster(data_dir)? {
-        // Only the first host of --join may bring a cluster, so its address must be known.
+        // Only the first host of --join may contribute an existing cluster, so its address must be
+        // known.
         return Ok(hosts.first().is_some_and(Remote::is_found));
     }
     let is_member = location::cluster_of_folder(data_dir)?.is_some();
@@ -53,7 +54,7 @@ fn can_start_with_found(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<b
     Ok(found.any(|host| is_member || orders::reaches_leader(data_dir, host.address())))
 }
 
-/// Each host with all the addresses that one lookup has found.
+/// The hosts of `--join`, each with all the addresses that its latest lookup returned.
 pub(super) struct JoinList(Vec<(Remote, Vec<SocketAddr>)>);
 
 impl JoinList {
@@ -70,7 +71,7 @@ impl JoinList {
         self.0.iter().flat_map(|(_, addresses)| addresses).map(SocketAddr::ip)
     }
 
-    /// The address from which this host sends to the others.
+    /// Returns the local IP address that the kernel would use to send to the other hosts.
     pub(super) fn source_address(&self) -> Option<IpAddr> {
         let all = self.0.iter().flat_map(|(_, addresses)| addresses);
         all.filter(|to| !location::is_local(to.ip())).find_map(|to| {
@@ -114,8 +115,8 @@ impl JoinList {
     }
 }
 
-/// The number of hosts, including the one at `own`. Two names count as two hosts, even while they
-/// resolve to the same address.
+/// Returns the number of hosts, including the one at `own`. Two names count as two hosts, even
+/// while they resolve to the same address.
 pub(super) fn count(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
     let named = || hosts.iter().filter(|it| !it.host().is_empty());
     let addresses = hosts.iter().map(Remote::address).chain(own);

@@ -1,8 +1,8 @@
-//! A host's own address, and its relation to the other hosts of its cluster.
+//! Determines a host's own address and its relation to the other hosts of its cluster.
 //!
-//! Each host has a load balancer. Its servers register with that one and with those of `--join`. So
-//! the rules for several load balancers apply: only one founds the cluster, and only once all have
-//! answered that they know of no cluster.
+//! Each host has a load balancer, and its servers register with that one and with those of
+//! `--join`. The rules for several load balancers therefore apply: only one of them forms the
+//! cluster, and only after all have replied that they know of no existing cluster.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -27,12 +27,12 @@ use crate::output::{CommandResult, Failure};
 /// start by a second.
 const MAX_UNCHECKED_ADDRESSES: usize = 8;
 
-/// Whether this host has the address.
+/// Returns whether this host can bind `ip`.
 pub(crate) fn has(ip: IpAddr) -> bool {
     !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
-/// The addresses at which other hosts may reach this one, IPv4 first.
+/// Returns the non-loopback addresses at which other hosts may reach this one, IPv4 first.
 fn outer_addresses() -> Vec<IpAddr> {
     let all = getifaddrs().into_iter().flatten();
     let all = all.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|it| {
@@ -48,7 +48,7 @@ fn outer_addresses() -> Vec<IpAddr> {
 
 /// The current addresses of this host and of the hosts of `--join`.
 pub(crate) struct Location {
-    /// The address by which others know this host; see [`address`].
+    /// The address by which other hosts know this one; see [`address`].
     pub(crate) ip: Option<IpAddr>,
     pub(crate) join: Vec<Remote>,
 }
@@ -79,15 +79,18 @@ impl Location {
         {
             options.set(LISTEN, Ipv6Addr::UNSPECIFIED.into());
         }
-        // A host at 127.0.0.2 or the like must leave 127.0.0.1 to another host on its machine.
+        // Also listen on Redis's loopback addresses, unless this host is itself at a loopback
+        // address such as 127.0.0.2. It must then leave 127.0.0.1 to another host on the same
+        // machine.
         if !ip.is_loopback() && !given.has(LISTEN) && !given.has(ALSO_LISTEN) {
             options.set_list(ALSO_LISTEN, loopback.to_vec());
         }
         options
     }
 
-    /// Whether nodes that were started with `options` have the wrong address, or the wrong hosts to
-    /// wait for. Servers follow the addresses of the other hosts by themselves.
+    /// Returns whether nodes that were started with `options` have the wrong address, or wait for
+    /// the wrong set of hosts. Address changes of other hosts do not count, because servers follow
+    /// those by themselves.
     pub(crate) fn contradicts(&self, options: &Config) -> bool {
         self.ip != options.given(IP)
             || listed(&self.join) != listed(&options.join())
@@ -95,17 +98,18 @@ impl Location {
     }
 }
 
-/// Whether an address belongs to this host, or is IPv6 link-local. Unlike [`has`], this is not
-/// misled by `ip_nonlocal_bind`.
+/// Returns whether an address belongs to this host, or is IPv6 link-local. Unlike [`has`], this is
+/// not misled by `ip_nonlocal_bind`.
 pub(crate) fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback()
         || matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
         || outer_addresses().contains(&ip)
 }
 
-/// The address by which others know this host: the `given` one, else its own in `--join`, else the
-/// one from which it reaches those hosts. Nodes that listen on all addresses get one of the host's
-/// current addresses. `None` means that the nodes keep their recorded addresses.
+/// Chooses the address by which other hosts know this one: the `given` one, else this host's own
+/// address in `--join`, else the one from which it reaches those hosts. Nodes that listen on all
+/// addresses get one of the host's current addresses. `None` means that the nodes keep their
+/// recorded addresses.
 fn address(
     given: Option<IpAddr>,
     hosts: &JoinList,
@@ -121,7 +125,8 @@ fn address(
         recorded.filter(|ip| outer.contains(ip)).or(first).unwrap_or(LOOPBACK)
     });
     let source = hosts.source_address();
-    // A member keeps its address. An earlier start without a cluster may have chosen a wrong one.
+    // Prefer the recorded address only if this host is a cluster member. An earlier start that
+    // never joined a cluster may have recorded the wrong one.
     let is_member = cluster_of_folder(data_dir)?.is_some();
     let kept = recorded.filter(|ip| is_member && outer.contains(ip));
     let listed = hosts.ips().filter(|ip| outer.contains(ip));
@@ -139,14 +144,14 @@ fn address(
     Ok(Some(own))
 }
 
-/// This host's address as `--join` would list it. `None` without that option.
+/// Returns this host's address as `--join` would list it, or `None` if `--join` is not given.
 pub(crate) fn own(options: &Config) -> Option<SocketAddr> {
     let ip = options.given(IP).filter(|_| options.has(JOIN))?;
     Some(SocketAddr::new(ip, options.given(SPORT).unwrap_or(LB_SERVER_PORT)))
 }
 
-/// The suffix of the names of new nodes, such as `10-0-0-2`. Sequence numbers would not work: hosts
-/// that start at the same time cannot agree on them.
+/// Returns the suffix for the names of new nodes, such as `10-0-0-2`. Sequence numbers would not
+/// work, because hosts that start at the same time cannot agree on them.
 pub(crate) fn name(options: &Config) -> Option<String> {
     if options.has(HOST_NAME) {
         return options.given(HOST_NAME);
@@ -156,12 +161,12 @@ pub(crate) fn name(options: &Config) -> Option<String> {
     Some(if own.port() == LB_SERVER_PORT { ip } else { format!("{ip}-{}", own.port()) })
 }
 
-/// The number of hosts, including this one.
+/// Returns the number of hosts, including this one.
 pub(crate) fn count(options: &Config) -> usize {
     join::count(&options.join(), own(options))
 }
 
-/// Refuses a new standby that has no cluster to follow.
+/// Rejects a new standby that has no cluster to follow.
 pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResult {
     match options.get(STANDBY) && !options.has(JOIN) && data_dir.servers()?.is_empty() {
         true => {
@@ -171,8 +176,8 @@ pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResu
     }
 }
 
-/// Refuses to create a cluster key unless this is the first host of `--join`. Any other host would
-/// lock itself out with a new key.
+/// Fails unless this host may create a cluster key, which only the first host of `--join` may. Any
+/// other host would lock itself out with a new key.
 pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResult {
     match options.join().first().filter(|first| Some(first.address()) != own(options)) {
         Some(first) => Err(Failure::usage(format!(
@@ -183,9 +188,9 @@ pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResul
     }
 }
 
-/// The value of `--join` for a server: the given hosts, this host at its current address, and the
-/// others that the server has recorded. `new_lbs` are the load balancers that have just started; a
-/// host without a disk has no record of them.
+/// Returns the value of `--join` for a server: the given hosts, this host at its current address,
+/// and the other hosts that the server has recorded. `new_lbs` are the load balancers that have
+/// just started, which a host without a disk has no record of.
 pub(crate) fn load_balancers(
     options: &Config,
     data_dir: &DataDir,
@@ -199,7 +204,7 @@ pub(crate) fn load_balancers(
     if let Some(Settings::Server(before)) = server.readable_settings().filter(|_| !is_alone) {
         let was_own =
             |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
-        // A server without a cluster drops its recorded hosts in favour of --join. Otherwise it
+        // A server without a cluster drops its recorded hosts in favor of --join. Otherwise it
         // would wait forever for a host that was once mistyped.
         let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
         let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
@@ -209,8 +214,8 @@ pub(crate) fn load_balancers(
     }
     let mut all = options.join();
     for lb in more {
-        // The server must find this host's load balancer even if its own lookup of the name
-        // differs.
+        // Also list this host's load balancer by address, so that the server finds it even if the
+        // host's name resolves differently for the server.
         let is_own = lb.host().is_empty() && own.contains(&lb.address());
         let is_listed = |it: &Remote| {
             it.to_string() == lb.to_string() || it.address() == lb.address() && !is_own
@@ -222,9 +227,10 @@ pub(crate) fn load_balancers(
     Ok(all)
 }
 
-/// Prunes outdated load balancer addresses from `known`. A named host introduces itself at each new
-/// address, and servers would dial all of them forever. So once there are many, only the
-/// `answering` ones stay. A host that is merely down introduces itself again when it starts.
+/// Removes stale load balancer addresses from `known`. A host that is given by name introduces
+/// itself at each new address, and servers would dial all of those forever. Once there are many,
+/// only the `answering` ones are kept. This is safe because a host that is merely down introduces
+/// itself again when it starts.
 fn forget_former(
     known: &mut Vec<Remote>,
     join: &[Remote],
@@ -238,36 +244,38 @@ fn forget_former(
     }
 }
 
-/// The hosts as a comma-separated option value. `None` if there are none.
+/// Formats the hosts as a comma-separated option value, or returns `None` if there are none.
 pub(crate) fn listed(hosts: &[Remote]) -> Option<String> {
     hosts.iter().map(Remote::to_string).reduce(|list, host| format!("{list},{host}"))
 }
 
-// The hosts of one `--join` form one cluster, or refuse to start.
+// Checks that the hosts of one `--join` list either form a single cluster or refuse to start.
 //
-// A host *brings* a cluster if it was restored, or has run alone. Three such hosts would each lead
-// their own, and all grant the same lock. So only the first host of the list may bring one. As the
-// lists may differ, each host with data also asks the others which cluster they have.
+// A host *brings* a cluster if it was restored or has run alone. Three such hosts would each lead
+// their own cluster, and could all grant the same lock. Only the first host of the list may
+// therefore bring a cluster. Because the hosts' lists may differ, each host with data also asks the
+// others which cluster they have.
 
 const ADVICE: &str = "Keep the data on one host, and name that first in --join everywhere. On the \
                       others, move the data directory away, and copy only that host's cluster.key into a \
                       new one: they fetch the data by themselves";
 
-/// The cluster to which the servers of this data directory belong.
+/// Returns the cluster to which the servers of this data directory belong, if any.
 pub(crate) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<ClusterId>> {
     let servers = data_dir.servers()?;
     let mut members = servers.iter().filter(|(_, settings)| !settings.removed);
     Ok(members.find_map(|(node, _)| Folder::look(&node.dir).ok()??.cluster))
 }
 
-/// Whether the directory has a cluster that has never known a load balancer of another host.
+/// Returns whether the directory has a cluster that has never known a load balancer of another
+/// host.
 pub(crate) fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
     Ok(cluster_of_folder(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
 }
 
-/// Refuses a host that brings a cluster, unless it is the first of `--join`.
+/// Rejects a host that brings its own cluster, unless it is the first host of `--join`.
 pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult {
-    // After a restart at a new address, the host's own name may still have the old one.
+    // After a restart at a new address, this host's own name may still resolve to the old one.
     let known = Vec::from_iter(data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs));
     let was_own = |first: &Remote| {
         !first.host().is_empty() && known.iter().any(|it| it.to_string() == first.to_string())
@@ -286,18 +294,19 @@ pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult
     }
 }
 
-/// Refuses to start if a host of `--join` has another cluster. This host's load balancer must
-/// already run, so that two hosts which start at the same moment see each other.
+/// Fails if a host of `--join` belongs to a different cluster. This host's load balancer must
+/// already be running, so that two hosts that start at the same moment see each other.
 pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResult {
     let Some(own) = cluster_of_folder(data_dir)? else { return Ok(()) };
-    // Compare keys only if this host brings a cluster: within one cluster, keys differ during a
-    // rotation.
+    // Compare keys only if this host brings a cluster, because keys can differ within one cluster
+    // during a rotation.
     let needs_key = brings_cluster(data_dir)?;
     let difference = |other: SocketAddr| {
         if needs_key && hosts::has_other_key(data_dir, other) {
             return Some(format!("{other} of --join has another cluster key than this host"));
         }
-        // After a recovery, the servers decide by themselves which cluster stays.
+        // A rival cluster is not an error: after a recovery, the servers decide among themselves
+        // which cluster survives.
         let is_foreign = |it: &ClusterId| *it != own && !own.is_rival_of(*it);
         let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_foreign)?;
         Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))

@@ -1,11 +1,11 @@
-//! Starts the nodes that a host lacks.
+//! Starts the nodes of a host that are missing or not running.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `location`, `join` | the host's address, and the other hosts |
 //! | `redis` | the options that depend on both Redis's directives and the data directory |
-//! | `redis_files` | Redis's files, at a start and at a stop |
-//! | `founder` | the first server of a cluster that begins with data |
+//! | `redis_files` | loading Redis's files at a start, and writing them at a stop |
+//! | `founder` | the first server of a cluster that starts with existing data |
 
 pub mod founder;
 pub(crate) mod join;
@@ -35,39 +35,42 @@ use crate::supervisor::{Background, Reporter, Startup, Supervisor};
 /// The default number of servers in a new cluster.
 const DEFAULT_SERVERS: usize = 3;
 
-/// A checkpoint up to this size loads so quickly that clients are not told that it is loading.
+/// The checkpoint size above which clients are told that the server is loading. Smaller checkpoints
+/// load too quickly for that to matter.
 const LONG_LOAD_BYTES: u64 = 32 << 20;
 
 /// A node that a launch has tried to start.
 pub struct Started {
     /// The node's name.
     pub name: String,
-    /// Load balancer or server.
+    /// Whether the node is a load balancer or a server.
     pub kind: NodeKind,
     /// Whether the node has never run before.
     pub is_new: bool,
-    /// The node's addresses for clients and for nodes, once it has bound them.
+    /// The node's addresses for clients and for other nodes, once it has bound them.
     pub addresses: Option<[SocketAddr; 2]>,
-    /// The node's process, or why the node was not admitted.
+    /// The node's process, or the reason why the node was not admitted.
     pub process: CommandResult<Background>,
 }
 
-/// One start of a host.
+/// The plan for one start of a host.
 pub struct Launch<'a> {
     config: &'a HostConfig,
     supervisor: &'a Supervisor<'a>,
-    /// Whether the nodes that this host lacks run on other hosts.
+    /// Whether this host is only part of its cluster, so that missing nodes are assumed to run on
+    /// other hosts.
     is_part: bool,
-    /// The servers that should run.
+    /// The names of the servers that should run.
     pub servers: Vec<String>,
 }
 
-/// Whether the data directory holds only part of its cluster, and no option asks for further nodes.
+/// Returns whether the data directory holds only part of its cluster, and no option asks for more
+/// nodes.
 pub fn is_part(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
     Ok(!options.has(SERVERS) && !options.has(IP) && operator::is_spread(data_dir)?)
 }
 
-/// The number of servers whose recorded settings are damaged.
+/// Returns the number of servers whose recorded settings are damaged.
 fn count_damaged_servers(data_dir: &DataDir) -> CommandResult<usize> {
     Ok(data_dir.unreadable()?.iter().filter(|it| it.name.starts_with("srv-")).count())
 }
@@ -94,7 +97,7 @@ impl<'a> Launch<'a> {
                 servers.push(node.name);
             }
         }
-        // Removed servers are replaced only on request.
+        // Servers that an operator removed are replaced only if --servers explicitly asks for that.
         let wanted = match options.given(SERVERS) {
             Some(wanted) if !options.get(FOREGROUND) && !options.has(JOIN) => wanted,
             None if is_part => 0,
@@ -102,7 +105,7 @@ impl<'a> Launch<'a> {
             // does not count as such a request.
             wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
         };
-        // A server with a damaged record counts too.
+        // A server with damaged settings still counts toward the requested number.
         let wanted = wanted.saturating_sub(count_damaged_servers(data_dir)?);
         if let Some(host) = location::name(options) {
             let further = (2..).map(|number| format!("srv-{host}_{number}"));
@@ -170,13 +173,15 @@ impl<'a> Launch<'a> {
         {
             location::may_make_key(&options, data_dir)?;
             ClusterKey::load_or_create(&data_dir.place_for_key()).map_err(Failure::usage_of)?;
-            // The key counts as new only in an empty directory: existing servers get it, too.
+            // The key counts as new only in an empty directory, because existing servers would get
+            // it too.
             options.set(NEW_KEY, data_dir.nodes()?.is_empty());
         }
         let mut nodes =
             Vec::from_iter(data_dir.load_balancers()?.into_iter().map(|(node, _)| node));
         let is_new = nodes.is_empty();
-        // The list of --join may have been corrected since a start that formed no cluster.
+        // Recompute the expected number of servers, because the --join list may have been corrected
+        // since a start that formed no cluster.
         if is_new || options.has(JOIN) {
             options.set(EXPECT, self.servers.len().max(1) * location::count(&options));
         }
@@ -185,8 +190,8 @@ impl<'a> Launch<'a> {
             if let Some(cluster) =
                 location::cluster_of_folder(data_dir)?.filter(|_| options.has(JOIN))
             {
-                // Otherwise a new load balancer would adopt the cluster of whichever host reports
-                // first.
+                // Record the servers' cluster. Otherwise the new load balancer would adopt the
+                // cluster of whichever host reports first.
                 founder::remember(data_dir, &name, cluster)?;
             }
             nodes.push(data_dir.node(&name));
@@ -210,7 +215,8 @@ impl<'a> Launch<'a> {
         Ok(started)
     }
 
-    /// Carries out what the examination of the files has decided. The load balancers are running.
+    /// Carries out the action chosen by `redis_files::examine`. The load balancers are already
+    /// running.
     fn perform(&self, action: Action) -> CommandResult {
         match (action, self.servers.first()) {
             (Action::Load(files), Some(name)) => self.load(*files, name),
@@ -235,7 +241,7 @@ impl<'a> Launch<'a> {
         let plan =
             server::plan(&self.config.options.for_node(NodeKind::Server, false), data_dir, &node)?;
         files.run(|state| {
-            // The server has never been in a cluster, so its directory holds only the log file of a
+            // The server has never been in a cluster, so its directory holds at most the log of a
             // failed start.
             let _ = std::fs::remove_dir_all(&node.dir);
             let sockets =
@@ -275,8 +281,8 @@ impl<'a> Launch<'a> {
         let mut serving = Vec::from_iter(starting.into_iter().map(|(process, name, plan)| {
             (name, !plan.registered, Startup::wait_serving(process, data_dir, &plan, reporter))
         }));
-        // The first failure decides the exit code. Servers that never served go first, as they may
-        // have caused the other failures.
+        // The first failure determines the exit status. Put servers that never served first,
+        // because they may have caused the other failures.
         serving.sort_by_key(|(_, _, startup)| startup.is_ok());
         let accepted =
             if host.has(JOIN) { Startup::wait_accepted_patiently } else { Startup::wait_accepted };

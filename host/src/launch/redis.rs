@@ -1,4 +1,4 @@
-//! The options that depend on both Redis's directives and the data directory.
+//! Derives the options that depend on both Redis's directives and the data directory.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -35,8 +35,8 @@ pub fn prepare(
     if let Some(directives) = &redis.directives {
         set_directives(options, directives, data_dir)?;
     }
-    // Several Redis instances on one machine differ only in --port and --dir, so the ports between
-    // nodes must not collide.
+    // Several Redis instances on one machine differ only in --port and --dir, so the ports for
+    // traffic between nodes must be chosen so that they do not collide.
     let lbs = data_dir.load_balancers()?;
     let knows_others =
         lbs.len() > 1 || data_dir.servers()?.len() > 1 || !hosts::other_lbs(data_dir).is_empty();
@@ -79,7 +79,8 @@ fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir
 fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
     let was_closed = data_dir.load_balancers()?.first().is_some_and(|(_, lb)| {
         let had_certificates = lb.options.given(TLS_CLIENT_CA).flatten().is_some();
-        // Later releases give a directives file to every node that replaces a Redis.
+        // Detect release 0.5 by its options: later releases give a directives file to every node
+        // that replaces a Redis.
         let is_old = lb.options.given(DIRECTIVES_FILE).is_none()
             && lb.options.given(PLAIN_PORT).is_none()
             && lb.options.given(UNIX_PLAIN).is_none();
@@ -113,7 +114,8 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
 
 fn set_directives(options: &mut Config, directives: &str, data_dir: &DataDir) -> CommandResult {
     let file = data_dir.dir().join(DIRECTIVES);
-    // Without a disk, `CONFIG GET` must not promise an AOF or snapshots.
+    // Without a disk, drop `appendonly` and `save`, so that `CONFIG GET` does not promise an AOF or
+    // snapshots.
     let is_true = |line: &&str| {
         !(options.get(MEMORY_ONLY)
             && (line.starts_with("appendonly ") || line.starts_with("save ")))
@@ -142,7 +144,7 @@ fn write(options: &Config, file: &Path, text: &str) -> anyhow::Result<PathBuf> {
     Ok(file.to_owned())
 }
 
-/// Creates an in-memory file that lasts as long as this process.
+/// Creates an in-memory file that lasts as long as this process, and returns its path.
 fn file_in_memory(text: &str) -> io::Result<PathBuf> {
     let mut file = File::from(memfd_create("options", MFdFlags::MFD_CLOEXEC)?);
     file.set_permissions(Permissions::from_mode(FILE_MODE))?;

@@ -1,5 +1,7 @@
-//! The reports of a background process to the command that started it: JSON lines on its standard
-//! output, until that command knows enough and ends.
+//! Startup reports from a background node to the command that started it.
+//!
+//! The node writes them as JSON lines to its standard output. The command reads them until it knows
+//! the outcome, and then exits.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -10,54 +12,54 @@ use server::config::Progress;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// One report.
+/// A startup report.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Announcement {
     /// A server has made progress.
     Server {
-        /// The step that it has reached.
+        /// The step that the server has reached.
         progress: Progress,
     },
-    /// A load balancer serves.
+    /// A load balancer has begun to serve.
     LoadBalancer(LbAddresses),
-    /// The process does not serve for this reason, and will restart by itself.
+    /// The node is not serving, and will restart by itself.
     Waits {
-        /// The reason, for people.
+        /// A human-readable reason.
         why: String,
     },
-    /// The process ends for this reason.
+    /// The node has failed and is exiting.
     Failed {
-        /// The reason, for people.
+        /// A human-readable reason.
         why: String,
-        /// The exit code.
+        /// The exit status of the process.
         code: u8,
     },
 }
 
-/// The addresses of a load balancer that serves.
+/// The addresses of a running load balancer.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LbAddresses {
-    /// Its address for clients.
+    /// The address where the load balancer serves clients.
     pub client: SocketAddr,
-    /// Its address for servers.
+    /// The address where the load balancer listens for servers.
     pub server: SocketAddr,
-    /// The address of its dashboard, if it has one.
+    /// The address of the dashboard, if there is one.
     pub http: Option<SocketAddr>,
 }
 
-/// Sends announcements from now on, because a command listens.
+/// Enables announcements, because the command that started this process is reading them.
 pub(super) fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// Whether a command has started this process.
+/// Returns whether a command started this process in the background and reads its announcements.
 pub(super) fn is_enabled() -> bool {
     IS_ENABLED.load(Ordering::Relaxed)
 }
 
 impl Announcement {
-    /// Sends this report, if a command listens.
+    /// Writes this report to standard output, if announcements are enabled.
     pub(super) fn send(&self) {
         if is_enabled() {
             self.send_to(std::io::stdout());
@@ -66,7 +68,7 @@ impl Announcement {
 
     pub(crate) fn send_to(&self, mut command: impl Write) {
         if let Ok(line) = serde_json::to_string(self) {
-            // The command ends as soon as it knows enough. Sending fails then, which is no error.
+            // Ignore write errors, because the command exits as soon as it knows the outcome.
             let _ = command.write_all((line + "\n").as_bytes());
         }
     }

@@ -1,17 +1,19 @@
-//! Restarts of a node that ended by itself.
+//! Automatic restarts of a node that has failed.
 //!
-//! The program replaces itself by a new start, with the same command line and process id, after a
-//! pause that grows. This works alike for nodes of `up`, for `store run`, and under systemd.
+//! The process re-executes itself with the same command line and pid, after an exponentially
+//! growing pause. This works the same way for the nodes of `up`, for `store run`, and under
+//! systemd.
 //!
-//! - **A problem that may pass** ([`Failure::heals`]) leads to a restart: a failed disk, a file
-//!   that could not be opened, a port that was taken.
-//! - **A panic** leads to a restart. The panic's hook replaces the program before any other thread
-//!   continues. The disk is then in the same state as after a `kill -9`.
-//! - **A problem that waiting cannot solve** ends the node: a wrong configuration, another
-//!   cluster's folder, a removed server. With `--idle-when-removed`, the process of a removed server
-//!   stays, and does nothing.
-//! - **A node that has never served** reports the problem to the command that started it, and ends.
-//! - **A node whose start a supervisor waits for** ends after a few restarts, so that
+//! - **A transient problem** ([`Failure::heals`]) leads to a restart. Examples are a failed disk, a
+//!   file that could not be opened, and a port that was in use.
+//! - **A panic** leads to a restart. The panic hook re-executes the program before any other thread
+//!   continues, so the disk is in the same state as after a `kill -9`.
+//! - **A permanent problem** makes the node exit. Examples are an invalid configuration, another
+//!   cluster's directory, and removal from the cluster. With `--idle-when-removed`, the process of
+//!   a removed server stays idle instead.
+//! - **A node that has never served** reports the problem to the command that started it, and
+//!   exits.
+//! - **A node whose start a supervisor is waiting for** exits after a few restarts, so that
 //!   `systemctl start` fails with the reason. From then on, the supervisor restarts it.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -32,16 +34,17 @@ use crate::process::{program, signals};
 /// The pause after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest pause. It limits the wear on a disk that is broken for good.
+/// The maximum pause. It limits the wear on a permanently broken disk.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// A node that has served for this long starts to count its failures from zero again.
+/// The time that a node must serve before its failure count is reset to zero.
 pub(crate) const CALM: Duration = Duration::from_secs(60);
 
-/// Most restarts while a supervisor waits for the start. Their pauses add up to three seconds.
+/// The maximum number of restarts while a supervisor is waiting for the start. Their pauses add up
+/// to three seconds.
 const MAX_RESTARTS_AT_START: u32 = 5;
 
-/// Notes that the node serves. From now on, it is restarted when it fails.
+/// Records that the node has begun to serve. From now on, it is restarted when it fails.
 pub fn serves(node: &Node) {
     if SERVES_SINCE.set(Instant::now()).is_ok() {
         last_exit::forget(node);
@@ -49,12 +52,13 @@ pub fn serves(node: &Node) {
     }
 }
 
-/// The number of failures in a row; `None` if the node has never served.
+/// Returns the number of consecutive failures, or `None` if the node has never served.
 fn failures(node: &Node) -> Option<u32> {
     if SERVES_SINCE.get().is_some_and(|since| since.elapsed() >= CALM) {
         return Some(0);
     }
-    // Settings, readable or not, are recorded only when a node serves.
+    // Settings are recorded only once a node serves, so even unreadable ones prove that it has
+    // served.
     let has_ever = reexec::has_served() || !matches!(node.settings(), Ok(None));
     has_ever.then(|| last_restart().map_or(0, |(failures, _)| failures))
 }
@@ -63,11 +67,11 @@ pub(crate) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
 }
 
-/// From now on, a panic of any thread is logged, and `restart` gets its message. If that returns, the
-/// process ends as it would have without this hook.
+/// Installs a panic hook that logs a panic in any thread and calls `restart` with its message. If
+/// `restart` returns, the panic proceeds as it would without the hook.
 fn restart_on_panic(name: String, restart: impl Fn(&str) + Send + Sync + 'static) {
     panic::set_hook(Box::new(move |panicked| {
-        // Through the log, because the usual hook would wait for a full pipe at standard error.
+        // Write to the log, because the default hook would block if standard error is a full pipe.
         let backtrace = Backtrace::capture();
         match backtrace.status() {
             BacktraceStatus::Captured => error!(name, "{panicked}\n{backtrace}"),
@@ -78,8 +82,9 @@ fn restart_on_panic(name: String, restart: impl Fn(&str) + Send + Sync + 'static
     }));
 }
 
-/// After a panic, the process of a host starts anew, and its watchdog then starts the nodes. If this is
-/// such a start, it first waits, the longer the more panics there were.
+/// Makes a host's process re-execute after a panic, after which its watchdog starts the nodes
+/// again. If this process is such a restart, it first sleeps for a time that grows with the number
+/// of panics.
 pub(crate) fn guard_host() {
     let panics = reexec::began_empty().unwrap_or(0);
     if let Some(earlier) = panics.checked_sub(1) {
@@ -92,8 +97,8 @@ pub(crate) fn guard_host() {
     });
 }
 
-/// In a node's own process, a panic is a failure of that node. Fails with the panic after which this
-/// program was restarted, if there was one.
+/// Makes a panic in a node's own process count as a failure of that node. If this process was
+/// re-executed after a panic, returns that panic as a failure.
 pub(crate) fn guard_node(node: &Node) -> CommandResult {
     let node = node.clone();
     restart_on_panic(node.name.clone(), move |why| {
@@ -108,11 +113,11 @@ pub(crate) fn guard_node(node: &Node) -> CommandResult {
     }
 }
 
-/// Waits, then restarts the program. Returns if the node was asked to stop meanwhile, or with the
-/// reason if the node must stay down.
+/// Handles a node's `failure` by pausing and then re-executing the program. Returns `Ok` if the
+/// node was asked to stop during the pause, or an error if it must stay down.
 pub fn after(node: &Node, failure: Failure) -> CommandResult {
-    // The lock is kept, so others see that the node runs. If another process has the folder, this
-    // one must not write the note there.
+    // Keep the lock during the pause, so that others see the node as running. If another process
+    // holds the lock, this one must not write a note in its directory.
     let lock = folder_lock::lock_for_life(&node.dir);
     let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::waits();
     let failures = failures(node).filter(|_| failure.heals).filter(may_wait);
@@ -134,11 +139,11 @@ pub fn after(node: &Node, failure: Failure) -> CommandResult {
     Err(Failure::refused(format!("{failure}. It cannot restart by itself: {why}")))
 }
 
-/// Keeps the process of a removed server until it is asked to stop. If it ended, its supervisor would
-/// start it again, and so bring the server back.
+/// Keeps the process of a removed server idle until it is asked to stop. If it exited, its
+/// supervisor would start it again, which would bring the server back.
 pub(crate) fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
     warn!(name = node.name, "idle until it is stopped: {removed}");
-    // A start that does not complete would be repeated, too.
+    // Report readiness to systemd, which would otherwise retry the start.
     systemd::started(&format!("idle until it is stopped: {}", removed.message));
     signals::is_stopped_within(Duration::MAX)?;
     Ok(())

@@ -17,12 +17,12 @@ use tools::backup::repository::Location;
 use crate::output::{CommandResult, complain};
 use crate::process::{open_files, reexec};
 
-/// The longest heartbeat interval; a longer one is shortened to this. Several heartbeats must fit
-/// into the time after which a server counts as silent.
+/// The maximum heartbeat interval, to which longer ones are capped. Several heartbeats must fit
+/// into the time after which a server counts as unreachable.
 pub(super) const MAX_HEARTBEAT: Duration = Duration::from_millis(300);
 
-/// A node's effective options, from those `given` now and those recorded `before`. Each warning is
-/// printed once.
+/// Returns a node's effective options, from those `given` now and those recorded `before`. Each
+/// warning is printed once.
 pub(super) fn resolve(
     given: &Config,
     before: Option<&Record>,
@@ -40,8 +40,8 @@ pub(super) fn resolve(
     Ok(options)
 }
 
-/// The configuration of the server `name`, which has its files in `dir` and knows no other nodes
-/// yet.
+/// Builds the configuration of the server `name`, whose files are in `dir`. The caller adds the
+/// other nodes.
 pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf) -> ServerConfig {
     let backup_to = options.given(BACKUP_TO).filter(|it| *it != Location::Folder(PathBuf::new()));
     let keep_log = options.get(KEEP_LOG);
@@ -71,7 +71,7 @@ pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf
     }
 }
 
-/// The configuration of the load balancer `name`, which has its files in `dir`.
+/// Builds the configuration of the load balancer `name`, whose files are in `dir`.
 pub(super) fn load_balancer(
     options: &Config,
     name: &str,
@@ -98,8 +98,8 @@ pub(super) fn http_access(options: &Config) -> HttpAccess {
     }
 }
 
-/// The options of a client port. Its connection limit is lowered so that `ports` such ports
-/// together fit within the process's limit on open files.
+/// Builds the options of a client port. The connection limit is lowered so that `ports` such ports
+/// together fit within the process's open file limit.
 fn client_port(options: &Config, ports: usize) -> PortOptions {
     let wanted = options.get(MAX_CONNECTIONS).saturating_mul(ports);
     PortOptions {

@@ -1,4 +1,5 @@
-//! The process of a server in a fixed cluster, which has a configuration file and no load balancer.
+//! Runs a server of a fixed cluster, whose members are listed in a configuration file and which has
+//! no load balancer.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,13 +24,13 @@ use crate::data_dir::{FixedSettings, Node, Settings};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::{signals, spawn_without_signals};
 
-/// Lines for people that wait to be printed. A start has fewer.
+/// The capacity of the queue of progress lines. A start produces fewer lines than this.
 const MAX_WAITING: usize = 16;
 
-/// The pause before a name that was not found is looked up again.
+/// The pause before an unresolved name is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs the server with the number `pid` in its `cluster`.
+/// Runs the server that has the number `pid` in the `cluster` file.
 pub fn serve_member(
     options: &Config,
     pid: u64,
@@ -60,7 +61,7 @@ pub fn serve_member(
         log_file: paths.log.clone(),
         keystore_file: paths.keystore.clone(),
         fixed: Some(fixed_cluster(&cluster, pid)),
-        // A fixed membership never loses a member.
+        // The membership is fixed, so dead servers are never removed.
         dead_after: Duration::ZERO,
         heartbeat: heartbeat.min(configs::MAX_HEARTBEAT),
         election_timeout,
@@ -72,7 +73,7 @@ pub fn serve_member(
     let progress = Arc::new(move |progress: Progress| match progress {
         Progress::Serving { client, peer, .. } => {
             auto_restart::serves(&node);
-            // Recorded only now, because the folder's lock is now held.
+            // Record the settings only now that the directory's lock is held.
             let settings = Settings::Fixed(FixedSettings {
                 client,
                 peer,
@@ -104,18 +105,18 @@ pub fn serve_member(
     Ok(signals::block_on(run)?)
 }
 
-/// Takes lines for people. A thread prints them, because a terminal or a pipe may take nothing for a
-/// while, and the server must not wait for it.
+/// Spawns a thread that prints the lines sent to the returned channel. The server must not print
+/// them itself, because a terminal or a pipe may block.
 fn spawn_printer() -> SyncSender<String> {
     let (lines, told) = sync_channel(MAX_WAITING);
-    // Without a thread, nobody takes the lines, and they are dropped.
+    // If the thread cannot be spawned, the lines are dropped.
     spawn_without_signals("progress", move || told.iter().for_each(|line: String| say!("{line}")));
     lines
 }
 
-/// Finds the addresses behind the names of the members, and waits until that is possible. The first
-/// start needs all of them. Later, the server's own are enough, as it remembers the others. Returns
-/// `None` if the server is stopped meanwhile.
+/// Resolves the names of the members, waiting until that is possible. The first start needs all of
+/// them. Later starts need only the server's own, because it remembers the other addresses. Returns
+/// `None` if the server is asked to stop while waiting.
 fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<ClusterFile>> {
     let is_member = |folder| matches!(folder, Ok(Some(Identity { cluster: Some(_), .. })));
     let needs_all = !is_member(Folder::look(&node.dir));
@@ -137,7 +138,8 @@ fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<
     }
 }
 
-/// Chooses the heartbeat and the election timeout. Options come first, then the configuration.
+/// Chooses the heartbeat interval and the election timeout. Options take precedence over the
+/// cluster file.
 fn timing(
     options: &Config,
     cluster: &ClusterFile,
@@ -150,12 +152,13 @@ fn timing(
     }
     let heartbeat =
         options.given(HEARTBEAT).or(cluster.heartbeat).unwrap_or(options.get(HEARTBEAT));
-    // The file has one number for each server: the shortest wait. The random part on top of it
-    // keeps elections from colliding.
+    // The file gives only the minimum timeout for each server. Randomize up to twice that, so that
+    // elections do not collide.
     let in_file = own.election_timeout.map(|shortest| (shortest, shortest * 2));
     let timeout @ (shortest, _) =
         options.given(ELECTION_TIMEOUT).or(in_file).unwrap_or(options.get(ELECTION_TIMEOUT));
-    // Release b67f1a9 started a fixed server with any heartbeat.
+    // Shorten the heartbeat rather than fail, because release b67f1a9 accepted any heartbeat for a
+    // fixed server.
     if heartbeat >= shortest {
         crate::output::complain!(
             "store: a heartbeat of {heartbeat:?} is not shorter than the election timeout, so it is \
@@ -174,11 +177,12 @@ pub struct Paths {
     pub log: PathBuf,
     /// The keystore-file.
     pub keystore: PathBuf,
-    /// The directory for its other files.
+    /// The directory for the server's other files.
     pub dir: PathBuf,
 }
 
-/// All members, the same on every server, because their ids are derived from the file.
+/// Derives the membership from the cluster file. The ids are hashes of the file's addresses, so
+/// every server computes the same ones.
 fn fixed_cluster(file: &ClusterFile, pid: u64) -> FixedCluster {
     let mut text = String::from("cluster");
     for (pid, address) in &file.servers {
@@ -204,7 +208,7 @@ fn fixed_cluster(file: &ClusterFile, pid: u64) -> FixedCluster {
     FixedCluster { cluster: ClusterId(cluster), id: ServerId(pid), members, named }
 }
 
-/// FNV-1a with 128 bits. It spreads well, needs no secret, and never changes.
+/// Computes the 128-bit FNV-1a hash, which is well distributed, unkeyed and stable across releases.
 fn fnv_128(bytes: &[u8]) -> u128 {
     const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;

@@ -1,4 +1,5 @@
-//! The sockets of `--also-listen` and `--plain-port`: each port for clients at each address.
+//! The additional client sockets of `--also-listen` and `--plain-port`: one for each combination of
+//! client port and address.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -13,10 +14,11 @@ use tracing::{info, warn};
 use super::sockets::{self, Port, Purpose};
 use crate::output::{CommandResult, Failure};
 
-/// Their addresses, for a load balancer whose `first` socket listens there.
+/// Returns the addresses of the additional sockets of a load balancer whose main client socket
+/// listens at `first`.
 ///
 /// # Errors
-/// The plain port is the one with TLS.
+/// Fails if the plaintext port is the same as the main port.
 pub(super) fn addresses(
     options: &Config,
     first: SocketAddr,
@@ -28,7 +30,8 @@ pub(super) fn addresses(
     let mut ips = vec![Wanted { place: first.ip(), is_optional: false }];
     for ip in options.get(ALSO_LISTEN).into_iter().filter(|it| !is_covered(it.place)) {
         if ips.iter().all(|known| known.place != ip.place) {
-            // Files name ::1 also on hosts without IPv6.
+            // Treat an address that this host lacks as optional, because configuration files name
+            // ::1 even on hosts without IPv6.
             let is_absent = UdpSocket::bind((ip.place, 0)).is_err();
             ips.push(Wanted { is_optional: ip.is_optional || is_absent, ..ip });
         }
@@ -45,11 +48,12 @@ pub(super) fn addresses(
     Ok(all.skip(1).collect())
 }
 
-/// Listens at those addresses.
+/// Binds the additional sockets. Optional addresses that cannot be bound are logged and skipped.
 pub(super) fn bind(options: &Config, first: SocketAddr) -> CommandResult<Vec<TcpListener>> {
     let mut bound = Vec::new();
     for Wanted { place, is_optional } in addresses(options, first)? {
-        // `--listen ::` takes IPv4, too. As a further address, `::` leaves that to the others.
+        // `--listen ::` also accepts IPv4. As an additional address, `::` is IPv6-only and leaves
+        // IPv4 to the other sockets.
         let listen = |address| listen_at(address, place.ip() != first.ip());
         if !is_optional {
             let place = (place.ip(), Port::Exactly(place.port()));
@@ -68,7 +72,7 @@ pub(super) fn bind(options: &Config, first: SocketAddr) -> CommandResult<Vec<Tcp
 }
 
 fn listen_at(address: SocketAddr, is_only_v6: bool) -> io::Result<TcpListener> {
-    /// Until the port raises it.
+    /// The initial backlog, which the client port raises later.
     const BACKLOG: i32 = 128;
     if let Some(inherited) = handover::take_tcp(address) {
         return Ok(inherited.into());

@@ -1,5 +1,8 @@
-//! The life of a hosted node. A thread starts it, and waits for its end. It restarts by the rules of
-//! [`auto_restart`](super::auto_restart), but within its process, so that the other node goes on.
+//! The life cycle of a *hosted* node, which shares the process of `store redis-server`.
+//!
+//! A dedicated thread starts the node and waits for it to end. The node restarts by the rules of
+//! [`auto_restart`](super::auto_restart), but without a re-exec, so that the other node keeps
+//! running.
 
 use std::sync::Arc;
 
@@ -16,7 +19,8 @@ use crate::data_dir::{DataDir, Node, last_exit};
 use crate::output::CommandResult;
 use crate::process::{handover, reexec};
 
-/// Runs a node until it is stopped, or must stay down. The caller holds the lock of its folder.
+/// Runs a node until it is stopped or must stay down. The caller must hold the lock on the node's
+/// directory.
 pub fn run(
     kind: NodeKind,
     options: &Config,

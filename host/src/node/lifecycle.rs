@@ -1,4 +1,5 @@
-//! The common part of all node processes: their log, signals and lock, and a report of the end.
+//! The setup and teardown shared by all node processes: logging, signals, the directory lock, and
+//! reporting the exit.
 
 use anyhow::Context;
 use base::os::files::make_dirs;
@@ -15,7 +16,7 @@ use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer;
 use crate::process::{handover, lifeline, logging, open_files, signals};
 
-/// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
+/// Runs a node in this process until it is asked to stop or must stay down. A failure is logged,
 /// reported to the parent, and returned.
 pub fn run(
     node: &Node,
@@ -28,7 +29,7 @@ pub fn run(
         announce::enable();
     }
     let attach = || if announce { lifeline::attach(&node.dir, name) } else { Ok(()) };
-    // Only a background process has its standard error in a file of its own.
+    // Only a background process has its own log file as standard error.
     let result = logging::start(name, format, announce.then(|| node.log_path()))
         .map_err(Failure::usage)
         .and_then(|()| signals::listen().map(drop).map_err(Failure::from))
@@ -49,7 +50,7 @@ pub fn run(
     result
 }
 
-/// Logs why a node stays down, and tells the command that has started it.
+/// Logs why a node has ended, and reports a failure to the command that started it.
 pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placement) {
     let name = &node.name;
     match result {
@@ -67,12 +68,13 @@ pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placem
     }
 }
 
-/// Creates the folder of this process's node, and locks it. Fails if another process uses it.
+/// Creates the node's directory and locks it for the life of this process. Fails if another process
+/// is using it.
 pub fn claim(node: &Node) -> CommandResult {
     make_dirs(&node.dir)
         .with_context(|| format!("cannot make the directory {}", node.dir.display()))
         .map_err(Failure::usage_of)?;
-    // The lock may have been kept over a restart.
+    // This process may still hold the lock from before a re-exec.
     let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
     if !is_ours {
         expect_stopped(node)?;
@@ -85,11 +87,11 @@ pub fn claim(node: &Node) -> CommandResult {
     Ok(())
 }
 
-/// Fails if a process runs on the folder.
+/// Fails if the node is already running.
 pub fn expect_stopped(node: &Node) -> CommandResult {
     let Some(pid) = node.running() else { return Ok(()) };
-    // `store stop` looks for a folder with the node's name. The folder of a server in a fixed
-    // cluster has another one.
+    // `store stop` looks for a directory with the node's name, but the directory of a fixed
+    // cluster's server is named differently.
     let stop = match node.dir.ends_with(&node.name) {
         true => format!("store stop {}", node.name),
         false => format!("kill {pid}"),

@@ -1,4 +1,4 @@
-//! The process of a load balancer.
+//! Runs a load balancer.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::process::{reexec, spawn_without_signals};
 /// The pause before a failed introduction is retried.
 const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
 
-/// The settings for the start of a load balancer.
+/// The settings with which a load balancer will start.
 #[derive(Debug)]
 pub struct Plan {
     /// The addresses at which the load balancer will listen.
@@ -62,8 +62,8 @@ pub fn run(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult {
     lifecycle::run(node, given.get(LOG_FORMAT), given.get(ANNOUNCE), || {
         let lock = match given.get(ANNOUNCE) {
             true => CommandLock::inherit(data_dir),
-            // Do not wait for the lock: after a reboot, servers may hold it for a long time while
-            // they read their files.
+            // Do not wait for the lock, because after a reboot, servers may hold it for a long time
+            // while they read their files.
             false => CommandLock::try_take(data_dir)?,
         };
         if let Some(lock) = &lock {
@@ -102,7 +102,7 @@ pub(super) fn serve(
     let is_hosted = matches!(placement, Placement::Hosted(_));
     // Where the store replaces Redis, init scripts and test fixtures rely on `SHUTDOWN`.
     config.clients.allow_shutdown |= is_hosted && !options.has(ENABLE_SHUTDOWN);
-    // In the other cases, the command that started this node arranges its introduction.
+    // In all other cases, the command that started this node introduces it to the servers.
     let introduces_itself = !(is_hosted || options.get(ANNOUNCE)) || options.has(JOIN);
     let (join, own) = (options.join(), place.peer.0);
     let (data_dir, node) = (data_dir.clone(), node.clone());
@@ -140,9 +140,9 @@ fn bind_others(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets>
     Ok(sockets.with_http(http))
 }
 
-/// The load balancers that can introduce this one, `node`, to the servers of a running cluster, by
-/// their addresses for servers. They are those in `join`, or if that is empty, the others that run
-/// in the data directory. `own` is this load balancer's address.
+/// Returns the load balancers that can introduce `node` to the servers of a running cluster, by
+/// their addresses for servers. They are those in `join` or, if that is empty, the others running
+/// in the data directory. `own` is the IP address of `node`.
 pub fn others(
     join: &[Remote],
     node: &Node,

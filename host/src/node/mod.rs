@@ -1,15 +1,15 @@
-//! The process of a node, in the foreground or in the background.
+//! Runs a single node, in the foreground or in the background.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
-//! | `lifecycle` | what every node does at its start and at its end |
-//! | `placement`, `hosted` | what differs if it shares the process of `store redis-server` |
-//! | `configs` | from its options to the configurations of its crates |
-//! | `sockets`, `further_sockets` | its addresses and ports |
-//! | `preflight` | what its next start would refuse |
-//! | `auto_restart` | its restart after a failure |
-//! | `announce` | its reports to the command that started it |
+//! | `server`, `load_balancer`, `fixed_server` | running each kind of node |
+//! | `lifecycle` | what every node does when it starts and exits |
+//! | `placement`, `hosted` | the differences for a node that shares the process of `store redis-server` |
+//! | `configs` | converting options to the configurations of the server and load balancer crates |
+//! | `sockets`, `further_sockets` | choosing and binding addresses and ports |
+//! | `preflight` | checking before a restart that the next start will succeed |
+//! | `auto_restart` | restarting after a failure |
+//! | `announce` | reporting to the command that started the node |
 
 pub mod announce;
 pub mod auto_restart;

@@ -25,7 +25,8 @@ use crate::data_dir::{DataDir, Node, Settings, last_exit};
 use crate::output::CommandResult;
 use crate::process::{reexec, signals};
 
-/// How long to wait for an ended hosted node to release its socket, and how often to check.
+/// How long to wait for a hosted node to release its socket after it has ended, and how often to
+/// check.
 const RELEASED_WITHIN: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
@@ -38,7 +39,7 @@ pub enum Placement {
     Hosted(Arc<Hosting>),
 }
 
-/// What a hosted node gets from its process.
+/// The resources that the host's process provides to a hosted node.
 pub struct Hosting {
     /// The runtime that both nodes share.
     pub(crate) runtime: Handle,
@@ -52,7 +53,7 @@ pub struct Hosting {
     pub(crate) serves_since: Mutex<Option<Instant>>,
 }
 
-/// What a host without a disk has in place of its data directory.
+/// The state that a host without a disk keeps in memory instead of in a data directory.
 pub struct Memory {
     /// The cluster key, which only this process knows.
     pub(crate) key: ClusterKey,
@@ -64,7 +65,7 @@ impl Memory {
         Memory { key: ClusterKey::generate(), first_state: Mutex::default() }
     }
 
-    /// Sets the data with which the server begins.
+    /// Sets the server's initial data.
     pub(crate) fn begin_with(&self, state: ReplayedState) {
         *locked(&self.first_state) = Some(state);
     }
@@ -96,7 +97,7 @@ impl Placement {
         Ok((place.bind(listen, advice, &Reserved::others(data_dir, node)?)?, key_file))
     }
 
-    /// Records how the node runs, for its next start.
+    /// Records the node's settings for its next start, unless the host has no disk.
     pub(super) fn record(&self, node: &Node, settings: &Settings) {
         if self.memory().is_none()
             && let Err(error) = node.record(settings)
@@ -105,7 +106,7 @@ impl Placement {
         }
     }
 
-    /// The in-process connection to the other node, if this node is hosted.
+    /// Returns the in-process connection to the other node, if this node is hosted.
     pub(super) fn direct(&self) -> Option<Arc<Direct>> {
         let Placement::Hosted(hosting) = self else { return None };
         Some(Arc::clone(&hosting.direct))
@@ -119,7 +120,7 @@ impl Placement {
         }
     }
 
-    /// Notes that the node serves. From now on, it is restarted when it fails.
+    /// Records that the node has begun to serve. From now on, it is restarted when it fails.
     pub(super) fn serves(&self, node: &Node) {
         let Placement::Hosted(hosting) = self else { return auto_restart::serves(node) };
         if locked(&hosting.serves_since).replace(Instant::now()).is_none() {

@@ -1,5 +1,5 @@
-//! Finds what the next start of a node would refuse, while its process still runs. Only a server's data
-//! are not read.
+//! Checks whether the next start of a node would fail, while its current process is still running.
+//! Everything is checked except a server's data files.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -18,14 +18,14 @@ use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::append_to;
 use crate::process::{logging, open_files, state};
 
-/// What a start needs.
+/// The addresses and options that a node's next start will use.
 pub struct Needs {
     place: ListenAddresses,
     options: Config,
     port: PortOptions,
 }
 
-/// The places at which the nodes that were checked so far will listen, each with its node.
+/// The ports and Unix sockets that the nodes checked so far will use, each with its node's name.
 #[derive(Default)]
 pub struct Claimed {
     ports: Vec<(SocketAddr, Purpose<'static>, String)>,
@@ -33,7 +33,7 @@ pub struct Claimed {
 }
 
 impl Needs {
-    /// What a node needs that gets these `changed` options.
+    /// Computes what `node` will need when it starts with the `changed` options.
     pub fn of(
         kind: NodeKind,
         changed: &Config,
@@ -50,14 +50,14 @@ impl Needs {
         Ok(Needs { place, port: options.client_port(), options })
     }
 
-    /// Checks the files that decide who may use the client port.
+    /// Checks the user file, the TLS files and the Unix socket settings of the client port.
     pub fn check_access(&self) -> CommandResult {
         self.port.access.warnings().map_err(Failure::usage_of)?;
         let socket = self.port.unix_socket.as_ref();
         socket.map(UnixSocketFile::check).transpose().map(drop).map_err(Failure::usage_of)
     }
 
-    /// Checks all the rest. `before` is how the node has run so far.
+    /// Runs all checks other than `check_access`. `before` holds the node's current settings.
     pub fn check_restart(
         &self,
         data_dir: &DataDir,
@@ -81,7 +81,8 @@ impl Needs {
         self.check_unix_socket(node, claimed)
     }
 
-    /// Checks that the node does not leave an address of this machine at which the others look for it.
+    /// Checks that a new `--listen` does not move the node away from a local address at which other
+    /// nodes expect it.
     fn check_reached(&self, before: &Settings) -> CommandResult {
         let earlier = before.options().and_then(|it| it.given(LISTEN));
         let new =
@@ -115,7 +116,7 @@ impl Needs {
         for (place, purpose) in wanted {
             let Some(place) = place else { continue };
             let address = sockets::probe(place, purpose, &reserved, node.running())?;
-            // A further socket takes only its own family.
+            // An additional socket binds only its own address family.
             let collides = |other: SocketAddr| {
                 overlap(other, address)
                     && (purpose != Purpose::FURTHER || other.is_ipv4() == address.is_ipv4())
@@ -151,7 +152,7 @@ impl Needs {
     }
 }
 
-/// Checks that the key can be read, and that the running node at `peer` has no other.
+/// Checks that the cluster key is readable, and that the running node at `peer` uses the same key.
 fn check_key(data_dir: &DataDir, node: &Node, peer: SocketAddr) -> CommandResult {
     let file = data_dir.key_file();
     let key = ClusterKey::load(&file).map_err(Failure::usage_of)?;

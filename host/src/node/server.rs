@@ -1,4 +1,4 @@
-//! The process of a server that registers with load balancers.
+//! Runs a server that registers with load balancers.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -22,7 +22,7 @@ use crate::operator;
 use crate::output::{CommandResult, Failure, REMOVED};
 use crate::process::reexec;
 
-/// The settings for the start of a server.
+/// The settings with which a server will start.
 #[derive(Debug)]
 pub struct Plan {
     /// The addresses at which the server will listen.
@@ -35,8 +35,8 @@ pub struct Plan {
     pub registered: bool,
 }
 
-/// Chooses the settings. Given values come first, then the recorded ones of the node, then the
-/// defaults.
+/// Chooses the settings of a server. Given values take precedence over recorded ones, and those
+/// over the defaults.
 pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
     let settings = match node.readable_settings() {
         None => None,
@@ -64,8 +64,8 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
     Ok(Plan { place, lbs, options, registered: recorded.is_some() })
 }
 
-/// The settings of a new server for a single host whose server has lost its settings. The ports are
-/// the default ones, and a start moves to others if they are taken.
+/// Returns default settings for a single host whose server has lost its own. The server starts on
+/// the default ports, or moves to others if they are taken.
 pub(crate) fn lone_settings(data_dir: &DataDir, name: &str) -> ServerSettings {
     let ports = [sockets::LONE_SERVER_PORT, Port::of_server(name)[1]];
     let place = ListenAddresses::choose(&Config::default(), None, data_dir, ports);
@@ -88,9 +88,10 @@ pub fn load_balancers(
     if let Some(join) = options.given(JOIN) {
         let mut named: Vec<_> =
             join.iter().map(|lb| found(lb, recorded)).collect::<CommandResult<_>>()?;
-        // A server that restarts by itself also keeps the load balancers introduced to it.
+        // A server that restarts by itself also keeps the load balancers that were introduced to
+        // it.
         for lb in recorded.iter().filter(|_| reexec::has_served()) {
-            // A name may have another address by now.
+            // Compare names too, because a name may now resolve to a different address.
             let is_it = |known: &Remote| {
                 known.address() == lb.address() || known.to_string() == lb.to_string()
             };
@@ -169,7 +170,8 @@ pub(super) fn serve(
     let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, moved)?;
     let listen = listen.unwrap_or(plan.place.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.get(HTTP), listen)?);
-    // A host whose `--join` lists only itself has no other server to fetch lost data from, either.
+    // A host whose `--join` lists only itself is also alone, since it has no other server to fetch
+    // lost data from.
     let may_be_alone = given.is_alone
         || placement.direct().is_some()
             && placement.memory().is_none()
@@ -184,7 +186,8 @@ pub(super) fn serve(
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };
     if let Some(direct) = &config.direct {
-        // A firewall that was set up for Redis does not cover the server's own client port.
+        // Require the cluster key from other machines at the server's own client port, because a
+        // firewall that was set up for Redis does not cover that port.
         let is_single =
             plan.lbs.iter().all(|lb| [LOOPBACK, plan.place.peer.0].contains(&lb.address().ip()));
         let is_internal = is_single && !listen.is_loopback() && !plan.options.has(CPORT);
@@ -239,8 +242,8 @@ struct Recorder {
     placement: Placement,
     plan: Plan,
     serving: Option<(SocketAddr, SocketAddr)>,
-    /// The newest format that the cluster is known to have reached. A rollback to any release that
-    /// speaks this format must be able to read the settings.
+    /// The newest format that the cluster is known to have reached. After a rollback, any release
+    /// that supports this format must be able to read the settings.
     format: u32,
     /// The settings in the directory, if this start has written them.
     recorded: Option<ServerSettings>,
@@ -260,7 +263,7 @@ impl Recorder {
                 self.lock = None;
             }
             Progress::Registered { lb, .. } => {
-                // Another load balancer may have introduced this one.
+                // This load balancer may be unknown so far, if another load balancer introduced it.
                 let is_known = self.plan.lbs.iter().any(|known| known.address() == *lb);
                 if !is_known && !lb.ip().is_unspecified() {
                     self.plan.lbs.push((*lb).into());
@@ -337,7 +340,7 @@ mod tests {
         Progress::Serving { client, peer, replayed: 0, format: OLDEST }
     }
 
-    /// The recorded client port, and whether a load balancer has accepted the server.
+    /// Returns the recorded client port, and whether a load balancer has accepted the server.
     fn recorded(node: &Node) -> Option<(u16, bool)> {
         match node.settings().unwrap() {
             Some(Settings::Server(server)) => Some((server.client.port(), server.registered)),
@@ -366,7 +369,7 @@ mod tests {
         assert_eq!(recorded(&node), Some((1, false)));
         first.note(&registered);
         assert_eq!(recorded(&node), Some((1, true)));
-        // A restart alone does not change the record.
+        // A restart does not change the record until the server is accepted again.
         let mut second = recorder(&node, true);
         second.note(&serving(2));
         let why = "another key".to_owned();

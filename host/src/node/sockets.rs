@@ -1,4 +1,5 @@
-//! Binds ports: exactly the requested one, or the next free one.
+//! Chooses a node's addresses and binds its sockets, either at exactly the requested port or at the
+//! next free one.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -21,7 +22,7 @@ use crate::operator::{access, query};
 use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, state};
 
-/// The default address for everything that listens.
+/// The default IP address for all listeners.
 pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The default ports of a load balancer, for clients and for servers.
@@ -31,29 +32,29 @@ pub const LB_PORTS: [Port; 2] =
 /// The default port of a load balancer for the dashboard and metrics.
 const LB_HTTP_PORT: u16 = 5080;
 
-/// The default port for clients of the server within a single `store redis-server`. People run further
-/// instances at 7001 and the ports after it.
+/// The default client port of the server inside a single `store redis-server`. It avoids 7001 and
+/// the following ports, where people run additional Redis instances.
 pub(super) const LONE_SERVER_PORT: Port = Port::From(27001);
 
-/// How many ports are tried before giving up.
+/// The number of following ports to try when searching for a free one.
 const SEARCH: u16 = 200;
 
-/// The choice of a port.
+/// A requested port, and what to do if it is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
-    /// This port or none; 0 for any port.
+    /// Use this port or fail. 0 means any free port.
     Exactly(u16),
-    /// The port that the node had before, or none.
+    /// Use the port that the node had before or fail, even if a stopped node has reserved it.
     Own(u16),
-    /// This port, or the next free one.
+    /// Use this port, or else the next free one.
     From(u16),
 }
 
 impl Port {
-    /// The same port, or the next free one unless it was `asked` for.
+    /// Allows falling back to the next free port, unless the user `asked` for a specific one.
     pub(super) fn giving_way(self, asked: Option<u16>) -> Port {
         match self {
-            // A node that restarts by itself is known at its ports.
+            // A node that restarts by itself must keep its ports, because others already know them.
             Port::Exactly(port) | Port::Own(port) if asked.is_none() && !reexec::has_served() => {
                 Port::From(port)
             }
@@ -61,8 +62,8 @@ impl Port {
         }
     }
 
-    /// The default ports of the server `name`, for clients and for servers. For srv-N they are 7000
-    /// + N and 6000 + N.
+    /// Returns the default client and peer ports of the server `name`. For srv-N, the search begins
+    /// at `7000 + N` and `6000 + N`.
     pub fn of_server(name: &str) -> [Port; 2] {
         let number = match split_number(name) {
             ("srv-", number @ 1..=999) => number as u16,
@@ -75,16 +76,16 @@ impl Port {
 /// The addresses at which a node listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListenAddresses {
-    /// For clients.
+    /// The IP address and port for clients.
     pub client: (IpAddr, Port),
-    /// For other nodes.
+    /// The IP address and port for other nodes.
     pub peer: (IpAddr, Port),
 }
 
 impl ListenAddresses {
-    /// Chooses the addresses, each for clients and for servers. Requested ones come first, then the
-    /// recorded ones of the node, then the default: the IP address of the other nodes in the data
-    /// folder.
+    /// Chooses the addresses for clients and for other nodes. Requested values take precedence over
+    /// the node's recorded ones. The defaults are the IP addresses of the other nodes in the data
+    /// directory, and the `default` ports.
     pub fn choose(
         asked: &Config,
         recorded: Option<[SocketAddr; 2]>,
@@ -106,14 +107,14 @@ impl ListenAddresses {
         }
     }
 
-    /// Exactly these addresses.
+    /// Requests exactly the given addresses.
     pub fn at(client: SocketAddr, peer: SocketAddr) -> Self {
         let exactly = |address: SocketAddr| (address.ip(), Port::Exactly(address.port()));
         ListenAddresses { client: exactly(client), peer: exactly(peer) }
     }
 
-    /// Binds the sockets, at the IP address `listen` if there is one. `advice` explains how to
-    /// choose another port with the given option.
+    /// Binds the sockets, on the IP address `listen` if it is given. `advice` returns the hint for
+    /// choosing another port with the named option.
     pub fn bind(
         &self,
         listen: Option<IpAddr>,
@@ -134,7 +135,8 @@ impl ListenAddresses {
         Ok(sockets.reached_at(self.client.0, self.peer.0))
     }
 
-    /// Binds the sockets of a node that takes no peer. The one for other nodes gets any port of the loopback.
+    /// Binds the sockets of a node that has no peers on other hosts. Its socket for other nodes
+    /// gets any free loopback port.
     pub(super) fn bind_alone(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
         let (ip, port) = self.client;
         let own = ListenAddresses {
@@ -145,14 +147,15 @@ impl ListenAddresses {
     }
 }
 
-/// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
+/// Binds a node's HTTP port, unless it is off. `client` is the node's IP address for clients.
 pub(crate) fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
     place_of(place, client)
         .map(|at| bind(at, Purpose::HTTP, |_| None, listen_at_any_family))
         .transpose()
 }
 
-/// The same for Sentinel's protocol.
+/// Binds a load balancer's Sentinel port, unless it is off. `client` is the node's IP address for
+/// clients.
 pub(crate) fn bind_sentinel(
     place: HttpAddress,
     client: IpAddr,
@@ -168,7 +171,8 @@ pub(super) fn place_of(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Po
     }
 }
 
-/// The address that a node will get at `place`, once its process `pid` has ended.
+/// Returns the address that a node will be able to bind at `place` once its current process `pid`
+/// has exited.
 pub(super) fn probe(
     place: (IpAddr, Port),
     purpose: Purpose<'_>,
@@ -192,12 +196,12 @@ pub(super) fn probe(
     })
 }
 
-/// The socket that this process has inherited for the address, or else a new one.
+/// Returns the inherited listener for `address`, or else binds a new one.
 fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
     handover::take_tcp(address).map_or_else(|| TcpListener::bind(address), |it| Ok(it.into()))
 }
 
-/// `[::]` means all addresses, also on a system without IPv6.
+/// Like `listen_at`, but falls back from `[::]` to `0.0.0.0` on a system without IPv6.
 fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
     listen_at(address).or_else(|error| {
         let lacks_family = error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32);
@@ -208,11 +212,11 @@ fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
     })
 }
 
-/// Binds the default port of a load balancer for HTTP, or the next free one. If there is none, it
-/// does without.
+/// Binds a load balancer's default HTTP port, or the next free one. Logs a warning and returns
+/// `None` if that fails.
 ///
-/// Clients that may ask the client port for `stats` may also see the dashboard. If that port
-/// requires a password or a certificate, the dashboard is only on this machine.
+/// Anyone who may request `stats` on the client port may also see the dashboard. If the client port
+/// requires a password or a certificate, the dashboard is therefore bound to loopback only.
 pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
     let ip = if clients.access.are_open() { client } else { LOOPBACK };
     let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
@@ -220,20 +224,20 @@ pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option
     bound.inspect_err(|failure| warn!("no dashboard and no metrics: {failure}")).ok()
 }
 
-/// The IP addresses of the data folder's first node, for clients and for servers. Another node can
-/// be reached at the same ones.
+/// Returns the client and peer IP addresses of the data directory's first node, which also work for
+/// a new node.
 fn beside(data_dir: &DataDir) -> [IpAddr; 2] {
     let nodes = data_dir.nodes().unwrap_or_default();
     let first = nodes.iter().find_map(Node::readable_settings);
     first.map_or([LOOPBACK; 2], |first| [first.client().ip(), first.peer().ip()])
 }
 
-/// The advice to choose another port with an option of the same command.
+/// Returns the advice to choose another port with `option` of the same command.
 pub fn choose_another(option: &str) -> String {
     format!("choose another with {option}")
 }
 
-/// A requested address, for people.
+/// Formats a requested address for the user.
 pub fn shown((ip, port): (IpAddr, Port)) -> String {
     match port {
         Port::Exactly(port) | Port::Own(port) => SocketAddr::new(ip, port).to_string(),
@@ -241,7 +245,7 @@ pub fn shown((ip, port): (IpAddr, Port)) -> String {
     }
 }
 
-/// A stopped node that will return to its addresses. No other node takes them.
+/// The addresses of a stopped node, which no other node may take because it will need them again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reserved {
     node: Node,
@@ -250,13 +254,13 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    /// The stopped nodes of the data folder, without `own`.
+    /// Returns the reservations of all stopped nodes in the data directory except `own`.
     pub fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
         let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own);
         let reserved = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
             let settings = node.readable_settings()?;
-            // A server that was never registered is unknown to all others, so its addresses are
-            // free.
+            // No other node knows a server that never registered, so its addresses are not
+            // reserved.
             let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
             let (client, peer) = (settings.client(), settings.peer());
             is_known.then_some(Reserved { node, client, peer })
@@ -265,14 +269,14 @@ impl Reserved {
     }
 }
 
-/// The purpose of a socket, for errors.
+/// Describes a socket in error messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Purpose<'a> {
     /// `TCP` or `UDP`.
     pub(super) protocol: &'static str,
-    /// The kind of processes that connect to it.
+    /// Who connects to the socket.
     audience: &'static str,
-    /// How to choose another address.
+    /// Advice on how to choose another address.
     pub(super) advice: &'a str,
 }
 
@@ -349,7 +353,7 @@ pub(super) fn bind<'a, S>(
     Err(Failure { heals: reexec::has_served(), ..Failure::usage(taken) })
 }
 
-/// Names the process that listens there, if it tells.
+/// Describes the process that listens at `address`, if it is a node that identifies itself.
 fn holder(address: SocketAddr, purpose: Purpose<'_>) -> String {
     let asked = (purpose.protocol == "TCP").then(|| {
         query::wait_for(status::ask(address, Duration::from_millis(300), &access::access()))
@@ -365,7 +369,7 @@ mod tests {
     use super::*;
     use crate::data_dir::ServerSettings;
 
-    /// Binds the port for servers alone.
+    /// Binds a node's sockets with the given peer port, and returns the peer address.
     fn peer(port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
         peer_at(LOOPBACK, port, reserved)
     }
@@ -388,7 +392,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_machine_is_no_matter_of_ports() {
-        // TEST-NET-1 is nobody's.
+        // No machine has an address in TEST-NET-1.
         let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
         let failure =
             ListenAddresses::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
@@ -398,7 +402,7 @@ mod tests {
 
     #[test]
     fn the_port_of_one_that_is_away_is_kept_for_it() {
-        // No other test has this address, and the system assigns no such port.
+        // No other test uses this IP address, and the port is outside the ephemeral range.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let taken = SocketAddr::from(([127, 202, high, low], 30_000));
         let peer = |port, reserved| peer_at(taken.ip(), port, reserved);
@@ -410,7 +414,8 @@ mod tests {
             "{failure}"
         );
         assert!(peer(Port::From(taken.port()), &reserved).unwrap().port() > taken.port());
-        // Copies of a folder name the same addresses: each has what it says itself.
+        // Copies of a node's directory record the same addresses, so a node's own port overrides a
+        // reservation.
         assert!(peer(Port::Own(taken.port()), &reserved).is_ok());
     }
 
@@ -426,7 +431,7 @@ mod tests {
         assert_eq!(place.peer, (recorded[1].ip(), Port::Own(3)));
         let fresh = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-12"));
         assert_eq!(fresh.peer, (LOOPBACK, Port::From(6012)));
-        // Beside another node.
+        // A new node uses the IP address of an existing one.
         let [client, peer] = recorded;
         let first = Settings::Server(ServerSettings::new(client, peer, Vec::new()));
         let node = data_dir.node("srv-1");

@@ -1,9 +1,9 @@
-//! Access of the commands to ports for clients.
+//! How operator commands authenticate at client ports.
 //!
-//! Where a port does not let everybody in, they prove that they have the cluster key of the data
-//! folder. They never send the key, or a password that is made from it. The variables in `client --help`
-//! and the login of a URL count only where that key is missing or refused: they may be outdated, or give
-//! too few rights.
+//! If a port restricts access, a command proves that it has the data directory's cluster key. It
+//! never sends the key, or a password derived from it. The environment variables listed in `client
+//! --help` and the login in a URL are used only if the key is missing or rejected, because they may
+//! be outdated or grant too few permissions.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,14 +21,15 @@ use crate::output::{CommandResult, Failure, complain};
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 static LB_NAMES: OnceLock<Vec<String>> = OnceLock::new();
 
-/// Uses this data directory and these names of load balancers from now on.
+/// Sets the data directory and the load balancer names from which `access` derives credentials.
 pub fn init(dir: PathBuf, lb_names: Vec<String>) {
-    // Set only once, by `main`.
+    // This is called only once, by `main`.
     let _ = DIR.set(dir);
     let _ = LB_NAMES.set(lb_names);
 }
 
-/// Reads how this process gets access now. Nodes may have been started since the last call.
+/// Returns the credentials for client ports. They are read on every call, because nodes may have
+/// been started since the last one.
 pub fn access() -> Access {
     read().unwrap_or_else(|error| {
         complain!("store: {error}");
@@ -49,7 +50,8 @@ fn read() -> anyhow::Result<Access> {
     let ports = files(&data_dir);
     Ok(match variables {
         Some(variables) => by_key.or(variables),
-        // If all nodes speak TLS, a port that does not is a stranger's.
+        // If all nodes use TLS, never fall back to plaintext: a port without TLS must belong to
+        // someone else.
         None if !ports.is_empty() && ports.iter().all(|files| files.tls.is_some()) => by_key,
         None => Access::default().or(by_key),
     })
@@ -65,10 +67,11 @@ fn lb_names() -> &'static [String] {
     LB_NAMES.get().map_or(&[], Vec::as_slice)
 }
 
-/// The URL by which the load balancers are named, if there is one.
+/// Returns the URL by which the load balancers are named, if there is one.
 ///
 /// # Errors
-/// It cannot be honoured. So `rediss://` never ends in a connection without TLS.
+/// Fails if the URL cannot be honored, so that `rediss://` never results in a connection without
+/// TLS.
 pub fn url() -> CommandResult<Option<RedisUrl>> {
     let url = RedisUrl::among(lb_names()).map_err(Failure::usage)?;
     if url.as_ref().is_some_and(|url| url.is_tls) {
@@ -77,7 +80,7 @@ pub fn url() -> CommandResult<Option<RedisUrl>> {
     Ok(url)
 }
 
-/// The files of users and certificates that the nodes of a directory have, each set once.
+/// Returns the distinct sets of user and certificate files that the nodes of a data directory use.
 pub fn files(data_dir: &DataDir) -> Vec<AccessFiles> {
     let mut all = Vec::new();
     for port in data_dir.nodes().unwrap_or_default().iter().filter_map(port) {
@@ -88,8 +91,8 @@ pub fn files(data_dir: &DataDir) -> Vec<AccessFiles> {
     all
 }
 
-/// Prints what may not work as expected in these files. A file that cannot be used at all has kept
-/// its node from starting, which is told elsewhere.
+/// Prints warnings about likely mistakes in these files. Files that are unusable are skipped,
+/// because they prevent their node from starting, which is reported elsewhere.
 pub fn warn_of(files: &[AccessFiles]) {
     let warnings = files.iter().flat_map(|files| files.warnings().unwrap_or_default());
     for warning in warnings.collect::<BTreeSet<_>>() {
@@ -97,7 +100,7 @@ pub fn warn_of(files: &[AccessFiles]) {
     }
 }
 
-/// The options of a node's port for clients.
+/// Returns the client port options from a node's recorded settings.
 pub fn port(node: &crate::data_dir::Node) -> Option<frontend::PortOptions> {
     Some(node.readable_settings()?.options()?.config().ok()?.client_port())
 }

@@ -1,4 +1,4 @@
-//! Explains why a load balancer does not answer, from its folder and its process.
+//! Explains why a load balancer does not reply, by inspecting its directory and its process.
 
 use std::net::SocketAddr;
 
@@ -6,15 +6,15 @@ use super::query;
 use crate::data_dir::{DataDir, Node};
 use crate::process::state::ProcessState;
 
-/// The error for a load balancer that does not answer servers.
+/// The error text for a load balancer that does not reply on its UDP port for servers.
 pub const BY_UDP: &str = "no answer by UDP";
 
-/// What to do if a port turns a command away.
+/// Advice for a command that a client port has denied access.
 pub const LET_IN: &str = "commands get in with the cluster's cluster.key in the data directory, \
                                  or with STORE_LOGIN, STORE_TLS_CA and STORE_TLS_IDENTITY";
 
-/// Explains that one of these addresses is a load balancer's address for servers, if the folder knows
-/// it. Nothing listens there for commands.
+/// Returns an explanation if one of `addresses` is a local load balancer's address for servers,
+/// which was given by mistake instead of its client address.
 pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
     let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
@@ -22,15 +22,15 @@ pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Optio
     Some(format!("{peer} is the address of {name} for servers: commands ask it at {client}"))
 }
 
-/// Explains why the load balancer at `address` does not answer, and what to do. `error` is what
-/// came instead of an answer.
+/// Explains why the load balancer at `address` does not reply, and what to do. `error` is the error
+/// that the request returned.
 pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if client::is_about_access(error) {
         return format!(
             "the load balancer at {address} turns this command away ({error}): {LET_IN}"
         );
     }
-    // The caller already reports a problem, so an unreadable folder is ignored here.
+    // The caller is already reporting a problem, so ignore an unreadable directory.
     let known = data_dir.load_balancers().unwrap_or_default();
     let found = known.iter().find(|(_, lb)| lb.server == address || lb.client == address);
     let for_clients = |name: &str, peer: SocketAddr| {
@@ -67,7 +67,7 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
             "load balancer {name} at {address} is suspended (pid {pid}): `kill -CONT {pid}` \
              continues it"
         ),
-        // It may be healthy, and only have too much to do.
+        // The load balancer may be healthy, but overloaded.
         Some(pid) => format!(
             "load balancer {name} at {address} runs (pid {pid}), but gave no answer: {error}. If \
              that lasts, restart it: `store stop {name}`, then `store start {name}`"

@@ -1,4 +1,4 @@
-//! What a data folder knows of the nodes on other hosts.
+//! Finds the nodes on other hosts, starting from what a data directory has recorded.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use super::{Cluster, of_folder, reached};
 use crate::data_dir::{DataDir, Node};
 use crate::output::{CommandResult, Failure};
 
-/// The addresses for servers of the load balancers that are not in the folder.
+/// Returns the peer addresses of the known load balancers outside the data directory.
 pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     let known = match has_joined_only_own_lb(data_dir) {
         true => Vec::new(),
@@ -28,25 +28,25 @@ pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     all.into_iter().filter(|peer| own.iter().all(|(_, own)| own.server != *peer)).collect()
 }
 
-/// Whether the only load balancer that the server has recorded is this single host's own. That load
-/// balancer may since have moved to another address, or lost its directory. The recorded address
-/// must not then be taken for another host's.
+/// Returns whether the only load balancer that the server has recorded is this single host's own.
+/// That load balancer may since have moved to another address or lost its directory, and the
+/// recorded address must not then be mistaken for another host's.
 fn has_joined_only_own_lb(data_dir: &DataDir) -> bool {
     let servers = data_dir.servers().unwrap_or_default();
     let [(_, server)] = &servers[..] else { return false };
     let Some(first) = server.lbs.first().map(Remote::address) else { return false };
-    // `--join` may list the same load balancer once more, by its name.
+    // `--join` may list the same load balancer a second time, by name.
     server.lbs.iter().all(|lb| lb.address() == first)
         && first.ip() == server.peer.ip()
         && has_started_single(data_dir)
 }
 
-/// Whether the last start was that of a single host in Redis's place.
+/// Returns whether the last start was that of a single host replacing a Redis.
 pub(crate) fn has_started_single(data_dir: &DataDir) -> bool {
     Ledger::read(data_dir.dir()).ok().flatten().is_some_and(|it| it.is_single)
 }
 
-/// Whether the folder knows of at most one server, and of no other host.
+/// Returns whether the data directory knows of at most one server, and of no other host.
 pub(crate) fn is_single(data_dir: &DataDir) -> CommandResult<bool> {
     let lbs = data_dir.load_balancers()?;
     let mut saved = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
@@ -55,8 +55,9 @@ pub(crate) fn is_single(data_dir: &DataDir) -> CommandResult<bool> {
         && other_lbs(data_dir).is_empty())
 }
 
-/// The other load balancers that the folder's running servers use, if none runs in the folder. A new
-/// node finds the cluster through them. Stopped servers may be of a cluster that was given up.
+/// Returns the remote load balancers that the directory's running servers use, or an empty list if
+/// a local one is running. A new node finds the cluster through them. Stopped servers are ignored,
+/// because they may belong to an abandoned cluster.
 pub fn lbs_in_use(data_dir: &DataDir) -> CommandResult<Vec<Remote>> {
     let runs = |node: &Node| node.running().is_some();
     match data_dir.load_balancers()?.iter().any(|(node, _)| runs(node)) {
@@ -65,7 +66,8 @@ pub fn lbs_in_use(data_dir: &DataDir) -> CommandResult<Vec<Remote>> {
     }
 }
 
-/// The load balancers outside the folder with which the chosen servers have registered.
+/// Returns the load balancers outside the data directory with which the chosen servers have
+/// registered.
 fn joined(data_dir: &DataDir, is_chosen: fn(&Node) -> bool) -> CommandResult<Vec<Remote>> {
     let own = data_dir.load_balancers()?;
     let servers = data_dir.servers()?.into_iter();
@@ -77,7 +79,8 @@ fn joined(data_dir: &DataDir, is_chosen: fn(&Node) -> bool) -> CommandResult<Vec
     Ok(lbs)
 }
 
-/// Where load balancers serve clients: the first `most` that answer at these addresses for servers.
+/// Dials the load balancers at the peer addresses `peers`, and returns the client addresses of the
+/// first `most` that reply.
 pub(super) fn client_addresses(
     data_dir: &DataDir,
     peers: &[SocketAddr],
@@ -86,13 +89,13 @@ pub(super) fn client_addresses(
     dial_all(data_dir, peers, most).into_iter().filter_map(|(_, client)| client).collect()
 }
 
-/// Those of these addresses for servers at which a load balancer answers.
+/// Returns those of the peer addresses `peers` at which a load balancer replies.
 pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
     dial_all(data_dir, peers, peers.len()).into_iter().map(|(peer, _)| peer).collect()
 }
 
-/// The `peers` that answer, each with its address for clients if this host can reach that. It ends
-/// once it has `most` such addresses.
+/// Dials all `peers` concurrently, and returns those that reply, each with its client address if
+/// this host can use it. Stops once it has `most` client addresses.
 fn dial_all(
     data_dir: &DataDir,
     peers: &[SocketAddr],
@@ -118,12 +121,13 @@ fn dial_all(
     found.unwrap_or_default()
 }
 
-/// The status from the first load balancer that answers at one of these addresses for servers.
+/// Returns the status from the first load balancer that replies at one of the peer addresses
+/// `peers`.
 pub fn status_at(data_dir: &DataDir, peers: &[SocketAddr]) -> Option<Status> {
     query::status(&[client_addresses(data_dir, peers, 1).pop()?]).ok()
 }
 
-/// Whether a node answers at this address for servers, and has another cluster key.
+/// Returns whether a node replies at the peer address `peer`, but has a different cluster key.
 pub(crate) fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
     let Ok(key) = ClusterKey::read(&data_dir.key_file()) else { return false };
     let greeted = query::wait_for(async {
@@ -132,12 +136,12 @@ pub(crate) fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
     matches!(greeted, Ok(Some(ConnectError::DifferentKey { .. })))
 }
 
-/// The status of the folder's own cluster, if a load balancer answers.
+/// Returns the status of the data directory's own cluster, if a load balancer replies.
 fn status(data_dir: &DataDir) -> Option<Status> {
     Cluster { data_dir: data_dir.clone(), lbs: of_folder(data_dir).ok()?? }.status().ok()
 }
 
-/// The names of the servers on other hosts, as far as a load balancer tells.
+/// Returns the names of the servers on other hosts, or an empty list if no load balancer replies.
 pub(crate) fn names_elsewhere(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let here: Vec<_> = data_dir.nodes()?.iter().filter_map(Node::readable_settings).collect();
     let mut servers = status(data_dir).map(|status| status.servers).unwrap_or_default();
@@ -145,7 +149,8 @@ pub(crate) fn names_elsewhere(data_dir: &DataDir) -> CommandResult<Vec<String>> 
     Ok(servers.into_keys().collect())
 }
 
-/// The folder's node of that name. The error names its host, if the cluster knows it.
+/// Returns the data directory's node called `name`. If there is none, the error names the node's
+/// host, provided that the cluster knows it.
 pub fn find_node(data_dir: &DataDir, name: &str) -> CommandResult<Node> {
     data_dir.find(name).map_err(|failure| {
         match status(data_dir).and_then(|status| status.host_of(name)) {

@@ -1,16 +1,18 @@
-//! Asks a running cluster, and gives it orders.
+//! Queries a running cluster, and sends it *orders*: requests from an operator that the leader
+//! carries out.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `target` | the options that name a cluster |
-//! | `query` | asks load balancers and servers, as a client |
-//! | `access` | how commands get in at ports for clients |
-//! | `orders` | orders for the leader, and the operator's links that carry them |
+//! | `target` | the options that identify a cluster |
+//! | `query` | queries to load balancers and servers |
+//! | `access` | authentication at client ports |
+//! | `orders` | orders for the leader, and the links that carry them |
 //! | `hosts` | the nodes on other hosts |
-//! | `diagnosis` | why a load balancer does not answer |
+//! | `diagnosis` | why a load balancer does not reply |
 //!
-//! This file finds the cluster that a command asks. Its load balancers are given on the command
-//! line, or known from the data folder. `store --help` has the order.
+//! This module finds the cluster that a command operates on. Its load balancers are given on the
+//! command line, or are known from the data directory. `store --help` lists the order of
+//! precedence.
 
 pub mod access;
 pub mod diagnosis;
@@ -34,7 +36,7 @@ use transport::ClusterKey;
 use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
 use crate::output::{CommandResult, Failure, complain};
 
-/// Why a fixed cluster gives no status.
+/// The reason why a fixed cluster has no status from a load balancer.
 const FIXED: &str = "its servers are a fixed cluster, without a load balancer";
 
 /// A cluster, identified by its load balancers.
@@ -43,24 +45,24 @@ pub struct Cluster {
     lbs: Lbs,
 }
 
-/// How the load balancers are known.
+/// The source from which a cluster's load balancers are known.
 enum Lbs {
-    /// By their addresses for clients: from the command line, from the variable, or by default.
+    /// Client addresses from the command line, the environment variable, or the default.
     Named(Vec<SocketAddr>),
-    /// As nodes of the data folder. Those on other hosts come after them.
+    /// The load balancers in the data directory. Those on other hosts are tried after them.
     Own(Vec<LbSettings>),
-    /// From the servers in the folder, which has no load balancer. These are the addresses for
-    /// servers that they register with. There are none for a restored server that has not started.
+    /// The peer addresses that the directory's servers register with, used if the directory has no
+    /// load balancer. The list is empty for a restored server that has not started yet.
     OfServers(Vec<SocketAddr>),
-    /// There are none, because the folder's servers are a fixed cluster.
+    /// There are no load balancers, because the directory's servers belong to a fixed cluster.
     None,
 }
 
 impl Cluster {
-    /// Finds the cluster that `args` mean.
+    /// Finds the cluster that `args` identify.
     ///
     /// # Errors
-    /// The given folder does not exist, or has nothing to do with a cluster.
+    /// Fails if the given directory does not exist, or contains neither a node nor a cluster key.
     pub fn find(args: &ClusterArgs) -> CommandResult<Cluster> {
         let data_dir = DataDir::at(args.data_dir.dir())?;
         let no_folder = |why: &str| {
@@ -103,30 +105,30 @@ impl Cluster {
         Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir })
     }
 
-    /// The cluster with the load balancers at these addresses for servers.
+    /// Returns the cluster whose load balancers listen for servers at `peers`.
     pub fn registering(data_dir: &DataDir, peers: Vec<SocketAddr>) -> Cluster {
         Cluster { data_dir: data_dir.clone(), lbs: Lbs::OfServers(peers) }
     }
 
-    /// Whether it never has load balancers.
+    /// Returns whether this is a fixed cluster, which has no load balancers.
     pub fn is_fixed(&self) -> bool {
         matches!(self.lbs, Lbs::None)
     }
 
-    /// The data folder.
+    /// Returns the local data directory.
     pub fn data_dir(&self) -> &DataDir {
         &self.data_dir
     }
 
-    /// Whether the cluster is known from the data folder.
+    /// Returns whether the cluster was found through the data directory, rather than by address.
     pub fn is_of_folder(&self) -> bool {
         !matches!(self.lbs, Lbs::Named(_))
     }
 
-    /// Where its load balancers serve clients.
+    /// Returns the client addresses of the cluster's load balancers.
     ///
     /// # Errors
-    /// No source has the address.
+    /// Fails if no address can be determined.
     pub fn clients(&self) -> Result<Vec<SocketAddr>, String> {
         let all = |peers: &[_]| hosts::client_addresses(&self.data_dir, peers, peers.len());
         match &self.lbs {
@@ -135,7 +137,7 @@ impl Cluster {
                 Ok(lbs.iter().map(|lb| lb.client).chain(all(&self.others())).collect())
             }
             Lbs::OfServers(peers) => match all(peers) {
-                // This waits longer, and tells why.
+                // Try again with a longer timeout, which also yields a reason for the failure.
                 none if none.is_empty() => Ok(vec![self.introduced(peers)?]),
                 found => Ok(found),
             },
@@ -143,10 +145,10 @@ impl Cluster {
         }
     }
 
-    /// Asks the load balancers, and returns the status from the first that answers.
+    /// Queries the load balancers, and returns the status from the first that replies.
     ///
     /// # Errors
-    /// None answers. The error has the reason of each, and what to do.
+    /// Fails if none replies. The error gives the reason for each, and what to do.
     pub fn status(&self) -> Result<Status, String> {
         match &self.lbs {
             Lbs::Named(addresses) => query::status(addresses)
@@ -156,7 +158,7 @@ impl Cluster {
                 let elsewhere =
                     |errors| hosts::status_at(&self.data_dir, &self.others()).ok_or(errors);
                 query::status_or_errors(&addresses).or_else(elsewhere).map_err(|errors| {
-                    // Their folders explain more than a refused connection.
+                    // The state of their directories explains more than a refused connection does.
                     let each = addresses.iter().zip(&errors);
                     let each = each.map(|(lb, error)| diagnosis::why(&self.data_dir, *lb, error));
                     let mut each: Vec<_> = each.collect();
@@ -169,9 +171,9 @@ impl Cluster {
         }
     }
 
-    /// Makes a status from the servers' own answers if no load balancer answers. It asks the
-    /// servers of the folder, and those that they know. Returns `None` if none answers, or if the
-    /// command line named a cluster elsewhere.
+    /// Builds a status from the servers' own reports, for use when no load balancer replies.
+    /// Queries the servers in the data directory, and the members that they know. Returns `None` if
+    /// no server replies, or if the cluster was given by address.
     pub fn of_servers(&self) -> CommandResult<Option<Status>> {
         if !self.is_of_folder() {
             return Ok(None);
@@ -199,10 +201,11 @@ impl Cluster {
         Ok((!reports.is_empty()).then_some(status))
     }
 
-    /// The addresses where the load balancers accept orders, which are those for servers.
+    /// Returns the addresses where the load balancers accept orders, which are their addresses for
+    /// servers.
     ///
     /// # Errors
-    /// The addresses are unknown, or the cluster is fixed and takes no orders.
+    /// Fails if the addresses are unknown, or if the cluster is fixed and accepts no orders.
     pub fn peers(&self) -> CommandResult<Vec<SocketAddr>> {
         match &self.lbs {
             Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.others()).collect()),
@@ -213,7 +216,8 @@ impl Cluster {
             Lbs::OfServers(peers) => Ok(peers.clone()),
             Lbs::Named(addresses) => match self.status() {
                 Ok(status) => Ok(vec![peer(&status).map_err(Failure::unreachable)?]),
-                // In release b67f1a9, `--lb` of an order named addresses for servers.
+                // In release b67f1a9, `--lb` took addresses for servers in commands that send
+                // orders, so try that too.
                 Err(why) => match self.dial(addresses) {
                     Ok((peer, _)) => Ok(vec![peer]),
                     Err(_) => Err(Failure::unreachable(why)),
@@ -238,8 +242,8 @@ impl Cluster {
         reached(client, peer)
     }
 
-    /// Dials the load balancers at these addresses for servers. Returns the address of the first
-    /// that answers, and the one at which it says that it serves clients.
+    /// Dials the load balancers at the peer addresses `peers`. Returns the peer address of the
+    /// first that replies, and the client address that it reports.
     fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
         let key = ClusterKey::read(&self.data_dir.key_file()).map_err(|error| error.to_string())?;
         let found = query::wait_for(async {
@@ -258,11 +262,11 @@ impl Cluster {
     }
 }
 
-/// The addresses where servers register with these load balancers. Each of them may serve clients
-/// at several addresses.
+/// Asks each load balancer for the address where servers register with it. Each element of `lbs`
+/// lists the client addresses of one load balancer.
 ///
 /// # Errors
-/// One of them does not answer. A server must know all of them.
+/// Fails if any load balancer does not reply, because a server must know all of them.
 pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
     let peers = lbs.iter().map(|addresses| {
         let status = query::status_or_errors(addresses).map_err(|errors| errors.join("; "));
@@ -278,16 +282,17 @@ pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketA
     peers.collect()
 }
 
-/// The address for servers of the load balancer that made this status.
+/// Returns the peer address of the load balancer that produced `status`.
 fn peer(status: &Status) -> Result<SocketAddr, String> {
     let lb = status.lb.as_ref().ok_or("it gives no address for servers")?;
     reached(lb.peer, lb.client)
 }
 
-/// Whether other hosts may have nodes of the folder's cluster, as they can reach those of the folder.
+/// Returns whether other hosts may have nodes of this directory's cluster, because they can reach
+/// the local nodes.
 pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     let lbs = data_dir.load_balancers()?;
-    // A restored server knows no load balancer before its first start. It is the whole cluster.
+    // A restored server knows no load balancer before its first start, and is the entire cluster.
     let is_member = |server: &ServerSettings| server.registered && !server.lbs.is_empty();
     let servers: Vec<_> =
         data_dir.servers()?.into_iter().map(|(_, it)| it).filter(is_member).collect();
@@ -296,7 +301,7 @@ pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     if own.iter().any(|[client, _]| !client.ip().is_loopback()) {
         return Ok(true);
     }
-    // People try several hosts on one machine, each at its own address 127.0.0.x.
+    // Several hosts may also run on one machine for testing, each at its own address 127.0.0.x.
     let joined = servers.iter().flat_map(|server| &server.lbs).map(Remote::address);
     let memories = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
     let founders = memories.flat_map(|memory| memory.voters).map(|voter| voter.info.peer);
@@ -321,8 +326,8 @@ fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
     Ok(Some(Lbs::OfServers(peers.into_iter().collect())))
 }
 
-/// Checks an address that the load balancer at `known` gives as its own. A loopback address is
-/// useless on another host.
+/// Validates an address that the load balancer at `known` reports as its own. Fails for a loopback
+/// address of another host, which is unreachable from here.
 fn reached(address: SocketAddr, known: SocketAddr) -> Result<SocketAddr, String> {
     match address.ip().is_loopback() && !known.ip().is_loopback() {
         true => Err(format!("the load balancer at {known} serves {address} on its own host only")),

@@ -1,5 +1,5 @@
-//! Orders for the leader, sent through a load balancer, and the introduction of another load
-//! balancer. They need the cluster key.
+//! Sends operator orders to the leader through a load balancer, and introduces new load balancers.
+//! Both require the cluster key.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,23 +18,23 @@ use super::query::{self, LbLink};
 use crate::data_dir::DataDir;
 use crate::output::{CommandResult, Failure, complain, say};
 
-/// An order must be carried out within this time.
+/// The time limit for carrying out an order.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The command reports what it waits for after this time.
+/// How long a command waits before it reports what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_millis(250);
 
-/// The time between two requests.
+/// The pause before an order is sent again.
 pub const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// The server as orders name it. `store status` shows a namesake as `srv-1#7`, and no name contains
-/// a `#`.
+/// Converts a server's displayed name to the form that orders use. `store status` shows servers
+/// that share a name as `srv-1#7`, which becomes the id `#7`. A name itself never contains `#`.
 pub fn ordered(server: &str) -> String {
     server.rsplit_once('#').map_or_else(|| server.to_owned(), |(_, id)| format!("#{id}"))
 }
 
-/// Repeats an order that needs no load balancer until the leader has carried it out. Returns the
-/// leader's answer.
+/// Sends an order repeatedly until the leader has carried it out, and returns the leader's reply.
+/// The order must not depend on a load balancer, because a fixed cluster has none.
 pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     let give = async |mut channel: OrderChannel| loop {
         match channel.ask(order).await? {
@@ -49,7 +49,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     if !cluster.is_fixed() {
         return converse(&key, &cluster.peers()?, "; name one with --lb", give);
     }
-    // Without a load balancer, the leader takes this order itself.
+    // A fixed cluster has no load balancer, so send the order directly to the leader.
     let servers = cluster.of_servers()?.map(|status| status.servers).unwrap_or_default();
     let leader = servers.values().find(|server| server.role == Some(Role::Leader));
     let leader =
@@ -62,7 +62,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     })?
 }
 
-/// Whether a leader answers through the load balancer at this address for servers.
+/// Returns whether a leader replies through the load balancer at the peer address `lb`.
 pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
     let ask = async |mut channel: OrderChannel| match channel.ask(&Order::ReadSettings).await? {
         OrderOutcome::Done(settings) => Ok(settings),
@@ -71,8 +71,8 @@ pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
     key(data_dir).and_then(|key| converse(&key, &[lb], "", ask)).is_ok()
 }
 
-/// Has the servers that are registered with one of the load balancers `others` register with that
-/// at `lb`, too. All are known by their addresses for servers. Returns the servers' names.
+/// Tells the servers that are registered with one of the load balancers `others` to also register
+/// with `lb`. All addresses are peer addresses. Returns the servers' names.
 pub fn introduce(
     data_dir: &DataDir,
     lb: SocketAddr,
@@ -86,7 +86,8 @@ pub fn introduce(
     })
 }
 
-/// Gives an order to the cluster, and prints its outcome.
+/// Connects to the cluster, lets `give` send its orders, and prints the message that `give`
+/// returns.
 pub fn run(
     args: &ClusterArgs,
     give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
@@ -102,8 +103,8 @@ fn key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
         .map_err(|error| Failure::usage(format!("{error}; --dir names the directory that has it")))
 }
 
-/// Gives an order to the first of the load balancers `lbs` that answers. The error for none ends with
-/// `advice`.
+/// Connects to the first of the load balancers `lbs` that replies, and lets `give` send its orders.
+/// If none replies, `advice` is appended to the error.
 fn converse(
     key: &ClusterKey,
     lbs: &[SocketAddr],
@@ -113,14 +114,14 @@ fn converse(
     query::wait_for(async { OrderChannel::connect(lbs, key, advice).await?.hold(give).await })?
 }
 
-/// A link to a load balancer, with the remaining time for the order.
+/// A link for sending an order, with the order's deadline.
 pub struct OrderChannel {
     endpoint: Endpoint,
     link: Link,
     answers: mpsc::UnboundedReceiver<OrderOutcome>,
-    /// When it stops trying.
+    /// The deadline after which the order is no longer retried.
     pub until: Instant,
-    /// The reported reasons for waiting.
+    /// The reasons for waiting that have already been printed.
     told: Vec<String>,
 }
 
@@ -128,7 +129,7 @@ struct Answers(mpsc::UnboundedSender<OrderOutcome>);
 
 impl Receive for Answers {
     fn frame(&self, _lane: Lane, frame: Bytes) {
-        // Fails if the command no longer waits.
+        // Sending fails if the command has stopped waiting, which is fine.
         if let Ok(ToServer::Operated(answer)) = ToServer::from_json(&frame) {
             let _ = self.0.send(answer);
         }
@@ -138,7 +139,7 @@ impl Receive for Answers {
 }
 
 impl OrderChannel {
-    /// Connects to the first load balancer that answers. One that hangs costs little time.
+    /// Connects to the first load balancer that replies, so that a hung one causes little delay.
     async fn connect(
         lbs: &[SocketAddr],
         key: &ClusterKey,
@@ -166,7 +167,7 @@ impl OrderChannel {
         OrderChannel { endpoint, link, answers, until, told: Vec::new() }
     }
 
-    /// Lets `give` give its orders, and closes the link.
+    /// Runs `give` with this channel, and then closes the link.
     async fn hold(
         self,
         give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
@@ -177,12 +178,12 @@ impl OrderChannel {
         done
     }
 
-    /// Gives the next answer the whole time of an order.
+    /// Resets the deadline, so that the next reply gets the full time limit.
     pub fn renew(&mut self) {
         self.until = Instant::now() + TIMEOUT;
     }
 
-    /// Asks once for the outcome of an order.
+    /// Sends the order once, and waits for its outcome until the deadline.
     pub async fn ask(&mut self, wanted: &Order) -> CommandResult<OrderOutcome> {
         let text = ToLb::Operate(wanted.clone()).to_json().into_bytes();
         let lost = |why: String| Failure::unreachable(format!("the link was lost: {why}"));
@@ -196,7 +197,8 @@ impl OrderChannel {
         }
     }
 
-    /// Waits a moment before the next request. Fails if the time is up.
+    /// Pauses before the next attempt, and prints `why` if the wait is getting long. Fails if the
+    /// deadline has passed.
     pub async fn wait(&mut self, why: &str) -> CommandResult {
         if Instant::now() + RETRY_AFTER >= self.until {
             return Err(late(why));

@@ -1,4 +1,4 @@
-//! Asks load balancers and servers.
+//! Queries to load balancers and servers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use transport::{ClusterKey, ConnectError, Endpoint, Link};
 use super::access;
 use crate::output::CommandResult;
 
-/// A load balancer or a server must answer within this time.
+/// The timeout for a reply from a load balancer or a server.
 pub(crate) const ANSWER: Duration = Duration::from_secs(1);
 
-/// Waits for answers from other processes.
+/// Runs a future to completion on a new single-threaded runtime.
 pub fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.context("cannot start the runtime")?.block_on(answers))
 }
 
-/// Returns the status from the first load balancer that answers. All are asked in parallel, so one
-/// that hangs costs only a moment.
+/// Returns the status from the first load balancer that replies. They are queried concurrently, so
+/// a hung one causes little delay.
 ///
 /// # Errors
-/// None answers. The error has the reason of each, and what to do.
+/// Fails if none replies. The error gives the reason for each, and what to do.
 pub fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
     status_or_errors(addresses).map_err(|errors| {
         let all: Vec<_> =
@@ -45,10 +45,10 @@ pub fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
     })
 }
 
-/// Like [`status`].
+/// Like [`status`], but returns the individual errors.
 ///
 /// # Errors
-/// None answers. These are the reasons, one for each address.
+/// Fails if none replies, with one reason for each address.
 pub fn status_or_errors(addresses: &[SocketAddr]) -> Result<Status, Vec<String>> {
     status_within(addresses, ANSWER)
 }
@@ -63,28 +63,28 @@ fn status_within(addresses: &[SocketAddr], within: Duration) -> Result<Status, V
         .map_err(|errors| errors.into_iter().map(|(_, error)| error).collect())
 }
 
-/// The latest events that a load balancer has seen, oldest first.
+/// Returns the latest events that a load balancer has seen, oldest first.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the load balancer does not reply.
 pub fn events(lb: SocketAddr) -> Result<Vec<ClusterEvent>, String> {
     let access = access::access();
     let events = wait_for(client::status::events(lb, ANSWER, &access));
     events.map_err(|failure| failure.message)?
 }
 
-/// The report of a server, once it has applied everything that was acknowledged before.
+/// Returns a server's report, taken after it has applied every write that was acknowledged before
+/// the call.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the server does not reply.
 pub fn current(server: SocketAddr) -> Result<Report, String> {
     let access = access::access();
     let report = wait_for(client::status::current(server, ANSWER, &access));
     report.map_err(|failure| failure.message)?
 }
 
-/// Asks all addresses at once, and waits for all answers. They are returned in the order of the
-/// addresses.
+/// Queries all addresses concurrently, and returns the results in the order of `addresses`.
 pub fn all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, String>>> {
     wait_for(async {
         let access = access::access();
@@ -103,7 +103,7 @@ pub fn all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, String>>>
 
 /// A connection to a load balancer.
 pub struct LbLink {
-    /// Its own socket.
+    /// The local endpoint, which owns the socket.
     pub endpoint: Endpoint,
     /// The link to the load balancer.
     pub link: Link,
@@ -111,7 +111,7 @@ pub struct LbLink {
     pub client: SocketAddr,
 }
 
-/// Dials the load balancer whose address for servers is `lb`.
+/// Dials the load balancer at the peer address `lb`.
 pub(crate) async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<LbLink, String> {
     match greet(lb, key).await.map_err(|error| error.to_string())? {
         (endpoint, link, Party::LoadBalancer { client, .. }) => {
@@ -121,7 +121,8 @@ pub(crate) async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<LbLink, Str
     }
 }
 
-/// Dials the node whose address for servers is `peer`. Returns the link, and who answers.
+/// Dials the node at the peer address `peer`. Returns the local endpoint, the link, and the
+/// identity of the node.
 pub async fn greet(
     peer: SocketAddr,
     key: &ClusterKey,
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_load_balancer_that_hangs_is_not_waited_for() {
-        // Nobody accepts its connections, but the kernel establishes them.
+        // This listener never accepts, but the kernel still completes connections to it.
         let hung = TcpListener::bind("127.0.0.1:0").unwrap();
         let lb = TcpListener::bind("127.0.0.1:0").unwrap();
         let addresses = [hung.local_addr().unwrap(), lb.local_addr().unwrap()];
@@ -159,9 +160,10 @@ mod tests {
         assert_eq!(status_within(&addresses, within).unwrap(), known);
         assert!(began.elapsed() < within);
         assert_eq!(answers.join().unwrap(), "stats json\r\n");
-        // The first one was asked, and has still not answered.
+        // The hung load balancer was queried too, and has still not replied.
         assert!(hung.accept().is_ok());
-        // The port of a connection refuses others, and no listener can take it.
+        // The local port of an open connection refuses new connections, and no listener can take
+        // it.
         let connection = TcpStream::connect(addresses[0]).unwrap();
         let addresses = [addresses[0], connection.local_addr().unwrap()];
         let why = status(&addresses).unwrap_err();

@@ -1,4 +1,4 @@
-//! The facts about scheduled backups that `store status` and `store doctor` show.
+//! Summarizes the state of scheduled backups for `store status` and `store doctor`.
 
 use cluster::control::Backups;
 use cluster::status::Status;
@@ -6,8 +6,8 @@ use indicatif::HumanBytes;
 
 use super::table::uptime;
 
-/// The backups that the servers have reported, as a sentence without a full stop. `None`: the
-/// cluster has no schedule.
+/// Describes the backups that the servers have reported, as a sentence without a period. Returns
+/// `None` if the cluster has no backup schedule.
 pub fn describe(status: &Status) -> Option<String> {
     Some(describe_at(&status.backups()?, status.at_ms))
 }

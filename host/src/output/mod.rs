@@ -1,9 +1,9 @@
-//! What commands print.
+//! The output, errors and exit codes of commands.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `suggestions` | suggested commands, ready to be typed |
-//! | `table`, `time`, `backup_schedule` | aligned tables, points in time, the state of backups |
+//! | `suggestions` | completes suggested commands so that they can be run as shown |
+//! | `table`, `time`, `backup_schedule` | formats tables, timestamps and the state of backups |
 
 pub mod backup_schedule;
 pub mod suggestions;
@@ -19,8 +19,8 @@ use base::os::terminal;
 
 use crate::process::reexec;
 
-/// Prints a line for people to standard output, with suggested commands ready to be typed. Unlike
-/// `println!`, it does not panic if the reader has gone (`| head`).
+/// Prints a human-readable line to standard output, completing any suggested commands in it. Unlike
+/// `println!`, it does not panic if the pipe is closed, as with `| head`.
 #[macro_export]
 macro_rules! say {
     ($($arg:tt)*) => {
@@ -28,7 +28,7 @@ macro_rules! say {
     };
 }
 
-/// Prints a line for programs to standard output.
+/// Prints a machine-readable line to standard output, without completing suggested commands.
 #[macro_export]
 macro_rules! emit {
     ($($arg:tt)*) => {
@@ -36,17 +36,18 @@ macro_rules! emit {
     };
 }
 
-/// Prints a line to standard output. It may have text from other machines.
+/// Prints a line to standard output. On a terminal, control characters other than colors are
+/// escaped, because the line may contain text from other machines.
 pub fn print_line(mut line: String) {
     if io::stdout().is_terminal() {
         line = terminal::escaped_but_colors(&line);
     }
-    // Colours go only to terminals, and not if NO_COLOR is set.
+    // `anstream` strips colors unless the output is a terminal and NO_COLOR is unset.
     let mut out = anstream::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-/// Prints a line for people to standard error, with suggested commands ready to be typed.
+/// Prints a human-readable line to standard error, completing any suggested commands in it.
 #[macro_export]
 macro_rules! complain {
     ($($arg:tt)*) => {
@@ -56,53 +57,53 @@ macro_rules! complain {
 
 pub use crate::{complain, emit, say};
 
-// The failure of a command: its message and its exit code.
+// Command failures and their exit codes.
 
 /// The result of a command.
 pub type CommandResult<T = ()> = Result<T, Failure>;
 
-/// What happened, where, and what to do about it, with the process's exit code.
+/// A failed command: a message that says what happened and what to do, and an exit code.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     /// The exit code: one of the constants below.
     pub code: u8,
-    /// The message for people.
+    /// The message for the user.
     pub message: String,
-    /// Whether the problem may pass without anyone's help. A node that served is then restarted.
+    /// Whether the problem may be transient. If so, a node that has served is restarted.
     pub heals: bool,
 }
 
-/// The store refused.
+/// Exit code: the store refused the request.
 pub const REFUSED: u8 = 1;
-/// The command line is wrong, or a file that it uses cannot be read or written.
+/// Exit code: the command line is invalid, or a file that it names cannot be read or written.
 pub const USAGE: u8 = 2;
-/// The cluster does not answer, or the outcome is unknown.
+/// Exit code: the cluster does not reply, or the outcome is unknown.
 pub const UNREACHABLE: u8 = 3;
-/// An operator has removed this server. It must not be restarted automatically.
+/// Exit code: an operator has removed this server, so it must not be restarted automatically.
 pub const REMOVED: u8 = 4;
 
 impl Failure {
-    /// A failure with exit code [`REFUSED`].
+    /// Creates a failure with exit code [`REFUSED`].
     pub fn refused(message: impl Into<String>) -> Self {
         Failure { code: REFUSED, message: message.into(), heals: false }
     }
 
-    /// A failure with exit code [`USAGE`].
+    /// Creates a failure with exit code [`USAGE`].
     pub fn usage(message: impl Into<String>) -> Self {
         Failure { code: USAGE, message: message.into(), heals: false }
     }
 
-    /// A failure with exit code [`USAGE`] that has a cause.
+    /// Creates a failure with exit code [`USAGE`] from an error and its causes.
     pub fn usage_of(error: impl Into<anyhow::Error>) -> Self {
         Failure { code: USAGE, ..error.into().into() }
     }
 
-    /// The messages of several failures, each on a line of its own.
+    /// Joins the messages of several failures, one per line.
     pub fn messages(failures: &[Failure]) -> String {
         failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
     }
 
-    /// A failure with exit code [`UNREACHABLE`].
+    /// Creates a failure with exit code [`UNREACHABLE`].
     pub fn unreachable(message: impl Into<String>) -> Self {
         Failure { code: UNREACHABLE, message: message.into(), heals: false }
     }
@@ -128,7 +129,7 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
-/// Ends the process with the help, or with the fault of its command line.
+/// Prints clap's help or usage error, with passwords removed, and exits the process.
 pub fn exit_with(error: &clap::Error) -> ! {
     let text = error.to_string();
     let shown = without_passwords(&text);
@@ -139,7 +140,7 @@ pub fn exit_with(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-/// The error and its causes, without those that are already in the text.
+/// Formats an error and its causes, omitting causes whose text is already included.
 fn chain(error: &anyhow::Error) -> String {
     error.chain().fold(String::new(), |text, cause| match cause.to_string() {
         cause if text.contains(&cause) => text,
@@ -148,12 +149,12 @@ fn chain(error: &anyhow::Error) -> String {
     })
 }
 
-/// Whether there is a terminal for questions.
+/// Returns whether standard input is a terminal, so that the user can be prompted.
 pub fn can_prompt() -> bool {
     io::stdin().is_terminal()
 }
 
-/// Shows `text`, and waits until somebody presses Enter.
+/// Prints `text`, and waits until the user presses Enter.
 pub fn wait_for_enter(text: &str) -> anyhow::Result<()> {
     is_answered_yes(text).map(|_| ())
 }

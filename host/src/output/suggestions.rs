@@ -1,9 +1,9 @@
-//! Makes suggested commands in messages ready to be typed.
+//! Completes the commands that messages suggest, so that they can be run as shown.
 //!
-//! A message of any crate names a command in backquotes: "`store addsrv --name srv-1` brings it
-//! back". The message knows neither how this program was called, nor the folder or load balancer
-//! that it was given. [`typeable`] adds them to everything that is printed for people: "`store
-//! addsrv --name srv-1 --dir '/srv/my data'` brings it back".
+//! A message from any crate names a command in backticks: "`store addsrv --name srv-1` brings it
+//! back". The message knows neither how this program was invoked, nor which data directory or load
+//! balancer it was given. [`typeable`] adds these to all human-readable output: "`store addsrv
+//! --name srv-1 --dir '/srv/my data'` brings it back".
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -17,25 +17,26 @@ static COMPLETION: OnceLock<Completion> = OnceLock::new();
 
 static REPLACEMENT: OnceLock<Replacement> = OnceLock::new();
 
-/// Gives the words that take the place of a command in backquotes, if that is the wrong advice here.
+/// A hook that returns the text to show instead of a suggested command, if that command is the
+/// wrong advice on this host.
 type Replacement = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// What suggestions are completed with.
+/// The context with which suggestions are completed.
 struct Completion {
-    /// Makes the definition of the command line.
+    /// Builds the clap definition of the command line.
     definition: fn() -> Command,
-    /// The long options of this process, with their values, that a following command needs again.
+    /// The long options of this process, with their values, that a follow-up command must repeat.
     options: Vec<(&'static str, String)>,
 }
 
-/// Completes suggestions with `options` from now on. The `definition` of the command line tells which
-/// command takes which.
+/// Sets the `options` that are added to suggestions. `definition` is used to find out which command
+/// accepts which option.
 pub fn init(definition: fn() -> Command, options: Vec<(&'static str, String)>) {
-    // Set only once, by `main`.
+    // This is called only once, by `main`.
     let _ = COMPLETION.set(Completion { definition, options });
 }
 
-/// Asks `replacement` about each suggestion from now on. Only the first call counts.
+/// Installs a hook that may replace each suggested command. Only the first call has an effect.
 pub(crate) fn replace_by(replacement: Replacement) {
     let _ = REPLACEMENT.set(replacement);
 }
@@ -53,8 +54,9 @@ fn replaced(text: &str) -> String {
     result + rest
 }
 
-/// Makes the commands in a text ready to be typed. A mere mention of a command stays as it is, as
-/// in "it was not written by `store backup`". Without a file, that command could not be run.
+/// Completes the commands in `text` so that they can be run as shown. A mere mention that is not a
+/// valid command line stays unchanged, as in "it was not written by `store backup`", which lacks a
+/// file.
 pub fn typeable(text: &str) -> String {
     let text = replaced(text);
     let parts = text.split('`').enumerate().map(|(place, part)| match place % 2 {
@@ -64,8 +66,8 @@ pub fn typeable(text: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-/// Completes a command line of `store` or `client`, such as `store status`, with everything that it
-/// needs here.
+/// Completes a `store` or `client` command line, such as `store status`, with the program's path
+/// and the options that it needs on this host.
 pub fn line(command: &str) -> String {
     COMPLETION
         .get()
@@ -94,13 +96,13 @@ fn complete(command: &str, completion: &Completion, program: &dyn Fn(&str) -> St
     line
 }
 
-/// A word of a command line, quoted if a shell needs that.
+/// Quotes an argument for the shell, if necessary.
 pub fn quoted(word: &str) -> String {
     // Quoting fails only for NUL, which no argument or path can contain.
     shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
 }
 
-/// This process's command line, ready to be typed again, but without a password.
+/// Returns this process's command line, quoted for the shell and with passwords removed.
 pub(crate) fn own_command_line() -> String {
     let words = arguments::ALL.iter().zip(arguments::passwords(&arguments::ALL)).map(
         |(word, password_at)| match password_at
@@ -113,14 +115,14 @@ pub(crate) fn own_command_line() -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// [`quoted`], for a path.
+/// Like [`quoted`], but for a path.
 pub fn path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }
 
-/// How to call `store` or `client` from the shell in which this process was started.
+/// Returns the command that invokes `store` or `client` from the shell that started this process.
 fn program(name: &str) -> String {
-    // Set by `cargo run`. No other usual way to start this program sets it.
+    // `cargo run` sets `CARGO`, and no other usual way of starting this program does.
     if std::env::var_os("CARGO").is_some() {
         let release = if cfg!(debug_assertions) { "" } else { " --release" };
         return match name {
@@ -178,7 +180,7 @@ mod tests {
             ("store stop srv-1 --dir x", "bin/store stop srv-1 --dir x".to_owned()),
             ("store recover 'a b/srv-1'", "bin/store recover 'a b/srv-1'".to_owned()),
             ("client get a", "bin/client get a".to_owned()),
-            // Only mentioned.
+            // A mere mention of a command is left unchanged.
             ("store backup", "store backup".to_owned()),
         ] {
             assert_eq!(completed(command), wanted);

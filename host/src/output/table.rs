@@ -1,11 +1,11 @@
-//! Aligned tables, and short texts for their cells.
+//! Aligned tables, and compact formats for their cells.
 
 use std::fmt::Write;
 
 pub use base::os::time::in_words as uptime;
 
-/// Renders rows under a header. Each column is as wide as its widest cell. Columns in `right` are
-/// aligned to the right, like numbers.
+/// Renders rows under a header. Each column is as wide as its widest cell. A column is
+/// right-aligned if its element of `right` is true.
 pub fn render(header: &[&str], right: &[bool], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
@@ -31,7 +31,7 @@ pub fn render(header: &[&str], right: &[bool], rows: &[Vec<String>]) -> String {
     out
 }
 
-/// Like [`uptime`], for a narrow column: `12s`, `4m`, `3h`, `2d`.
+/// Like [`uptime`], but for a narrow column: `12s`, `4m`, `3h`, `2d`.
 pub fn age(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),

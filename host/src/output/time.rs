@@ -1,10 +1,10 @@
-//! Points in time in the form in which they are typed and shown: RFC 3339.
+//! Parses and formats timestamps as RFC 3339.
 
 use base::input;
 use jiff::Timestamp;
 use tools::backup::restore::Until;
 
-/// Parses the end of a restore: an index, `@seconds` since 1970, or a time like
+/// Parses the point at which a restore ends: a log index, `@seconds` since 1970, or a time like
 /// `2026-03-01T12:00:00Z`.
 pub fn until(text: &str) -> Result<Until, String> {
     if let Ok(index) = text.trim().parse() {
@@ -20,7 +20,7 @@ pub fn until(text: &str) -> Result<Until, String> {
     })
 }
 
-/// Formats a time; `never` for 0.
+/// Formats a Unix time in milliseconds as RFC 3339, or as `never` if it is 0.
 pub fn shown(unix_ms: u64) -> String {
     match i64::try_from(unix_ms).map(Timestamp::from_millisecond) {
         Ok(Ok(time)) if unix_ms > 0 => format!("{time:.3}"),

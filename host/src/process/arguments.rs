@@ -1,4 +1,4 @@
-//! This process's command line, and the passwords in it.
+//! This process's command line, and the hiding of passwords in it.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -13,11 +13,11 @@ use model::settings::directives::{self, Syntax};
 /// arguments.
 const FIELDS_BEFORE_ADDRESS: usize = 45;
 
-/// The arguments as they were given.
+/// The original arguments, captured before any password is overwritten.
 pub(crate) static ALL: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
 
-/// For each argument, the offset at which a password begins, if it has one. The password extends to
-/// the end of the argument.
+/// Returns, for each argument, the offset at which a password begins, if it contains one. The
+/// password extends to the end of the argument.
 pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<usize>> {
     let mut directive = None;
     arguments.iter().map(move |argument| {
@@ -57,7 +57,8 @@ pub(crate) fn hide_passwords() -> io::Result<()> {
     let memory = File::options().read(true).write(true).open("/proc/self/mem")?;
     let mut found = vec![0; given.len()];
     memory.read_exact_at(&mut found, address)?;
-    // An emulator or a loader may have arguments of its own there.
+    // Write only if the memory holds the expected arguments. An emulator or a loader may have put
+    // its own there.
     if found != given {
         return Err(io::ErrorKind::Unsupported.into());
     }

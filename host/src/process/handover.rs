@@ -1,4 +1,6 @@
-//! Moves sockets from one process of a node to the next.
+//! Passes a node's sockets from its old process to its new one during a restart.
+//!
+//! The restarting command acts as the *keeper*, which holds the sockets in between:
 //!
 //! ```text
 //! old process   SIGTERM: gives listening sockets, drains, gives connections, ends
@@ -6,10 +8,11 @@
 //! new process                                                           starts, takes all
 //! ```
 //!
-//! A node that finds nobody there just stops, or binds its ports. So does an earlier release.
+//! If no keeper is listening, the old process simply stops, and the new one binds its own ports.
+//! Earlier releases always behave that way.
 //!
-//! A node's first byte says whether it gives or takes. Each socket then travels with the length of its
-//! state in eight bytes, and that state follows.
+//! The first byte that a node sends says whether it gives or takes sockets. Each socket is then
+//! sent with the length of its state as eight bytes, followed by that state.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -28,34 +31,36 @@ use rustix::io::retry_on_intr;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use tracing::{info, warn};
 
-/// The socket in the node's folder, which only its owner can enter.
+/// The name of the keeper's Unix socket in the node's directory, which only its owner can access.
 const FILE: &str = "handover";
 
 const GIVES: u8 = b'G';
 const TAKES: u8 = b'T';
 
-/// A node waits so long for a command that is suspended.
+/// The timeout for reads from and writes to the keeper, whose command may be suspended.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The first descriptor of socket activation, as in `sd_listen_fds(3)`.
+/// The first file descriptor passed by socket activation, as in `sd_listen_fds(3)`.
 const FIRST_ACTIVATED: RawFd = 3;
 
-/// The command starts the next process while it may still receive.
+/// Sets close-on-exec atomically, because the command may spawn the next process while it is still
+/// receiving sockets.
 #[cfg(target_os = "linux")]
 const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 #[cfg(not(target_os = "linux"))]
 const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::empty();
 
-/// The folder of this process's node.
+/// The directory of this process's node.
 pub(super) static FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
-/// Keeps the sockets of a node between two of its processes, until it is dropped.
+/// Holds a node's sockets between its old and new process, until it is dropped.
 pub struct Keeper(PathBuf);
 
 impl Keeper {
-    /// Waits for the sockets of the node in `dir`.
+    /// Starts a thread that accepts the sockets of the node in `dir`, and hands them to its next
+    /// process.
     pub fn start(dir: &Path) -> io::Result<Keeper> {
-        // A command that was killed has left its file.
+        // A killed command may have left its socket file behind.
         let _ = fs::remove_file(dir.join(FILE));
         let listener = at_socket(dir, UnixListener::bind)?;
         let keeper = Keeper(dir.to_owned());
@@ -67,7 +72,7 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // A connection without a byte ends the thread.
+        // Connecting without sending a byte makes the keeper's thread exit.
         let _ = at_socket(&self.0, UnixStream::connect);
         let _ = fs::remove_file(self.0.join(FILE));
     }
@@ -86,7 +91,7 @@ fn keep(listener: &UnixListener) -> io::Result<()> {
     }
 }
 
-/// Takes the sockets that systemd or a command has for the node in `dir`.
+/// Takes over the sockets that systemd or a keeper holds for the node in `dir`.
 pub fn inherit(dir: &Path) {
     FOLDER.get_or_init(|| dir.to_owned());
     if let Err(error) = take_activated() {
@@ -95,7 +100,7 @@ pub fn inherit(dir: &Path) {
     take_kept(dir);
 }
 
-/// Takes the sockets that a command has kept for the node in `dir`.
+/// Takes over the sockets that a keeper holds for the node in `dir`, if there is one.
 pub(crate) fn take_kept(dir: &Path) {
     let Some(keeper) = call_keeper(dir, TAKES) else { return };
     let warn = |error: &io::Error| warn!(%error, "cannot take over all sockets");
@@ -104,8 +109,9 @@ pub(crate) fn take_kept(dir: &Path) {
     }
 }
 
-/// The process sends them to itself. That makes owned copies without unsafe code, and leaves the
-/// originals to a program that replaces this one after a failure.
+/// Takes over the sockets from systemd's socket activation by sending them to this process itself.
+/// That yields owned copies without unsafe code, and leaves the originals open for a re-exec after
+/// a failure.
 fn take_activated() -> io::Result<()> {
     let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
     let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));
@@ -117,7 +123,7 @@ fn take_activated() -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the listening sockets to a command that restarts the node in `dir`, if there is one.
+/// Gives the listening sockets to the keeper of the node in `dir`, if there is one.
 pub(crate) fn give_listeners(dir: &Path) {
     let Some(keeper) = call_keeper(dir, GIVES) else { return };
     let listeners = handover::expect_successor();
@@ -126,7 +132,8 @@ pub(crate) fn give_listeners(dir: &Path) {
     }
 }
 
-/// Gives it the connections that the port has left, and closes what a failed start has not used.
+/// Gives the keeper the connections that the client port has released, and closes inherited sockets
+/// that a failed start did not use.
 pub fn finish(dir: &Path) {
     handover::close_unused();
     drop(handover::take_arrived());
@@ -145,7 +152,8 @@ fn call_keeper(dir: &Path, wish: u8) -> Option<UnixStream> {
     keeper.write_all(&[wish]).ok().map(|()| keeper)
 }
 
-/// The path of a socket has about 100 bytes at most. Linux has a short one for each open folder.
+/// Calls `open` with the path of the keeper's socket. A socket path is limited to about 100 bytes,
+/// so this uses the short path under `/proc/self/fd` where it is available.
 fn at_socket<T>(dir: &Path, open: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
     let folder = File::open(dir)?;
     let short = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
@@ -165,7 +173,7 @@ fn send(mut to: &UnixStream, socket: RawFd, state: &[u8]) -> io::Result<()> {
     to.write_all(state)
 }
 
-/// The next socket. `None` at the end.
+/// Receives the next socket and its state, or returns `None` at the end of the stream.
 fn receive(mut from: &UnixStream) -> io::Result<Option<Passed>> {
     let mut length = [0; 8];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

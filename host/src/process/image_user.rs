@@ -1,11 +1,13 @@
-//! Who this program runs as in our image. Like Redis's, the image begins as root, so that it can take over
-//! any volume. A user that the container was given stays. For root, the first of these rows counts:
+//! Chooses the user that this program runs as in the container image.
 //!
-//! | if | it goes on as |
+//! Like Redis's image, ours starts as root, so that it can take ownership of any volume. If the
+//! container was given a user, that user is kept. For root, the first matching row applies:
+//!
+//! | condition | the process continues as |
 //! | --- | --- |
-//! | this program runs in the container already | the user of that process |
-//! | the store on the volume, or else the mounted key, is not root's | that owner |
-//! | it makes no nodes, or was called by Redis's name | root, as Redis does if its entry point is bypassed |
+//! | this program is already running in the container | the user of that process |
+//! | the store on the volume, or else the mounted key, does not belong to root | that owner |
+//! | the command creates no nodes, or was invoked under Redis's name | root, as Redis does if its entry point is bypassed |
 //! | otherwise | the user of Redis's image, who can read what was mounted for Redis |
 
 use std::ffi::OsStr;
@@ -25,7 +27,8 @@ use super::logging::writer::complain;
 
 const VOLUME: &str = "/data";
 
-/// Each data folder has this file. It is the volume itself, or the default one within.
+/// The paths of the lock file that every data directory has. The data directory is either the
+/// default one inside the volume, or the volume itself.
 const LOCKS: [&str; 2] = ["/data/store-data/commands.lock", "/data/commands.lock"];
 
 const REDIS: User = User { uid: 999, gid: 999 };
@@ -42,10 +45,11 @@ impl User {
     }
 }
 
-/// Leaves root behind. A command that `makes_nodes` first gives the volume to its user.
+/// Switches from root to the user chosen by the table above. If the command `makes_nodes`, the
+/// volume is first handed over to that user.
 ///
 /// # Errors
-/// The system has refused halfway.
+/// Fails if the system refuses one of the steps of the switch.
 pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     if !is_image() || !Uid::effective().is_root() {
         return Ok(());
@@ -56,7 +60,7 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     let usual = (makes_nodes && !is_bypassed).then_some(REDIS);
     let chosen = running.or_else(|| owners.find(|it| it.uid != 0)).or(usual);
     let Some(user) = chosen.filter(|it| it.uid != 0) else { return Ok(()) };
-    // Such as those of `group_add` and `fsGroup`.
+    // Keep supplementary groups other than root's, such as those from `group_add` and `fsGroup`.
     let mut groups = getgroups()?;
     groups.retain(|group| group.as_raw() != 0);
     if let Err(error) = setgroups(&groups).and_then(|()| seteuid(Uid::from_raw(user.uid))) {
@@ -69,12 +73,14 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     seteuid(Uid::from_raw(0))?;
     if makes_nodes && running.is_none() {
         take_over(VOLUME.as_ref(), user, |it| it.uid() != user.uid);
-        // Containers of other users may share this folder.
+        // Take over only root's files here, because containers of other users may share this
+        // directory.
         take_over(folder_of(KEY_FILE.as_ref()), user, |it| it.uid() == 0);
     }
     setgid(Gid::from_raw(user.gid))?;
     setuid(Uid::from_raw(user.uid))?;
-    // The change has closed its folder in /proc to the commands of the same user.
+    // Changing the user has made this process's directory in /proc inaccessible, but other commands
+    // of the same user need to read it.
     prctl::set_dumpable(true)
 }
 
@@ -82,8 +88,8 @@ fn is_name_of_redis(program: &Path) -> bool {
     program.ends_with("redis-server") || program.ends_with("valkey-server")
 }
 
-/// The user of an earlier process of this program. A container may also see the processes of its host,
-/// which have other mounts.
+/// Returns the user of an earlier process of this program in the same container. Mounts are
+/// compared because a container may also see the processes of its host.
 fn of_running_process() -> Option<User> {
     let mounts = fs::read("/proc/self/mountinfo").ok()?;
     let pids = fs::read_dir("/proc")
@@ -95,7 +101,7 @@ fn of_running_process() -> Option<User> {
         let line = read("cmdline");
         let program =
             Path::new(OsStr::from_bytes(line.split(|byte| *byte == 0).next().unwrap_or_default()));
-        // A health check may come before an entry point that an init process starts.
+        // Ignore health checks, which may run before an entry point that an init process starts.
         (program.ends_with("store") || is_name_of_redis(program))
             && !line.ends_with(b"\0healthcheck\0")
             && read("mountinfo") == mounts
@@ -104,7 +110,8 @@ fn of_running_process() -> Option<User> {
     User::owning(format!("/proc/{first}"))
 }
 
-/// Gives `user` all in `folder` that `is_wanted`. It follows no link, and leaves read-only mounts alone.
+/// Recursively makes `user` the owner of everything in `folder` that satisfies `is_wanted`.
+/// Symbolic links are not followed, and read-only mounts are skipped.
 fn take_over(folder: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
     let mut left = vec![folder.to_owned()];
     let mut has_warned = false;
@@ -112,7 +119,8 @@ fn take_over(folder: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
         let mut take = || -> io::Result<()> {
             let found = path.symlink_metadata()?;
             if found.is_dir() {
-                // One that root may not read is the user's own, or fails the start with a reason.
+                // Skip a directory that root cannot read. Either it already belongs to the user, or
+                // the start will fail with a clear error.
                 left.extend(
                     fs::read_dir(&path).into_iter().flatten().flatten().map(|it| it.path()),
                 );

@@ -1,11 +1,13 @@
-//! The connection between a `store up --foreground` and each node of its data folder.
+//! The *lifeline*: a connection between `store up --foreground` and each node of its data
+//! directory.
 //!
-//! The command listens at an abstract Unix socket that is named after the folder. Every background
-//! node connects to it, whichever command has started that node. It sends a [`Greeting`], and then
-//! its log. When the other side closes the connection, the node stops. The kernel closes it even
-//! after `kill -9`, so no node is left behind.
+//! The foreground process listens on an abstract Unix socket named after the directory. Every
+//! background node connects to it, whichever command started that node, and sends a [`Greeting`]
+//! followed by its log. When the other side closes the connection, the node stops. The kernel
+//! closes it even after `kill -9`, so no node is left behind.
 //!
-//! `store redis-server` hosts two nodes in its own process. Commands start and end these by greetings.
+//! `store redis-server` hosts two nodes in its own process. Other commands start and stop those by
+//! sending greetings to the same socket.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -30,39 +32,41 @@ use super::logging::writer;
 use super::program;
 use super::spawn_without_signals;
 
-/// Set for a node that must not run without its lifeline.
+/// The environment variable that marks a node that must not run without its lifeline.
 const REQUIRED: &str = "STORE_BEGAN_ATTACHED";
 
-/// A command waits this long for its order to be carried out.
+/// How long a command waits for the foreground process to carry out a request.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 static LISTENS: AtomicBool = AtomicBool::new(false);
 
-/// The first line on a connection, as JSON. The end of the connection confirms an order.
+/// The first line on a connection, encoded as JSON. For a request, closing the connection confirms
+/// it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Greeting {
-    /// The node of this name has started.
+    /// The named node has started, and its log follows.
     Node(String),
-    /// `store stop`: this node is to stay down.
+    /// Sent by `store stop`: the named node must not be restarted.
     Stop(String),
-    /// `store down`: everything is to end.
+    /// Sent by `store down`: stop all nodes and exit.
     Down,
-    /// This node is to be hosted, with these options. If it is, one empty line
-    /// follows, and then its announcements.
+    /// Requests that the process host a node. If it accepts, it replies with an empty line,
+    /// followed by the node's announcements.
     Host {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// Load balancer or server.
+        /// Whether the node is a load balancer or a server.
         kind: NodeKind,
-        /// What it is given now.
+        /// The options for this start.
         options: Record,
     },
-    /// This hosted node is to end, as by SIGTERM.
+    /// Requests that the named hosted node stop, as it would on SIGTERM.
     End(String),
-    /// The process is to go on as this program, unless any node would end with it.
+    /// Requests that the process re-execute as the program at this path. Ignored if any node would
+    /// be stopped by that.
     Become(OsString),
-    /// One empty line follows.
+    /// Requests an empty line as a sign of life.
     Ping,
 }
 
@@ -71,20 +75,21 @@ fn address(data_dir: &Path) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("store-up-{}-{}", folder.dev(), folder.ino()))
 }
 
-/// Listens for the nodes of a folder. Only one process can.
+/// Binds the lifeline socket of a data directory, which only one process can do at a time.
 pub fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind_addr(&address(data_dir)?)?;
     LISTENS.store(true, Ordering::Relaxed);
     Ok(listener)
 }
 
-/// The variable for the nodes that this process starts. It may be killed before they connect.
+/// Returns the environment variable to set for spawned nodes, if this process is the listener. It
+/// makes them exit if this process is killed before they connect.
 pub fn variable() -> Option<(&'static str, &'static str)> {
     LISTENS.load(Ordering::Relaxed).then_some((REQUIRED, "1"))
 }
 
-/// Whether the other side is this user, root, or the folder's owner. An abstract socket has no
-/// permissions of its own.
+/// Returns whether the peer is this user, root, or the directory's owner. This check is needed
+/// because an abstract socket has no permissions of its own.
 pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
     getsockopt(stream, PeerCredentials).is_ok_and(|peer| {
         [0, Uid::effective().as_raw()].contains(&peer.uid())
@@ -92,7 +97,7 @@ pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
     })
 }
 
-/// Whether the other side may choose what this process runs: it is this user, or root.
+/// Returns whether the peer is this user or root, and may therefore choose what this process runs.
 pub(crate) fn is_own_user(stream: &UnixStream) -> bool {
     getsockopt(stream, PeerCredentials)
         .is_ok_and(|peer| [0, Uid::effective().as_raw()].contains(&peer.uid()))
@@ -103,29 +108,32 @@ fn open(data_dir: &Path) -> Option<UnixStream> {
     stream.filter(|stream| is_trusted(stream, data_dir))
 }
 
-/// The process that listens for the nodes of a folder.
+/// Returns the pid of the process that listens on the data directory's lifeline socket, if any.
 pub fn listener(data_dir: &Path) -> Option<u32> {
     peer(&open(data_dir)?)
 }
 
-/// The process at the other side.
+/// Returns the pid of the process at the other end of `stream`.
 pub fn peer(stream: &UnixStream) -> Option<u32> {
     getsockopt(stream, PeerCredentials).ok()?.pid().try_into().ok()
 }
 
-/// Whether the process `pid`, which runs the node in `dir`, hosts it.
+/// Returns whether the node in `dir`, whose lock is held by `pid`, is hosted in the foreground
+/// process.
 pub fn is_hosted(dir: &Path, pid: u32) -> bool {
     listener(folder_of(dir)) == Some(pid)
 }
 
-/// Sends a [`Greeting::Host`]. Returns the connection and the process if that hosts the node. One of
-/// another program is not asked, as a node runs the program of the command that starts it.
+/// Sends a [`Greeting::Host`]. Returns the connection and the listener's pid if it agrees to host
+/// the node. A listener that runs a different binary is not asked, because a node must run the
+/// binary of the command that starts it.
 pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
     let pid = listener(data_dir).filter(|pid| program::is_run_by(*pid))?;
     Some((ask(data_dir, greeting)?, pid))
 }
 
-/// Whether a process takes greetings. One that replaces its program still has its socket for a moment.
+/// Returns whether the listener replies to greetings. Connecting is not enough, because a process
+/// that is re-executing keeps its socket for a moment.
 pub fn answers(data_dir: &Path) -> bool {
     ask(data_dir, &Greeting::Ping).is_some()
 }
@@ -144,7 +152,8 @@ fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
     Some(stream)
 }
 
-/// Gives an order to the folder's `store up --foreground`. Returns whether there was one.
+/// Sends a request to the data directory's foreground process, and waits for it to be carried out.
+/// Returns `false` if there is no such process.
 pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
     connect(data_dir, order).is_some_and(|stream| {
         let _ = stream.set_read_timeout(Some(ORDER_TIMEOUT));
@@ -153,7 +162,8 @@ pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
     })
 }
 
-/// Ties this process, which is the node in `dir`, to its folder's `store up --foreground`, if any.
+/// Connects this process, which runs the node in `dir`, to the data directory's foreground process,
+/// if there is one. The node then stops when that connection closes.
 pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
     let Some(stream) = connect(folder_of(dir), &Greeting::Node(name.to_owned())) else {
         ensure!(std::env::var_os(REQUIRED).is_none(), "the command that started it has ended");

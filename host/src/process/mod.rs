@@ -1,17 +1,17 @@
-//! This process and the operating system.
+//! The interface between this process and the operating system.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `signals`, `reexec` | how it ends, and how it starts anew |
-//! | `arguments` | its command line, and the passwords in it |
-//! | `program` | its program, also after an upgrade has replaced that file |
-//! | `handover` | how its sockets get to the next process |
-//! | `lifeline` | its connection to a `store up --foreground` |
-//! | `image`, `image_user` | what differs in our container image, and who it runs as there |
-//! | `open_files` | how many files it may open |
-//! | `pid_file` | how init scripts find it |
+//! | `signals`, `reexec` | stopping on a signal, and re-executing the process |
+//! | `arguments` | the command line, and hiding the passwords in it |
+//! | `program` | finding the executable, even after an upgrade has replaced its file |
+//! | `handover` | passing sockets to the node's next process |
+//! | `lifeline` | the connection to `store up --foreground` |
+//! | `image`, `image_user` | behavior in the container image, and the user to run as there |
+//! | `open_files` | the open file limit |
+//! | `pid_file` | the pid file for init scripts |
 //! | `logging` | the log of a node, and slow requests as spans |
-//! | `state` | whether any process runs, is suspended or exits, and where it listens |
+//! | `state` | whether a process is running, suspended or exiting, and where it listens |
 
 pub(crate) mod arguments;
 pub mod handover;
@@ -28,9 +28,9 @@ pub mod state;
 
 use nix::sys::signal::{SigSet, SigmaskHow};
 
-/// Starts a thread that takes no signals. Returns false if the machine has no more threads.
+/// Spawns a thread with all signals blocked. Returns `false` if the thread cannot be created.
 pub(crate) fn spawn_without_signals(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
-    // A thread has the signal mask of the one that starts it.
+    // A new thread inherits the signal mask of the thread that spawns it.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK);
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work);
     if let Ok(mask) = mask {

@@ -1,29 +1,31 @@
-//! Open files of a node: its own come first, and clients share the rest.
+//! Divides the open file limit between a node's own files and its clients.
 //!
-//! With `ulimit -n 1024`, 896 clients are served and the next one is told that there are too many.
-//! Otherwise the last client would take the file that the log's next segment needs.
+//! The node's own files are reserved first. With `ulimit -n 1024`, 896 clients are served, and the
+//! next one is told that there are too many. Otherwise a client could take the descriptor that the
+//! next log segment needs.
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Kept for the log-file, checkpoints, snapshots, backups and links to others.
+/// The number of descriptors reserved for the log-file, checkpoints, snapshots, backups and links
+/// to other nodes.
 const OWN: u64 = 128;
 
-/// With fewer clients a node is of no use.
+/// The minimum number of clients that a node must be able to serve in order to start.
 const FEWEST_CLIENTS: u64 = 16;
 
-/// More are not asked for.
+/// The highest limit that a node requests.
 const ENOUGH: u64 = 1 << 20;
 
-/// Lets this process open as many files as it is allowed to.
+/// Raises the soft limit on open files as far as the hard limit allows, up to 2^20.
 ///
 /// # Errors
-/// They are too few for a node.
+/// Fails if the resulting limit is too low for a node.
 pub fn raise_limit() -> Result<(), String> {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return Ok(()) };
     let wanted = hard.min(ENOUGH).max(soft);
-    // Where that is refused, what there is has to do.
+    // If raising the limit fails, continue with the current one.
     let _ = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard);
     let limit = limit();
     if limit >= OWN + FEWEST_CLIENTS {
@@ -36,22 +38,22 @@ pub fn raise_limit() -> Result<(), String> {
     ))
 }
 
-/// How many clients a node serves if it may open `limit` files.
+/// Returns how many clients a node can serve with an open file limit of `limit`.
 pub fn clients_within(limit: u64) -> usize {
     usize::try_from(limit.saturating_sub(OWN)).unwrap_or(usize::MAX)
 }
 
-/// How many files a node needs for so many clients.
+/// Returns the open file limit that a node needs to serve `clients` clients.
 pub fn needed(clients: usize) -> u64 {
     clients as u64 + OWN
 }
 
-/// The limit that a node could reach if it were started now.
+/// Returns the highest limit that a node started now could reach.
 pub fn highest() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, hard)| hard.max(soft))
 }
 
-/// The limit of a running process. `None`: the system does not tell.
+/// Returns the soft limit of a running process, or `None` if it cannot be read.
 pub fn limit_of(pid: u32) -> Option<u64> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
@@ -59,7 +61,7 @@ pub fn limit_of(pid: u32) -> Option<u64> {
     Some(soft.parse().unwrap_or(u64::MAX))
 }
 
-/// Makes room for the client connections that are `wanted`, and returns for how many there is some.
+/// Prepares for `wanted` client connections, and returns how many the limit allows.
 pub(crate) fn for_clients(wanted: usize) -> usize {
     let room = clients_within(limit());
     if room < wanted {
@@ -74,8 +76,8 @@ pub(crate) fn for_clients(wanted: usize) -> usize {
     clients
 }
 
-/// Makes the kernel's table of descriptors large enough for so many files. Otherwise Linux doubles it
-/// while clients arrive, and each time the thread that serves them stands still for 10 ms and more.
+/// Grows the kernel's descriptor table to hold `files` entries. Otherwise Linux doubles the table
+/// as clients arrive, and each doubling stalls the thread that serves them for 10 ms or more.
 fn grow_table(files: u64) {
     let Ok(last) = i32::try_from(files - 1) else { return };
     if let Ok(copy) = fcntl(std::io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)) {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The file is removed when this is dropped.
+/// A guard that removes the pid file when it is dropped.
 pub struct PidFile(PathBuf);
 
 impl PidFile {
@@ -11,7 +11,7 @@ impl PidFile {
         PidFile(path.to_owned())
     }
 
-    /// As Redis does, the process runs on without a file that it cannot write.
+    /// Writes this process's pid to `path`. As in Redis, a failure only causes a warning.
     pub fn write(path: &Path) {
         if let Err(error) = fs::write(path, contents()) {
             tracing::warn!("cannot write the pidfile {}: {error}", path.display());
@@ -21,7 +21,8 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // Another instance may have the same line in its configuration.
+        // Remove the file only if it still has this pid, because another instance may be configured
+        // with the same path.
         if self.0.is_file() && fs::read_to_string(&self.0).is_ok_and(|text| text == contents()) {
             let _ = fs::remove_file(&self.0);
         }

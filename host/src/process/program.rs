@@ -1,4 +1,4 @@
-//! Finds a program again after its file was replaced or deleted, as an upgrade does.
+//! Finds an executable again after its file has been replaced or deleted, as happens in an upgrade.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -10,7 +10,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// On Linux, this path leads to the running program, whatever has become of its file.
+/// On Linux, this path leads to the running executable, even if its file has been replaced or
+/// deleted.
 const RUNNING: &str = "/proc/self/exe";
 
 /// The executable of another process. The file is held open, so it can be started after that
@@ -21,14 +22,16 @@ pub struct Program {
 }
 
 impl Program {
-    /// The program of the process `pid`. `None` if it is this process's program, or is unreadable.
+    /// Opens the executable of the process `pid`. Returns `None` if it is this process's
+    /// executable, or is unreadable.
     pub(crate) fn other_of(pid: u32) -> Option<Program> {
         let link = link_of(pid);
         let file = File::open(&link).ok().filter(|_| !is_run_by(pid))?;
         Some(Program { file, installed_at: installed_at(&link).ok()? })
     }
 
-    /// A command that starts the program. It is valid as long as `self` lives.
+    /// Returns a command that starts the program. The command is valid only as long as `self`
+    /// lives.
     pub fn command(&self) -> Command {
         let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
         let mut command = Command::new(prefer_installed(self.installed_at.clone(), open.into()));
@@ -37,23 +40,23 @@ impl Program {
     }
 }
 
-/// A path by which this process can start its own program.
+/// Returns a path by which this process can start its own program.
 pub fn own() -> io::Result<PathBuf> {
     Ok(prefer_installed(std::env::current_exe()?, RUNNING.into()))
 }
 
-/// A path by which another process can start this program, while this process runs.
+/// Returns a path by which another process can start this program while this process is running.
 pub(crate) fn own_for_others() -> io::Result<PathBuf> {
     Ok(prefer_installed(std::env::current_exe()?, link_of(std::process::id())))
 }
 
-/// Whether the process `pid` runs the same file as this one.
+/// Returns whether the process `pid` runs the same executable file as this one.
 pub fn is_run_by(pid: u32) -> bool {
     identity(&link_of(pid)) == identity(&link_of(std::process::id()))
 }
 
-/// The path from which a process was started, read from its `exe` link in /proc. Another file may
-/// be at that path by now.
+/// Returns the path from which a process was started, read from its `exe` link in /proc. A
+/// different file may be at that path by now.
 pub fn installed_at(link: &Path) -> io::Result<PathBuf> {
     let path = fs::read_link(link)?;
     let bytes = path.as_os_str().as_bytes();

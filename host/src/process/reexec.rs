@@ -1,5 +1,5 @@
-//! Replaces this process by a new start of its program, with the same command line and process id.
-//! `node/auto_restart.rs` decides when.
+//! Re-executes this process with the same command line and pid. `node/auto_restart.rs` decides when
+//! to do so.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -14,20 +14,22 @@ use base::os::systemd;
 use super::logging::writer;
 use super::program;
 
-/// Set for a restarted program: the number of failures in a row, a space, and the node's name.
+/// The environment variable of a restarted process: the number of consecutive failures, a space,
+/// and the node's name.
 const RESTARTED: &str = "STORE_BEGAN_AGAIN";
 
-/// Set for a program that was restarted after a panic: the panic's message.
+/// The environment variable that holds the panic message in a process that was restarted after a
+/// panic.
 const PANICKED: &str = "STORE_PANICKED";
 
 /// The redis.conf that this process has read from a pipe, which a later start cannot read again.
 pub(crate) static PIPED: OnceLock<OsString> = OnceLock::new();
 
-/// When the node of this process began to serve.
+/// The time at which this process's node began to serve.
 pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
 
-/// Set for a `store redis-server` that leaves the start of its nodes to a command, or to its watchdog: the
-/// number of its panics in a row.
+/// The environment variable that tells `store redis-server` to leave starting its nodes to a
+/// command or to its watchdog. The value is the number of consecutive panics.
 const EMPTY: &str = "STORE_BEGAN_EMPTY";
 
 thread_local! {
@@ -35,24 +37,26 @@ thread_local! {
     pub(crate) static HOSTED_HAS_SERVED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the node has served since it was started by a command.
+/// Returns whether the node has served at any time since a command started it, including before a
+/// restart.
 pub fn has_served() -> bool {
     SERVES_SINCE.get().is_some() || last_restart().is_some() || HOSTED_HAS_SERVED.get()
 }
 
-/// The number of panics in a row, if this process was started by [`empty`].
+/// Returns the number of consecutive panics, if this process was started by [`empty`].
 pub(crate) fn began_empty() -> Option<u32> {
     std::env::var(EMPTY).ok()?.parse().ok()
 }
 
-/// This `store redis-server` once more, as `program`, without starting its nodes.
+/// Returns a command that reruns this `store redis-server` as `program`, without starting its
+/// nodes.
 pub fn empty(program: &Path, panics: u32) -> Command {
     let mut command = same_line(program);
     command.env(EMPTY, panics.to_string());
     command
 }
 
-/// This command line once more, as `program`.
+/// Returns a command that reruns this process's command line as `program`.
 pub(crate) fn same_line(program: &Path) -> Command {
     let mut line = super::arguments::ALL.iter().cloned();
     let mut command = Command::new(program);
@@ -64,22 +68,22 @@ pub(crate) fn same_line(program: &Path) -> Command {
     command
 }
 
-/// The number of failures in a row before this start, and the name of the node. `None`: a command has
-/// started it.
+/// Returns the number of consecutive failures before this start, and the node's name. Returns
+/// `None` if a command started this process.
 pub fn last_restart() -> Option<(u32, String)> {
     let text = std::env::var(RESTARTED).ok()?;
     let (failures, name) = text.split_once(' ')?;
     Some((failures.parse().ok()?, name.to_owned()))
 }
 
-/// The panic after which this program was restarted.
+/// Returns the message of the panic after which this process was restarted, if any.
 pub(crate) fn panicked() -> Option<String> {
     std::env::var(PANICKED).ok()
 }
 
-/// Replaces the process by a new start of the program, which closes all files and ends all other
-/// threads. The process keeps the lock of its folder, and signals that it has not obeyed yet. Returns
-/// only if that fails, with the reason.
+/// Re-executes the program, which closes all files and ends all other threads. The process keeps
+/// the lock on its directory, and any pending signals. Returns only if the exec fails, with the
+/// error.
 pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
     let program = match program::own() {
         Ok(program) => program,

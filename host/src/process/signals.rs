@@ -1,9 +1,9 @@
-//! SIGTERM and Ctrl-C end a node within seconds, in any state.
+//! Signal handling that stops a node within seconds of SIGTERM or Ctrl-C, whatever state it is in.
 //!
-//! A separate thread waits for the signals, because the node's own thread may read its disk for
-//! minutes, or hang in a call that never returns. The node is first asked to stop. Then it has a
-//! limited time to hand over leadership, answer requests and write a checkpoint. No acknowledged
-//! write depends on that, because a process may be killed at any moment.
+//! A separate thread waits for the signals, because the node's own thread may be reading its disk
+//! for minutes, or hang in a call that never returns. The node is first asked to stop, and then has
+//! a limited time to hand over leadership, answer requests and write a checkpoint. No acknowledged
+//! write depends on this, because a process may be killed at any moment.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -20,25 +20,27 @@ use tracing::{info, warn};
 use super::logging::writer;
 use super::{handover, state};
 
-/// A node must end in an orderly way within this time. A leader needs half of it to hand over and
-/// wait for its last answers.
+/// The time limit for a graceful stop. A leader needs half of it to hand over and wait for its last
+/// replies.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
-/// The same during `store restart`, in which a load balancer first waits for late replies.
+/// The time limit for a graceful stop during `store restart`, in which a load balancer first waits
+/// for late replies.
 const RESTARTS_WITHIN: Duration =
     frontend::LATE_REPLIES_WITHIN.saturating_add(Duration::from_secs(2));
 
-/// Threads that work for a node must end within this time after it.
+/// How long to wait for a node's worker threads after the node has stopped.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(5);
 
-/// Gives signals their usual effect until [`listen`] is called, except one: a file that exceeds the
-/// limit of the system (`ulimit -f`) is an error of that write, and does not end the process.
+/// Unblocks all signals except SIGXFSZ, so that they have their default effect until [`listen`] is
+/// called. With SIGXFSZ blocked, exceeding `ulimit -f` fails the write instead of killing the
+/// process.
 pub fn let_through() {
     // If this fails, no signals were blocked.
     let _ = SigSet::from_iter([Signal::SIGXFSZ]).thread_set_mask();
 }
 
-/// From now on, removes the unfinished `file` if Ctrl-C, SIGTERM or the end of the terminal ends this
+/// Arranges for the unfinished `file` to be removed if Ctrl-C, SIGTERM or a hangup ends this
 /// command. Must be called before other threads start, because they would receive the signals.
 pub fn remove_at_end(file: PathBuf) -> anyhow::Result<()> {
     let ends = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
@@ -53,18 +55,19 @@ pub fn remove_at_end(file: PathBuf) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the token that is cancelled when this process must stop. It is always the same one. Must
-/// be called before other threads start, because they would receive the signals.
+/// Returns the token that is cancelled when this process must stop. Every call returns the same
+/// token. The first call must come before other threads start, because they would receive the
+/// signals.
 ///
-/// When its terminal is closed (SIGHUP), a node in the foreground stops. A background node begins a
-/// new log file, because tools that rotate logs use the same signal.
+/// On SIGHUP, a node with a terminal stops. A background node reopens its log file instead, because
+/// log rotation tools use that signal.
 pub fn listen() -> anyhow::Result<CancellationToken> {
     static STOPS: OnceLock<CancellationToken> = OnceLock::new();
     if let Some(token) = STOPS.get() {
         return Ok(token.clone());
     }
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
-    // The standard input of a background node is a lock file, or nothing.
+    // The standard input of a background node is a lock file or `/dev/null`, never a terminal.
     let has_terminal = std::io::stdin().is_terminal();
     signals.thread_block().context("cannot listen to signals")?;
     let token = CancellationToken::new();
@@ -81,8 +84,8 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
                 Err(error) => return warn!(%error, "cannot listen to signals any more"),
             }
         }
-        // It waits again, for nobody in this program. If the program replaces itself just now, the
-        // next one obeys.
+        // Make SIGTERM pending again. Nothing in this program waits for it any more, but if the
+        // process re-executes just now, the new program receives it and stops.
         let _ = kill(Pid::this(), Signal::SIGTERM);
         if let Some(dir) = handover::FOLDER.get() {
             handover::give_listeners(dir);
@@ -108,7 +111,7 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
     }
 }
 
-/// Runs `body` on a runtime of one thread until it ends. Ctrl-C or SIGTERM cancels its token.
+/// Runs `body` to completion on a single-threaded runtime. Ctrl-C or SIGTERM cancels its token.
 pub(crate) fn block_on<F, T>(body: impl FnOnce(CancellationToken) -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<T>>,
@@ -119,27 +122,27 @@ where
         .build()
         .context("cannot start the runtime")?;
     let result = runtime.block_on(body(shutdown));
-    // Its threads must not touch the disk any more, so most end here. But one may hang, on the mount
-    // of scheduled backups for example. It ends with this process, or with the program that takes
-    // its place.
+    // Wait for the runtime's threads, which must no longer touch the disk. The wait is bounded
+    // because one may hang, for example on the mount for scheduled backups. Such a thread ends when
+    // the process exits or re-executes.
     runtime.shutdown_timeout(THREADS_END_WITHIN);
     result
 }
 
-/// Runs `body` as a task of the runtime. Use it in [`block_on`] for what is woken often: each time
-/// before the runtime continues the body of `block_on` itself, it asks the kernel for more events.
+/// Runs `body` as a spawned task. Use this inside [`block_on`] for futures that are woken often,
+/// because the runtime asks the kernel for more events each time before it polls the main future.
 pub(crate) async fn as_task<T: Send + 'static>(
     body: impl Future<Output = T> + Send + 'static,
 ) -> T {
-    // Nothing aborts the task, so it can only fail by a panic.
+    // Nothing aborts the task, so it can fail only by panicking.
     tokio::spawn(body).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-/// Waits for `pause`. Returns whether Ctrl-C or SIGTERM came during or before it.
+/// Sleeps for `pause`, and returns whether Ctrl-C or SIGTERM arrived before or during it.
 pub(crate) fn is_stopped_within(pause: Duration) -> anyhow::Result<bool> {
     if listen().is_err() {
-        // No thread can be started, which may be the very reason for this pause. Signals then end
-        // the process in the usual way.
+        // The signal thread cannot be spawned, which may be the very reason for this pause. Signals
+        // then have their default effect.
         std::thread::sleep(pause);
         return Ok(false);
     }

@@ -1,4 +1,4 @@
-//! What the operating system says about a process.
+//! Reads the state and the sockets of a process from /proc.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,29 +8,31 @@ use std::path::Path;
 use base::os::handover::overlap;
 use nix::sys::signal::Signal;
 
-/// The flag in `/proc/PID/stat` of a process that is ending.
+/// The flag in `/proc/PID/stat` that marks an exiting process.
 const IS_ENDING: u64 = 0x4;
 
 /// The state of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProcessState {
-    /// It runs, or waits for something to do. Also if the system does not tell.
+    /// The process is running or sleeping, or its state is unknown.
     Running,
-    /// A signal has suspended it.
+    /// The process has been stopped by a signal.
     Suspended,
-    /// It was killed or ends by itself. The system is still closing its files and connections.
+    /// The process was killed or is exiting, and the kernel is still closing its files and
+    /// connections.
     Exiting,
 }
 
 impl ProcessState {
-    /// The state of the process `pid`.
+    /// Returns the state of the process `pid`.
     pub fn of(pid: u32) -> ProcessState {
         let read = |file: &str| {
             let path = Path::new("/proc").join(pid.to_string()).join(file);
             std::fs::read_to_string(path).unwrap_or_default()
         };
         let stat = read("stat");
-        // The process's name comes before the state, in brackets, and may contain anything.
+        // Parse from the last `)`, because the state follows the process's name, which is in
+        // parentheses and may contain anything.
         let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let (state, flags) = (fields.next(), fields.nth(5).and_then(|flags| flags.parse().ok()));
         let is_ending = flags.is_some_and(|flags: u64| flags & IS_ENDING != 0);
@@ -45,18 +47,19 @@ impl ProcessState {
     }
 }
 
-/// Whether there is a process with this id.
+/// Returns whether a process with this pid exists.
 pub fn exists(pid: u32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
 }
 
-/// A set of signals in the text of `/proc/PID/status`, such as those that are ignored (`SigIgn`).
+/// Extracts a signal mask, such as the ignored signals (`SigIgn`), from the text of
+/// `/proc/PID/status`.
 fn signals(status: &str, set: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(set)?.strip_prefix(':'));
     line.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
-/// Whether this process was started with the signal ignored, as by `nohup`.
+/// Returns whether this process was started with `signal` ignored, as by `nohup`.
 pub fn ignores(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     signals(&status, "SigIgn") & bit(signal) != 0
@@ -66,13 +69,13 @@ fn bit(signal: Signal) -> u64 {
     1 << (signal as u64 - 1)
 }
 
-// Which process listens where, as Linux shows it.
+// Finding out which process listens on which address, from the tables in /proc/net.
 
-/// The states of a TCP socket that listens, and of a UDP socket without a peer.
+/// The state codes of a listening TCP socket and of an unconnected UDP socket.
 const LISTENING: [&str; 2] = ["0A", "07"];
 
-/// Whether `address` is taken by the process `pid` alone. `protocol` is `TCP` or `UDP`. `None`: the
-/// system does not tell.
+/// Returns whether the process `pid` is the only one listening at `address`, or `None` if that is
+/// unknown. `protocol` is `TCP` or `UDP`.
 pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool> {
     let own = sockets_of(pid)?;
     let file = format!("/proc/net/{}", protocol.to_lowercase());
@@ -87,7 +90,7 @@ pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Optio
     Some(!holders.is_empty() && holders.iter().all(|inode| own.contains(*inode)))
 }
 
-/// Whether the process `pid` has the Unix socket at `path`. `None`: the system does not tell.
+/// Returns whether the process `pid` owns the Unix socket at `path`, or `None` if that is unknown.
 pub(crate) fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
     let own = sockets_of(pid)?;
     let table = fs::read("/proc/net/unix").ok()?;
@@ -99,7 +102,7 @@ pub(crate) fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
     Some(String::from_utf8_lossy(&table).lines().any(|line| is_it(line) == Some(true)))
 }
 
-/// The inodes of the sockets of a process.
+/// Returns the inode numbers of a process's sockets.
 fn sockets_of(pid: u32) -> Option<BTreeSet<String>> {
     let inode = |file: fs::DirEntry| {
         let target = fs::read_link(file.path()).ok()?;
@@ -108,7 +111,8 @@ fn sockets_of(pid: u32) -> Option<BTreeSet<String>> {
     Some(fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().filter_map(inode).collect())
 }
 
-/// Reads `0100007F:138A`. Each four bytes of the IP address are a number of this machine.
+/// Parses an address such as `0100007F:138A`. Each group of four bytes of the IP address is a
+/// number in native byte order.
 fn read_address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let word = |at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);

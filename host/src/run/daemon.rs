@@ -1,4 +1,5 @@
-//! `daemonize yes`: runs the same command line in the background, and returns once it serves.
+//! Implements `daemonize yes`: reruns the same command line in the background, and returns once it
+//! serves.
 
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -13,19 +14,22 @@ use crate::output::{CommandResult, Failure, REFUSED, emit, say};
 use crate::process::logging::writer::complain;
 use crate::process::{program, reexec};
 
-/// Set for the process in the background.
+/// The environment variable that marks the background process.
 const DAEMON: &str = "STORE_BEGAN_DETACHED";
 
-/// A host prints this if it is not ready in time, so that the command returns.
+/// The message that a host prints if it is not ready in time, so that the waiting command returns.
 pub(super) const NO_LEADER: &str = "the host runs, but its cluster has no leader yet";
 
-/// Whether this process was started by `daemonize`. The command has printed the configuration's warnings.
+/// Returns whether this process was started by `daemonize`. If so, its parent has already printed
+/// the configuration's warnings.
 pub fn is_daemon() -> bool {
     std::env::var_os(DAEMON).is_some()
 }
 
-/// The host shares the `lock` of its data directory until it listens for commands. So `store down` finds
-/// it, even if this command is killed.
+/// Spawns the host in the background, and waits until it serves.
+///
+/// The host shares the data directory's `lock` until it listens for commands, so that `store down`
+/// finds it even if this command is killed.
 pub(super) fn daemonize(lock: Option<CommandLock>) -> CommandResult {
     let has_disk = lock.is_some();
     let spawn = move || -> io::Result<_> {

@@ -1,5 +1,5 @@
-//! The last step of a host's process. A stop that exits with status 0 must not have skipped Redis's
-//! files without a word.
+//! The last step of a host's process, which writes Redis's files. A stop that exits with status 0
+//! must not have skipped them silently.
 
 use std::time::{Duration, Instant};
 
@@ -15,12 +15,12 @@ use crate::supervisor::stop::POLL;
 /// How long the save waits for a server that has missed the usual deadline for stopping.
 const SLOW_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes Redis's files after the nodes were told to stop. `has_started` is false if the stop has
+/// Writes Redis's files after the nodes have been told to stop. `has_started` is false if the stop
 /// interrupted the start.
 pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool) -> CommandResult {
     let Some(layout) = layout.filter(|_| has_started) else {
-        // An interrupted start may still hold the lock, but it has served no client. And a host
-        // without Redis's directives promises no files.
+        // Do not wait for the lock here. An interrupted start may still hold it, but has served no
+        // client, and a host without Redis's directives promises no files.
         let lock = CommandLock::try_take(data_dir)?;
         return lock.map_or(Ok(()), |_lock| redis_files::save_final(data_dir, true));
     };
@@ -36,7 +36,8 @@ pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool
     redis_files::save_final(data_dir, true)
 }
 
-/// Waits until the server has released its files. That takes long on a slow disk or a busy machine.
+/// Waits until the server has released its files, which can take long on a slow disk or a busy
+/// machine.
 fn wait_for_server(data_dir: &DataDir) -> CommandResult {
     let Some((server, _)) = data_dir.servers()?.pop() else { return Ok(()) };
     if server.running().is_some() {

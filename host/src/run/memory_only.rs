@@ -1,4 +1,4 @@
-//! Whether a host runs without a disk.
+//! Decides whether a host runs without a disk.
 
 use std::path::Path;
 
@@ -13,7 +13,8 @@ use nix::unistd::{AccessFlags, access};
 use crate::data_dir::DataDir;
 use crate::output::{CommandResult, Failure, complain};
 
-/// Sets `--memory-only` if it is implied. With that option, also sets all that follows from it.
+/// Sets `--memory-only` if Redis's directives imply it. If the option is set, also applies
+/// everything that follows from it.
 pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResult {
     if !config.options.get(MEMORY_ONLY) && !is_implied(config, data_dir)? {
         return Ok(());
@@ -35,15 +36,16 @@ pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResu
     options.set(MEMORY_ONLY, true);
     options.set(SERVERS, 1);
     if !options.has(LOG_SLOW) {
-        // The slow-request log shows keys, and usually ends up in a file.
+        // Disable the slow-request log, because it shows keys and usually ends up in a file.
         options.parse(&LOG_SLOW, "0", Origin::Typed)?;
     }
     shutdown::forbid_save();
     Ok(setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot turn core dumps off")?)
 }
 
-/// Whether Redis's directives imply `--memory-only`. With `save ""` and `appendonly no`, users can
-/// still rely on durable writes. So these imply it only where the start would otherwise fail.
+/// Returns whether Redis's directives imply `--memory-only`. Users with `save ""` and `appendonly
+/// no` can still rely on durable writes, so these directives imply it only where the start would
+/// otherwise fail.
 fn is_implied(config: &HostConfig, data_dir: &DataDir) -> CommandResult<bool> {
     let layout = config.redis.files.as_ref();
     if !layout.is_some_and(|it| !it.appendonly && it.save.as_ref().is_some_and(Vec::is_empty)) {
@@ -65,12 +67,12 @@ fn is_implied(config: &HostConfig, data_dir: &DataDir) -> CommandResult<bool> {
     Ok(is_implied)
 }
 
-/// Whether this user can write to the directory, or create it.
+/// Returns whether this user can write to the directory, or create it.
 fn is_writable(dir: &Path) -> bool {
     dir.ancestors().find(|it| it.exists()).is_some_and(|it| access(it, AccessFlags::W_OK).is_ok())
 }
 
-/// A given option that cannot work without files.
+/// Returns the name of a given option that cannot work without files, if there is one.
 fn needs_disk(options: &Config) -> Option<&'static str> {
     let all = [
         (JOIN.name, options.has(JOIN)),

@@ -1,13 +1,13 @@
-//! The process of a host: `store redis-server`, with or without a disk, and
-//! `store up --foreground`.
+//! The process of a host: `store redis-server`, with or without a disk, and `store up
+//! --foreground`.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `states` | the host's life cycle, from loading to stopping |
-//! | `readiness` | whether the host serves |
-//! | `memory_only` | whether the host has a disk |
-//! | `final_save` | how the host makes sure that its stop writes Redis's files |
-//! | `daemon` | how the host moves into the background |
+//! | `readiness` | detecting and announcing that the host serves |
+//! | `memory_only` | deciding whether the host has a disk |
+//! | `final_save` | writing Redis's files at a stop |
+//! | `daemon` | moving the host into the background |
 
 mod daemon;
 mod final_save;
@@ -52,7 +52,8 @@ pub fn run(mut config: HostConfig) -> CommandResult<Option<HostConfig>> {
     let lock = has_disk.then(|| CommandLock::to_start(&data_dir)).transpose()?;
     let is_in_use = lifeline::listener(data_dir.dir()).is_some()
         || data_dir.nodes()?.iter().any(|it| it.running().is_some());
-    // Only a host's process can join other hosts. It reports if the directory is in use.
+    // With --join, daemonize even if the directory is in use. Only a host's process can join other
+    // hosts, and it reports the conflict.
     match has_disk && is_in_use && !config.options.has(JOIN) {
         true => Ok(Some(config)),
         false => daemon::daemonize(lock).map(|()| None),

@@ -1,4 +1,4 @@
-//! Whether a host is ready to serve, and how it announces that.
+//! Detects and announces that a host is ready to serve.
 
 use std::net::SocketAddr;
 
@@ -18,11 +18,11 @@ use crate::output::emit;
 use crate::process::logging::logfile;
 use crate::supervisor::Foreground;
 
-/// Scripts and Testcontainers wait for this message of Redis on standard output.
+/// Redis's readiness message, which scripts and Testcontainers wait for on standard output.
 pub(super) const READY: &str = "Ready to accept connections";
 
-/// The address for clients, once the cluster serves there. `own` is the client address of the
-/// host's load balancer.
+/// Returns the client address if the cluster is serving there, or `None` if it is not ready yet.
+/// `own` is the client address of the host's load balancer.
 pub(super) fn serves_at(
     options: &Config,
     process: &Foreground,
@@ -41,9 +41,9 @@ pub(super) fn serves_at(
     status.lb.filter(|_| has_roles).map(|lb| lb.client)
 }
 
-/// Whether this host's running servers vote or are standbys. Operators stop the next host once this
-/// one is ready. If this host were ready before a replacement server votes, no majority would be
-/// left.
+/// Returns whether all of this host's running servers are voters or standbys. Operators stop the
+/// next host once this one is ready, so reporting readiness before a replacement server votes could
+/// leave no majority.
 fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
     let has_role = |peer| {
         let mut live =

@@ -36,19 +36,19 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The interval between checks while all nodes run in this process and serve.
 const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
 
-/// The time between two lookups of the names in `--join`, until this host is in a cluster.
+/// The interval between lookups of the names in `--join`, until this host is in a cluster.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// The command that has started a daemon waits this long for a leader.
+/// How long the command that started a daemon waits for a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     /// The host finds its own address, and those of the other hosts.
     Locating,
-    /// The host opens its ports, and reads its data. Clients wait.
+    /// The host opens its ports and reads its data, while clients wait.
     Loading,
-    /// The nodes run. The host waits for a leader, and for its server's vote.
+    /// The nodes are running, and the host waits for a leader and for its server to become a voter.
     Joining,
     /// The host has reported that it is ready, and restarts the nodes that die.
     Serving,
@@ -75,8 +75,8 @@ struct Host<'a> {
     watchdog: Watchdog<'a>,
 }
 
-/// Runs the host through its states. Returns when the host must stop. Sets `has_started` once the
-/// nodes run.
+/// Runs the host's state machine until the host must stop. Sets `has_started` once the nodes are
+/// running.
 pub(super) fn live(
     config: HostConfig,
     process: &Foreground,
@@ -156,8 +156,8 @@ impl<'a> Host<'a> {
             });
         }
         if !has_disk {
-            // Write the pidfile only now: without a disk, only the bound port shows that no other
-            // instance owns it.
+            // Write the pidfile only now. Without a disk, only the bound port proves that no other
+            // instance owns that file.
             redis.pidfile.iter().for_each(|path| PidFile::write(path));
             return Ok(State::Joining);
         }
@@ -180,7 +180,7 @@ impl<'a> Host<'a> {
         let failures = Vec::from_iter(started.into_iter().filter_map(|it| it.process.err()));
         let Some(first) = failures.first() else { return Ok(()) };
         let failure = Failure { message: Failure::messages(&failures), ..*first };
-        // One damaged server does not keep the others from serving.
+        // One damaged server must not prevent the others from serving.
         let servers = || launch.servers.iter().map(|name| supervisor.data_dir.node(name));
         let are_known = servers().all(
             |node| matches!(node.readable_settings(), Some(Settings::Server(it)) if it.registered),
@@ -203,8 +203,8 @@ impl<'a> Host<'a> {
             }
             if let Some(reason) = self.reason_to_move() {
                 warn!("{reason}");
-                // Before the host is in a cluster, stop the server first. If it joined one now, it
-                // would seem ready behind a closed port.
+                // If the host is not in a cluster yet, stop the server first. If the server joined
+                // one now, it would seem ready behind a closed port.
                 self.process.stop_nodes(match self.looked_up_at {
                     Some(_) => [NodeKind::Server, NodeKind::LoadBalancer],
                     None => [NodeKind::LoadBalancer, NodeKind::Server],
@@ -237,8 +237,8 @@ impl<'a> Host<'a> {
         Ok(State::Stopping)
     }
 
-    /// Fails if an ended node must end the host. Without a disk, no node restarts: clients must
-    /// notice that the data are gone.
+    /// Fails if a node has ended in a way that must end the host. Without a disk, nodes are never
+    /// restarted, because clients must notice that the data is gone.
     fn check_ended_nodes(&self) -> CommandResult {
         match self.process.memory() {
             Some(_) => {
@@ -257,7 +257,8 @@ impl<'a> Host<'a> {
 
     fn reason_to_move(&mut self) -> Option<&'static str> {
         let data_dir = &self.process.data_dir;
-        // An address that the host has chosen by itself may go away, as on a laptop.
+        // An address that the host chose by itself may disappear, for example on a laptop that
+        // changes networks.
         let has_chosen =
             !self.given.has(IP) && !self.given.has(JOIN) && self.process.memory().is_none();
         if has_chosen && self.config.options.given(IP).is_some_and(|ip| !location::has(ip)) {
@@ -274,7 +275,7 @@ impl<'a> Host<'a> {
     }
 }
 
-/// Fails once all servers of this host have given way to a rival cluster. The host's load balancer
+/// Fails once all servers of this host have yielded to a rival cluster. The host's load balancer
 /// would never serve again, but would seem healthy.
 fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
     let servers = data_dir.servers().unwrap_or_default();

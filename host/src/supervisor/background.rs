@@ -1,5 +1,5 @@
-//! A node that this command has started. It announces the progress of its start on its standard
-//! output.
+//! A handle to a node that this command has started, which receives the node's startup
+//! announcements.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
@@ -16,21 +16,21 @@ use crate::data_dir::Node;
 use crate::node::announce::{Announcement, LbAddresses};
 use crate::output::{CommandResult, Failure};
 
-/// A load balancer must serve within this time. It has next to nothing to do.
+/// How long to wait for a load balancer to serve. Its start involves very little work.
 const LB_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A process whose start has failed is killed if it does not end within this time.
+/// How long a process whose start has failed may take to exit before it is killed.
 const KILL_AFTER: Duration = Duration::from_secs(2);
 
-/// How many bytes of the log's end are shown if a process dies without a report.
+/// The number of bytes from the end of the log that are shown if a process dies without a report.
 const LOG_TAIL_BYTES: u64 = 2000;
 
-/// A node that was started as a background process, or is hosted.
+/// A node that was started as a background process, or inside its host's process.
 #[derive(Debug)]
 pub struct Background {
     pub(super) node: Node,
     pid: u32,
-    /// `None` if it is hosted.
+    /// The child process, or `None` if the node is hosted.
     child: Option<Child>,
     announcements: Receiver<Announcement>,
 }
@@ -46,17 +46,17 @@ impl Background {
         })
     }
 
-    /// A node that the process `pid` hosts.
+    /// Creates the handle for a node that is hosted in the process `pid`.
     pub(super) fn hosted(node: Node, pid: u32, announcements: Receiver<Announcement>) -> Self {
         Background { node, pid, child: None, announcements }
     }
 
-    /// The id of its process.
+    /// Returns the pid of the process that runs the node.
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Waits until a load balancer serves.
+    /// Waits until the load balancer serves, and returns its addresses.
     pub fn wait_for_lb(&mut self) -> CommandResult<LbAddresses> {
         match self.next(Instant::now() + LB_TIMEOUT)? {
             Some(Announcement::LoadBalancer(addresses)) => Ok(addresses),
@@ -64,7 +64,8 @@ impl Background {
         }
     }
 
-    /// Waits for the next step of a server. Returns `None` if there is none until `until`.
+    /// Waits for a server's next startup step. Returns `None` if there is none before the deadline
+    /// `until`.
     pub(super) fn next_step(&mut self, until: Instant) -> CommandResult<Option<Progress>> {
         match self.next(until)? {
             Some(Announcement::Server { progress }) => Ok(Some(progress)),
@@ -72,7 +73,8 @@ impl Background {
         }
     }
 
-    /// Fails with the reason if the process has ended, or waits before it restarts.
+    /// Waits for the next announcement. Fails with the node's reason if it has exited, or is
+    /// pausing before a restart.
     fn next(&mut self, until: Instant) -> CommandResult<Option<Announcement>> {
         match self.announcements.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(Announcement::Waits { why }) => Err(Failure::unreachable(format!(
@@ -88,7 +90,7 @@ impl Background {
         }
     }
 
-    /// Checks that the process still runs, without waiting.
+    /// Checks, without blocking, that the node is still running.
     pub fn check(&mut self) -> CommandResult {
         let runs = match &mut self.child {
             Some(child) => child.try_wait().context("cannot look at the process")?.is_none(),
@@ -97,7 +99,7 @@ impl Background {
         if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }
     }
 
-    /// Waits for a process that is ending, so that its lock is free, and fails with its reason.
+    /// Waits for an exiting node, so that its lock is free, and then fails with its reason.
     fn ended<T>(&mut self, last: Option<Announcement>) -> CommandResult<T> {
         let status = match &mut self.child {
             Some(child) => {
@@ -125,26 +127,26 @@ impl Background {
         })
     }
 
-    /// Ends the process, because its start has failed.
+    /// Stops a node whose start has failed, killing its process if necessary.
     pub(crate) fn terminate(mut self) {
-        // Cannot fail for lack of permission, because this user has started it.
+        // This cannot fail for lack of permission, because this user started the process.
         let _ = stop::terminate(&self.node, self.pid);
         let Some(child) = &mut self.child else { return self.await_hosted_end() };
         let until = Instant::now() + KILL_AFTER;
         while matches!(child.try_wait(), Ok(None)) && Instant::now() < until {
             std::thread::sleep(stop::POLL);
         }
-        // Neither does anything to a process that has ended.
+        // Both calls are harmless if the process has already exited.
         let _ = child.kill();
         let _ = child.wait();
     }
 
-    /// The announcements of a hosted node end once its lock is free.
+    /// Waits for a hosted node to end. Its announcement channel closes once its lock is free.
     fn await_hosted_end(&self) {
         while self.announcements.recv_timeout(KILL_AFTER).is_ok() {}
     }
 
-    /// The error for a node that does not serve within `timeout`.
+    /// Returns the error for a node that did not serve within `timeout`.
     pub(super) fn too_slow(&self, timeout: Duration) -> Failure {
         Failure::refused(format!(
             "{} (pid {}) does not serve after {} s; its log: {}",
@@ -167,7 +169,7 @@ pub(super) fn read_announcements(from: impl Read + Send + 'static) -> Receiver<A
     announcements
 }
 
-/// The last lines of a file.
+/// Returns the last `LOG_TAIL_BYTES` bytes of a file.
 fn tail(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();

@@ -33,7 +33,8 @@ use crate::process::program::Program;
 use crate::process::reexec;
 use crate::process::{logging, spawn_without_signals, state};
 
-/// A node that is asked to stop ends within five seconds, unless it hangs.
+/// How long to wait for nodes to stop. A node exits within five seconds of being asked, unless it
+/// hangs.
 const ENDS_WITHIN: Duration = Duration::from_secs(7);
 
 /// How long the exit waits for the nodes' last log lines to be read.
@@ -43,7 +44,7 @@ const LAST_LINES: Duration = Duration::from_secs(1);
 pub(crate) struct Foreground {
     pub data_dir: DataDir,
     pub(super) format: LogFormat,
-    /// The first reason to end.
+    /// The first reason to exit. Setting it begins the shutdown.
     outcome: OnceLock<CommandResult>,
     /// The lifelines, by node name. Each lives as long as its node's log is being read.
     lifelines: Mutex<BTreeMap<String, Weak<UnixStream>>>,
@@ -54,8 +55,8 @@ pub(crate) struct Foreground {
     stopped: Mutex<BTreeSet<String>>,
     /// The nodes hosted in this process. Set only for `store redis-server`.
     one_process: Option<OneProcess>,
-    /// The data directory, held open so that no new directory reuses its inode number, after which
-    /// the lifeline socket is named.
+    /// The data directory, held open so that no new directory can reuse its inode number, which is
+    /// part of the lifeline socket's name.
     _folder: Option<File>,
 }
 
@@ -71,7 +72,7 @@ impl Foreground {
                 "{dir} is in use: `store down` stops its nodes. A second instance needs its own --dir"
             ))
         };
-        // The first process of a container gets only the signals that it blocks or handles.
+        // The first process of a container receives only the signals that it blocks or handles.
         let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         signals.thread_block().context("cannot listen to signals")?;
         let listener = match has_disk.then(|| lifeline::listen(data_dir.dir())).transpose() {
@@ -129,27 +130,28 @@ impl Foreground {
         outcome
     }
 
-    /// Whether the process is shutting down, so that no node may be started.
+    /// Returns whether the process is shutting down, in which case no node may be started.
     pub(crate) fn is_ending(&self) -> bool {
         self.outcome.get().is_some()
     }
 
-    /// Whether all nodes run in this process. Then none can die by itself.
+    /// Returns whether all nodes run in this process, in which case none can die on its own.
     pub(crate) fn hosts_all(&self) -> bool {
         self.one_process.as_ref().is_some_and(|it| it.running() == 2) && !self.has_lifelines()
     }
 
-    /// Whether any node runs in this process, or is tied to it by a lifeline.
+    /// Returns whether any node runs in this process, or is connected to it by a lifeline.
     pub(crate) fn has_nodes_running(&self) -> bool {
         self.one_process.as_ref().is_some_and(|hosted| hosted.running() > 0) || self.has_lifelines()
     }
 
-    /// The substitute for the data directory, if the host has no disk.
+    /// Returns the in-memory substitute for the data directory, if the host has no disk.
     pub(crate) fn memory(&self) -> Option<&Memory> {
         self.one_process.as_ref()?.memory.as_deref()
     }
 
-    /// Starts a node in this process, if the process has a free place for it.
+    /// Starts a node in this process and returns its announcements, or returns `None` if the
+    /// process cannot host it.
     pub(super) fn host(
         &self,
         kind: NodeKind,
@@ -162,7 +164,7 @@ impl Foreground {
         one_process.host(&self.data_dir, kind, name, options)
     }
 
-    /// The program that a node last ran. `None` if that is this process's program.
+    /// Returns the program that a node last ran, or `None` if that is this process's program.
     pub(super) fn program_of(&self, node: &Node) -> Option<Arc<Program>> {
         locked(&self.programs).get(&node.name).cloned()
     }
@@ -175,14 +177,14 @@ impl Foreground {
         locked(&self.stopped).contains(&node.name)
     }
 
-    /// Stops all nodes, one kind after the other.
+    /// Stops all nodes, one kind at a time in the given order.
     pub(crate) fn stop_nodes(&self, order: [NodeKind; 2]) {
         let lifeline = |node: &Node| locked(&self.lifelines).get(&node.name)?.upgrade();
         for kind in order {
             let mut nodes = self.data_dir.nodes().unwrap_or_default();
             nodes.retain(|node| is_lb(node) == (kind == NodeKind::LoadBalancer));
             let hosted = || self.one_process.as_ref()?.node(kind);
-            // Keep asking the nodes to stop, as one may be starting just now.
+            // Keep asking the nodes to stop, because one may be starting just now.
             wait_for(
                 || running(&nodes).chain(hosted()).collect(),
                 |node| {
@@ -261,7 +263,8 @@ impl Foreground {
             Some(Greeting::Down) => {
                 info!("stopping all nodes: an operator asks for it");
                 self.end(Ok(()));
-                // The connection stays open until this process ends.
+                // Keep the connection open until this process exits, so that `store down` waits for
+                // that.
                 lines.for_each(drop);
             }
             Some(Greeting::Host { name, kind, options }) => {
@@ -296,7 +299,8 @@ fn running(nodes: &[Node]) -> impl Iterator<Item = Node> {
     nodes.iter().filter(|node| node.running().is_some()).cloned()
 }
 
-/// Waits until no node is `running`, and `nudge`s those that are. Returns whether all have ended.
+/// Waits until `running` returns no nodes, calling `nudge` on the remaining ones at each poll.
+/// Returns `false` on timeout.
 fn wait_for(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
     let until = Instant::now() + ENDS_WITHIN;
     loop {

@@ -1,7 +1,7 @@
-//! Starts nodes as background processes, follows their start, and stops them.
+//! Starts nodes as background processes, follows their startup, and stops them.
 //!
-//! A node restarts itself after a failure, and the lock of its directory tells whether it runs.
-//! Only `store up --foreground` stays to watch the nodes.
+//! A node restarts itself after a failure, and the lock on its directory shows whether it is
+//! running. Only a host's process, such as `store up --foreground`, stays to watch the nodes.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -52,7 +52,7 @@ pub struct Supervisor<'a> {
     pub data_dir: &'a DataDir,
     /// The directory's lock. A host without a disk has none.
     lock: Option<CommandLock>,
-    /// Set if this process is the host of the data directory.
+    /// The foreground process, if this process is the host of the data directory.
     host: Option<&'a Foreground>,
 }
 
@@ -84,7 +84,7 @@ impl<'a> Supervisor<'a> {
         let node = self.data_dir.node(name);
         if self.memory().is_none() {
             if kind == NodeKind::LoadBalancer {
-                // The command creates the key, so it exists before the first server needs it.
+                // Create the key here, so that it exists before the first server needs it.
                 self.data_dir.ensure_key()?;
             }
             open_log(&node)?;
@@ -107,8 +107,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Starts a process for a node, with this program or an `other` one. The process shares the
-    /// command lock until it holds the lock of its own directory.
+    /// Spawns a process for a node, running this program or the `other` one. The process shares the
+    /// command lock until it holds the lock on its own directory.
     fn spawn(
         &self,
         kind: NodeKind,
@@ -138,7 +138,8 @@ impl<'a> Supervisor<'a> {
             .stdin(lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())
             .stderr(open_log(&node)?)
-            // In a process group of its own, the node does not get the terminal's Ctrl-C.
+            // Use a separate process group, so that the node does not receive the terminal's
+            // Ctrl-C.
             .process_group(0)
             .spawn()
             .context("cannot start a background process")?;

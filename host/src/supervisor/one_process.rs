@@ -1,6 +1,6 @@
-//! `store redis-server` hosts a load balancer and a server in its own process, on one thread. Each
-//! starts and stops by itself, so commands treat them like any other node. Further nodes get their
-//! own processes.
+//! Hosts a load balancer and a server inside the process of `store redis-server`, on one thread.
+//! Each starts and stops independently, so commands treat them like any other node. Additional
+//! nodes get their own processes.
 
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
@@ -24,15 +24,15 @@ use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::writer;
 use crate::process::{handover, open_files, program, spawn_without_signals};
 
-/// After an upgrade, the re-executed process, which starts no node itself, must answer on its
-/// lifeline socket within this time.
+/// How long to wait after an upgrade for the re-executed process, which starts no node itself, to
+/// reply on its lifeline socket.
 const LISTENS_WITHIN: Duration = Duration::from_secs(10);
 
-/// The two places for nodes in this process.
+/// The two slots for hosted nodes in this process: one for a load balancer and one for a server.
 pub(super) struct OneProcess {
     runtime: Handle,
     direct: Arc<Direct>,
-    /// The places, indexed by [`NodeKind`]. The first node of a kind keeps its place, even while it
+    /// The slots, indexed by [`NodeKind`]. The first node of a kind keeps its slot, even while it
     /// is stopped.
     places: Arc<Mutex<[Option<Place>; 2]>>,
     pub(super) memory: Option<Arc<Memory>>,
@@ -45,7 +45,7 @@ struct Place {
 }
 
 impl OneProcess {
-    /// Starts the thread for both nodes.
+    /// Starts the runtime thread that both nodes share.
     pub(super) fn start(has_disk: bool) -> CommandResult<Self> {
         open_files::raise_limit().map_err(Failure::usage)?;
         let runtime = Builder::new_current_thread()
@@ -64,8 +64,8 @@ impl OneProcess {
         }
     }
 
-    /// Starts a node on a thread, and returns its announcements. `None` if its place or its
-    /// directory is taken.
+    /// Starts a node on a new thread, and returns its announcements. Returns `None` if its slot or
+    /// its directory is in use.
     pub(super) fn host(
         &self,
         data_dir: &DataDir,
@@ -96,8 +96,8 @@ impl OneProcess {
                 writer::host(kind, &node.name, node.log_path());
             }
             hosted::run(kind, &options, &data_dir, &node, &hosting);
-            // Hold `places` while unlocking the directory, so that a command which finds the
-            // directory free also finds the place free.
+            // Hold `places` while unlocking the directory, so that a command that finds the
+            // directory free also finds the slot free.
             let mut places = locked(&places);
             places[kind as usize] = Some(Place { node, stop: None });
             drop(lock);
@@ -106,7 +106,7 @@ impl OneProcess {
         has_thread.then_some(receiver)
     }
 
-    /// The node of this kind that runs in this process.
+    /// Returns the node of this kind that is running in this process, if any.
     pub(super) fn node(&self, kind: NodeKind) -> Option<Node> {
         locked(&self.places)[kind as usize]
             .as_ref()
@@ -114,7 +114,7 @@ impl OneProcess {
             .map(|it| it.node.clone())
     }
 
-    /// Asks a node to end, if it is hosted.
+    /// Asks the named node to stop, if it is hosted here.
     pub(super) fn end(&self, name: &str) {
         for place in locked(&self.places).iter().flatten().filter(|it| it.node.name == name) {
             if let Some(stop) = place.stop.as_ref().filter(|it| !it.is_cancelled()) {
@@ -124,7 +124,7 @@ impl OneProcess {
         }
     }
 
-    /// How many nodes run in this process.
+    /// Returns the number of nodes running in this process.
     pub(super) fn running(&self) -> usize {
         locked(&self.places).iter().flatten().filter(|it| it.stop.is_some()).count()
     }

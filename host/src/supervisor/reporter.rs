@@ -1,4 +1,4 @@
-//! How a start is reported: in sentences and with a progress bar for people, or as JSON for programs.
+//! Reports the progress of a start, either as text with a progress bar or as JSON.
 
 use std::io::{IsTerminal, stderr};
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use server::config::{Arriving, Progress};
 use crate::operator::access;
 use crate::output::{emit, say};
 
-/// The time between two lines, if no bar can be drawn.
+/// The interval between progress lines if no bar can be drawn.
 const LINES: Duration = Duration::from_secs(2);
 
-/// The form of the reports.
+/// The output format of startup reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reporter {
     /// Sentences, with a progress bar on a terminal.
@@ -34,14 +34,15 @@ struct Line<'a> {
 }
 
 impl Reporter {
-    /// Prints a text for people.
+    /// Prints a human-readable message, unless the format is JSON.
     pub fn tell(self, text: &str) {
         if self == Reporter::Text {
             say!("{text}");
         }
     }
 
-    /// Reports a step of the command itself, and not of the server.
+    /// Reports a step of the command itself, rather than of the server, if the format is JSON.
+    /// `more` is an object with additional fields.
     pub fn own_step(self, name: &str, step: &str, mut more: serde_json::Value) {
         if self == Reporter::Json {
             more["name"] = json!(name);
@@ -50,8 +51,8 @@ impl Reporter {
         }
     }
 
-    /// Reports a step of the server. As text, those that depend on earlier ones are left to the
-    /// caller.
+    /// Reports a step of the server. In text format, steps whose wording depends on earlier ones
+    /// are left to the caller.
     pub(super) fn step(self, name: &str, progress: &Progress) {
         if self == Reporter::Json
             && let Ok(line) = serde_json::to_string(&Line { name, progress })
@@ -74,8 +75,8 @@ impl Reporter {
         });
     }
 
-    /// Warns of mistakes in the access files of a node that serves at `client`, and of a port that is
-    /// open to other hosts.
+    /// Warns about mistakes in the access files of a node that serves at `client`, and about a port
+    /// that other hosts can use without logging in.
     pub fn warn_of_access(self, options: &Config, client: SocketAddr) {
         let files = options.access_files();
         access::warn_of(std::slice::from_ref(&files));
@@ -88,7 +89,7 @@ impl Reporter {
     }
 }
 
-/// The progress of a server that fetches missing data: as a bar on a terminal, otherwise as an
+/// Shows the progress of a server that is catching up: as a bar on a terminal, or else as an
 /// occasional line. The bar is cleared when this is dropped.
 pub(super) struct Bar {
     bar: Option<ProgressBar>,
@@ -102,7 +103,7 @@ impl Bar {
         Bar { bar: drawn.then(bar), reporter, said: None }
     }
 
-    /// Shows how much of a snapshot has arrived, or of the entries after it.
+    /// Shows how much of the snapshot, or of the entries after it, has arrived.
     pub(super) fn show(
         &mut self,
         name: &str,
@@ -134,7 +135,7 @@ impl Bar {
 
 fn bar() -> ProgressBar {
     let bar = ProgressBar::new(1000);
-    // An invalid template would be an error in this line, and the plain bar is good enough then.
+    // The template is a constant. If it were invalid, the default bar would be good enough.
     if let Ok(style) = ProgressStyle::with_template("{msg} [{bar:30}] {percent} %") {
         bar.set_style(style);
     }

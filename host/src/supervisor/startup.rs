@@ -1,4 +1,4 @@
-//! Follows a starting server, and reports each step on the way to its vote.
+//! Follows a starting server, and reports each step until it becomes a voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,31 +17,33 @@ use crate::node::server::Plan;
 use crate::operator::diagnosis;
 use crate::output::{CommandResult, Failure, suggestions};
 
-/// Reading the log-file of a large server takes long. The command then says so.
+/// How long to wait for a server to read its files, which takes long for a large log. The command
+/// reports that it is still waiting.
 const RECOVERY: Duration = Duration::from_secs(600);
 
-/// A registered server must learn its role within this time.
+/// How long to wait for a registered server to learn its role.
 const ROLE: Duration = Duration::from_secs(5);
 
-/// A registered member hears from its leader within this time, or there is no leader.
+/// The time within which a registered member normally hears from its leader. After that, the
+/// command reports that there is no leader.
 const QUIET: Duration = Duration::from_millis(700);
 
-/// A server that serves, and may not have its vote yet.
+/// A server that has begun to serve, but may not be a voter yet.
 pub struct Startup {
-    /// Its address for clients.
+    /// The address where the server serves clients.
     pub client: SocketAddr,
-    /// Its address for servers.
+    /// The address where the server listens for other nodes.
     pub peer: SocketAddr,
     process: Background,
     reporter: Reporter,
     registrations: Registrations,
-    /// What its load balancer has said that it waits for.
+    /// What the server is waiting for, according to its load balancer.
     waiting_for: Option<Waiting>,
     is_member: bool,
 }
 
 impl Startup {
-    /// Waits until the server has read its files.
+    /// Waits until the server has read its files and begun to serve.
     pub fn wait_serving(
         mut process: Background,
         data_dir: &DataDir,
@@ -70,10 +72,10 @@ impl Startup {
         Ok(Startup { client, peer, process, reporter, registrations, waiting_for, is_member })
     }
 
-    /// Waits until the server is accepted, without reports.
+    /// Waits until a load balancer or the cluster accepts the server, without reporting progress.
     ///
     /// # Errors
-    /// The server ends, or is not accepted.
+    /// Fails if the server exits or is not accepted.
     pub(crate) fn wait_accepted(mut self) -> CommandResult<Background> {
         while !self.registrations.is_accepted() {
             match self.process.next_step(self.registrations.until())? {
@@ -84,22 +86,24 @@ impl Startup {
         Ok(self.process)
     }
 
-    /// Like [`wait_accepted`](Self::wait_accepted), for a host with `--join`. Its own load balancer runs,
-    /// so silence only means that the host is slow, or that names have changed.
+    /// Like [`wait_accepted`](Self::wait_accepted), but with a longer timeout, for a host with
+    /// `--join`. Such a host's own load balancer is running, so a missing reply only means that the
+    /// host is slow or that names have changed.
     pub(crate) fn wait_accepted_patiently(mut self) -> CommandResult<Background> {
         self.registrations.extend();
         self.wait_accepted()
     }
 
-    /// Follows the server until it has its vote, needs further servers, or has been a member without
-    /// a vote for `wait`. If this `is_last` that the command does, it ends when nobody reads its output.
+    /// Reports the server's progress until it becomes a voter, needs more servers, or has been a
+    /// non-voting member for `wait`. If `is_last` is true, this is the command's last step, and the
+    /// process exits when its output is closed.
     ///
     /// # Errors
-    /// The server ends, or is not registered.
+    /// Fails if the server exits or is not registered.
     pub fn follow(mut self, wait: Duration, is_last: bool) -> CommandResult {
         let (name, reporter) = (self.process.node.name.clone(), self.reporter);
         let (began, mut bar) = (Instant::now(), Bar::new(reporter));
-        // The time of the latest registration, or of the membership.
+        // The time of the latest registration, or of becoming a member.
         let mut since = began;
         loop {
             let is_registered = self.registrations.is_registered();
@@ -115,7 +119,7 @@ impl Startup {
                 () => since + if self.is_member { wait } else { ROLE },
             };
             let progress = match self.process.next_step(until)? {
-                // This is reported again once a cluster has accepted the server.
+                // `Serving` is reported again once a cluster has accepted the server.
                 Some(Progress::Serving { .. }) => continue,
                 Some(progress) => progress,
                 None if is_quiet => {
@@ -137,7 +141,8 @@ impl Startup {
                     if !is_registered || self.registrations.is_founder(lb) =>
                 {
                     if !is_registered && is_last {
-                        // The server continues by itself from here. This command only reports on it.
+                        // From here on the server continues by itself and this command only
+                        // reports, so it may exit when its reader does.
                         output::end_with_reader();
                     }
                     self.waiting_for = waiting_for;
@@ -176,8 +181,8 @@ impl Startup {
         }
     }
 
-    /// Reports the answer of `lb`. Returns whether nothing happens until more servers are added.
-    /// Everything else that a server waits for comes soon and by itself.
+    /// Reports the reply of `lb` to the registration. Returns `true` if nothing will happen until
+    /// more servers are added. Anything else that a server waits for resolves itself soon.
     fn report_registration(&self, lb: SocketAddr, is_repeated: bool) -> bool {
         let (name, shown) = (&self.process.node.name, self.registrations.name_of(lb));
         self.reporter.tell(&match &self.waiting_for {
@@ -196,7 +201,8 @@ impl Startup {
         needs_servers
     }
 
-    /// Says why the server has not got further, and leaves it running if it was accepted.
+    /// Reports why the server has made no further progress, and leaves it running if it was
+    /// accepted.
     fn leave(self, waited: Duration) -> CommandResult {
         let is_registered = self.registrations.is_registered();
         let why = match (is_registered, self.is_member, &self.waiting_for) {
@@ -222,47 +228,49 @@ impl Startup {
     }
 }
 
-// The state of a starting server's registrations: which load balancers have accepted it, and why
-// others have not. If none accepts it, the start is given up.
+// Tracks a starting server's registrations: which load balancers have accepted it, and why others
+// have not. If none accepts it, the start is abandoned.
 
-/// A load balancer must answer within this time. Then the whole command fails within five seconds.
+/// How long to wait for a load balancer's reply. It is chosen so that the entire command fails
+/// within five seconds.
 const REGISTRATION: Duration = Duration::from_millis(4500);
 
-/// The same on a host with `--join`.
+/// How long to wait for a load balancer's reply on a host with `--join`.
 const REGISTRATION_OF_HOST: Duration = Duration::from_secs(60);
 
-/// If all load balancers turn a known server away, the other servers have this long to accept it.
+/// How long the other servers have to accept a known server after all load balancers have rejected
+/// it.
 const PEERS: Duration = Duration::from_millis(1500);
 
-/// A server that has its vote waits this long for its load balancers.
+/// How long to wait for the load balancers once the server is already a voter.
 const VOTES_ALREADY: Duration = Duration::from_secs(1);
 
 /// The reason why a load balancer has not registered the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Rejection {
-    /// Whether the load balancer was reached and refuses the server.
+    /// Whether the load balancer replied with a refusal, as opposed to not replying.
     refuses: bool,
     why: String,
 }
 
-/// The state of the registrations.
+/// The state of a starting server's registrations with its load balancers.
 #[derive(Debug)]
 pub(super) struct Registrations {
     data_dir: DataDir,
     lbs: Vec<Remote>,
-    /// Whether a load balancer has accepted the folder before. The server may then hold data, and
-    /// others may know it.
+    /// Whether a load balancer has accepted this server before. If so, the server may hold data,
+    /// and other nodes may know it.
     was_registered: bool,
     registered: BTreeSet<SocketAddr>,
     others: BTreeMap<SocketAddr, Rejection>,
     has_vote: bool,
-    /// Whether only refusals end the wait early.
+    /// Whether only refusals end the wait early, and missing replies do not.
     ignores_silence: bool,
     until: Instant,
 }
 
 impl Registrations {
-    /// The state for a server that has just begun to serve.
+    /// Creates the state for a server that has just begun to serve.
     pub(super) fn new(data_dir: &DataDir, lbs: &[Remote], was_registered: bool) -> Self {
         Registrations {
             data_dir: data_dir.clone(),
@@ -303,13 +311,14 @@ impl Registrations {
         }
     }
 
-    /// The load balancer as it was given on the command line: by its address or by a name.
+    /// Returns the load balancer's name or address as it was given on the command line.
     pub(super) fn name_of(&self, lb: SocketAddr) -> String {
         let given = self.lbs.iter().find(|given| given.address() == lb);
         given.map_or_else(|| lb.to_string(), Remote::to_string)
     }
 
-    /// Whether this is the load balancer that may form a cluster with the server. Its answers decide.
+    /// Returns whether `lb` is the load balancer that may form a cluster with the server, and whose
+    /// replies are therefore authoritative.
     fn is_founder(&self, lb: SocketAddr) -> bool {
         founder(&self.lbs) == Some(lb)
     }
@@ -318,22 +327,23 @@ impl Registrations {
         self.has_vote
     }
 
-    /// Whether a load balancer, or the cluster itself, has accepted the server.
+    /// Returns whether a load balancer, or the cluster itself, has accepted the server.
     pub(super) fn is_accepted(&self) -> bool {
         self.is_registered() || self.has_vote
     }
 
-    /// Whether a load balancer has accepted the server.
+    /// Returns whether a load balancer has accepted the server.
     pub(super) fn is_registered(&self) -> bool {
         !self.registered.is_empty()
     }
 
-    /// Whether all load balancers have refused, or have been silent for a long time.
+    /// Returns whether every load balancer has either refused the server or failed to reply for a
+    /// long time.
     fn is_out(&self) -> bool {
         self.lbs.iter().all(|lb| self.others.contains_key(&lb.address())) && !self.is_registered()
     }
 
-    /// When to stop waiting for a load balancer.
+    /// Returns the deadline for a load balancer's reply.
     pub(super) fn until(&self) -> Instant {
         let is_over = self.is_out() && (self.has_vote || !self.was_registered);
         if is_over { Instant::now() } else { self.until }
@@ -350,8 +360,8 @@ impl Registrations {
         each.collect::<Vec<_>>().join("; ")
     }
 
-    /// Gives up, because the server was not accepted. A server with data keeps running and trying,
-    /// unless all load balancers have refused it.
+    /// Returns the failure for a server that was not accepted. The server is stopped, unless it has
+    /// data and not all load balancers have refused it, in which case it keeps trying.
     pub(super) fn give_up(&self, process: Background) -> Failure {
         let (name, log) = (process.node.name.clone(), process.node.log_path());
         let (log, why) = (log.display(), self.missing());

@@ -1,4 +1,4 @@
-//! Stops nodes in an orderly way, and checks that they have ended.
+//! Stops nodes gracefully, and waits for them to exit.
 
 use std::time::{Duration, Instant};
 
@@ -12,25 +12,25 @@ use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::state::{self, ProcessState};
 
-/// A process must hand over, flush and end within this time.
+/// How long to wait for a process to hand over leadership, flush and exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Suspended processes get this long to be resumed.
+/// How long to wait for suspended processes to be resumed, and before reporting a slow stop.
 pub const MOMENT: Duration = Duration::from_secs(1);
 
-/// The time between two looks at a process that ends.
+/// The interval between checks of an exiting process.
 pub const POLL: Duration = Duration::from_millis(5);
 
-/// The process of a node.
+/// The running process of a node.
 pub struct Process {
     node: Node,
     pid: u32,
-    /// Whether its folder was deleted, so that no lock tells whether it runs.
+    /// Whether the node's directory was deleted, so that no lock shows whether it is running.
     is_orphan: bool,
 }
 
 impl Process {
-    /// The process that runs on the node's folder.
+    /// Returns the node's process, or `None` if it is not running.
     pub fn of(node: Node) -> Option<Process> {
         node.running().map(|pid| Process { node, pid, is_orphan: false })
     }
@@ -69,10 +69,10 @@ impl Process {
     }
 }
 
-/// Asks a node to end, which runs in the process `pid`.
+/// Asks the node that runs in the process `pid` to stop, without waiting.
 ///
 /// # Errors
-/// The process belongs to another user.
+/// Fails if the process belongs to another user.
 pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
     if lifeline::is_hosted(&node.dir, pid) {
         lifeline::tell(folder_of(&node.dir), &Greeting::End(node.name.clone()));
@@ -80,31 +80,33 @@ pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
     }
     match i32::try_from(pid).map(|pid| kill(Pid::from_raw(pid), Signal::SIGTERM)) {
         Ok(Err(Errno::EPERM)) => Err(Failure::refused(owner::of_process(pid))),
-        // The process may have ended meanwhile. The caller checks the lock next.
+        // Ignore other errors, because the process may have exited in the meantime. The caller
+        // checks the lock next.
         _ => Ok(()),
     }
 }
 
-/// Ends all running nodes. Returns whether there were any.
+/// Stops all running nodes of the data directory. Returns whether there were any.
 pub fn end_all(data_dir: &DataDir) -> CommandResult<bool> {
     let running = data_dir.nodes()?.into_iter().filter_map(Process::of);
     let (lbs, servers): (Vec<_>, Vec<_>) = running.partition(|process| {
         matches!(process.node.readable_settings(), Some(Settings::LoadBalancer(_)))
     });
     let any = !(servers.is_empty() && lbs.is_empty());
-    // Servers end first, so their goodbye reaches a load balancer that still listens. A process
-    // that hangs does not keep the others from ending.
+    // Stop the servers first, so that their goodbye reaches a load balancer that is still
+    // listening. A hung process does not prevent the others from being stopped.
     end(servers).and(end(lbs)).map(|()| any)
 }
 
-/// Ends the nodes that run though their folder was deleted. Returns whether there were any.
+/// Stops the nodes that are still running although their directory was deleted. Returns whether
+/// there were any.
 pub fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
     let orphans = data_dir::orphans_of(data_dir);
     let any = !orphans.is_empty();
     end(orphans.into_iter().map(|(node, pid)| Process { node, pid, is_orphan: true })).map(|()| any)
 }
 
-/// Asks processes to end, and waits for those that this user may end.
+/// Asks the processes to stop, and waits for those that this user is allowed to stop.
 pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
     let (mut asked, mut refused) = (Vec::new(), Ok(()));
     for process in processes {
@@ -116,8 +118,8 @@ pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
     wait(asked).and(refused)
 }
 
-/// Waits until the processes have ended. Suspended ones cannot end, so it stops waiting once only
-/// those are left.
+/// Waits until the processes have exited. Suspended processes cannot exit, so this fails early once
+/// only those are left.
 fn wait(mut left: Vec<Process>) -> CommandResult {
     let (began, mut told) = (Instant::now(), false);
     loop {

@@ -1,7 +1,7 @@
 //! Restarts the dead nodes of a host with their previous settings.
 //!
 //! A node stays down if an operator has stopped or removed it. Nothing is started while another
-//! command has the directory's lock: `store restart` stops nodes, too.
+//! command holds the directory's lock, because `store restart` also stops nodes temporarily.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -19,9 +19,9 @@ use crate::data_dir::{Node, Settings};
 use crate::node::auto_restart::{CALM, pause_after};
 use crate::output::{CommandResult, Failure};
 
-/// If a node still cannot be started after this many restarts in a row, the command exits, unless
-/// another node of that kind runs. Whatever started the command can then see the failure, and
-/// restart it.
+/// The number of consecutive restarts after which a node that still cannot be started makes the
+/// command exit, unless another node of that kind is running. Whatever started the command can then
+/// see the failure and restart it.
 const MAX_FAILED_STARTS: u32 = 5;
 
 /// Restarts dead nodes. Remembers the restarts, so that the pauses between them grow.
@@ -38,7 +38,7 @@ impl<'a> Watchdog<'a> {
         Watchdog { foreground, hosts, restarts: BTreeMap::new() }
     }
 
-    /// Restarts the nodes that are due. Does not wait for them: their logs show the outcome.
+    /// Restarts the nodes that are due, without waiting for them. Their logs show the outcome.
     pub(crate) fn look(&mut self) -> CommandResult {
         // Reap zombies. The first process of a container also inherits orphaned processes.
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
@@ -81,10 +81,11 @@ impl<'a> Watchdog<'a> {
         Ok(())
     }
 
-    /// The settings of a node that should be started now.
+    /// Returns the node's settings if it should be restarted now.
     fn due(&self, node: &Node) -> Option<Settings> {
         let last = self.restarts.get(&node.name);
-        // A stop order arrives before its node exits. So check for the exit first, then for orders.
+        // A stop request arrives before its node exits, so check for the exit first and for the
+        // request afterwards.
         if node.running().is_some()
             || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
             || self.foreground.is_stopped_by_operator(node)

@@ -1,4 +1,4 @@
-//! Sends the key browser's commands to the store, and words its failures for people.
+//! Sends the key browser's commands to the store, and converts failures into HTTP errors.
 
 use axum::http::StatusCode;
 use model::request::Request;
@@ -49,7 +49,7 @@ pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply,
     packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)
 }
 
-/// Runs one command. An error is a failure.
+/// Runs a single command, and converts an error reply into a failure.
 pub(super) async fn call(node: &Node, db: u8, words: &[&[u8]]) -> Result<Reply, Failure> {
     let mut command = Builder::default();
     command.then(words);

@@ -1,4 +1,4 @@
-//! Pages through collections of any size, with the commands that clients use.
+//! Paginates collections of any size for the key browser, using the same commands as clients.
 //!
 //! | type | cursor | an element |
 //! | --- | --- | --- |
@@ -8,8 +8,9 @@
 //! | hash | `hash:SCAN_CURSOR` | `name`, `value`, `bytes` |
 //! | stream | `stream:ID` | `id`, `fields` like those of a hash, `field_count` |
 //!
-//! Names and values are in base64, and cut short: `bytes` is the length of the whole value. A scan
-//! gives a packed collection at once, so its cursor may end with `+N`, the elements to skip.
+//! Names and values are base64-encoded and truncated, and `bytes` is the length of the complete
+//! value. A scan returns a packed collection all at once, so its cursor may end with `+N`, the
+//! number of elements to skip.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,17 +21,19 @@ use serde_json::{Value, json};
 use super::calls::{Failure, call, invalid, run, unexpected};
 use crate::node::Node;
 
-/// Most elements of a page.
+/// The maximum number of elements in a page.
 const MAX_ELEMENTS: usize = 1000;
 
-/// A page has fewer elements if they would come to more than this, at their average length.
+/// The target size of a page. A page has fewer elements if, at their average length, they would
+/// exceed this.
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// So many bytes are shown of each name and value, and so many fields of a stream's entry.
+/// The number of bytes shown of each name and value, and the number of fields shown of a stream
+/// entry.
 const SHOWN_BYTES: usize = 1024;
 const SHOWN_FIELDS: usize = 50;
 
-/// The type with this name, unless it is that of strings.
+/// Returns the collection type with this name, or `None` for strings and unknown names.
 pub(super) fn type_of(name: &[u8]) -> Option<ItemType> {
     ItemType::ALL.into_iter().find(|it| *it != ItemType::String && it.name().as_bytes() == name)
 }
@@ -46,8 +49,8 @@ fn length_command(item_type: ItemType) -> &'static [u8] {
     }
 }
 
-/// Gives each row whose `type` is that of a collection its `length`, unless it has another type by
-/// now.
+/// Adds a `length` field to each row whose `type` is a collection type, unless the item's type has
+/// changed since.
 pub(super) async fn add_lengths(
     node: &Node,
     db: u8,
@@ -73,10 +76,10 @@ pub(super) async fn add_lengths(
     Ok(())
 }
 
-/// Where a page begins.
+/// The position at which a page begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct PageStart<'a> {
-    /// A rank, the cursor of a scan, or an id.
+    /// A rank, a scan cursor, or a stream id.
     at: &'a str,
     skip: usize,
 }
@@ -84,7 +87,8 @@ struct PageStart<'a> {
 impl<'a> PageStart<'a> {
     const FIRST: PageStart<'static> = PageStart { at: "0", skip: 0 };
 
-    /// Parses a cursor. One of another type starts over, as the item was replaced.
+    /// Parses a cursor. A cursor for another type restarts at the first page, because the item must
+    /// have been replaced.
     fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, Failure> {
         let malformed = || invalid("the cursor is none of an earlier answer");
         let (name, rest) = cursor.split_once(':').ok_or_else(malformed)?;
@@ -105,14 +109,14 @@ impl<'a> PageStart<'a> {
     }
 }
 
-/// Some elements, and the start of the next ones as a cursor has it.
+/// A page of elements, and the position of the next page without the cursor's type prefix.
 #[derive(Default, Debug)]
 struct Page {
     elements: Vec<Value>,
     next: Option<String>,
 }
 
-/// A collection that is looked at.
+/// A collection that is open in the key browser.
 pub(super) struct Browsed<'a> {
     pub(super) node: &'a Node,
     pub(super) db: u8,
@@ -121,8 +125,9 @@ pub(super) struct Browsed<'a> {
 }
 
 impl Browsed<'_> {
-    /// Its sizes, and a page. `packed` is its value, if the store has told that. A cursor after the
-    /// last element gives the first page.
+    /// Returns the collection's size and length, and one page of elements, as JSON. `packed` is the
+    /// collection's packed value, or empty if the store did not return one. A cursor past the last
+    /// element yields the first page.
     pub(super) async fn show(
         &self,
         packed: &[u8],
@@ -160,7 +165,7 @@ impl Browsed<'_> {
         Ok(shown)
     }
 
-    /// 0 if the item is gone.
+    /// Runs a command that returns a count. Returns 0 if the item is gone.
     async fn number(&self, words: &[&[u8]]) -> Result<usize, Failure> {
         match call(self.node, self.db, words).await? {
             Reply::Integer(number) => number.try_into().map_err(|_| unexpected()),
@@ -168,7 +173,8 @@ impl Browsed<'_> {
         }
     }
 
-    /// Some elements may be far above the average length, and too long for one reply together.
+    /// Fetches a page, retrying with a single element on failure. Elements far above the average
+    /// length may together be too large for one reply.
     async fn page(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
         match self.fetch(start, count).await {
             Err(_) if count > 1 => self.fetch(start, 1).await,
@@ -176,7 +182,8 @@ impl Browsed<'_> {
         }
     }
 
-    /// A range has one more element than the page, which tells whether another page follows.
+    /// Fetches up to `count` elements. Range commands request one more, to find out whether another
+    /// page follows.
     async fn fetch(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
         let last = start.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
         let numbers = [count, count + 1, last].map(|number| number.to_string());

@@ -1,5 +1,5 @@
-//! The key browser's way to the items that memcached's commands do not see: collections, other
-//! databases, long keys. Requests and answers are JSON, with keys and values in base64.
+//! The key browser's API for items that memcached's commands cannot see: collections, other
+//! databases and long keys. Requests and responses are JSON, with keys and values in base64.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,36 +22,37 @@ use super::calls::{Failure, call, invalid, refused, run, unexpected};
 use super::collections::{self, Browsed};
 use crate::node::Node;
 
-/// Most bytes of a request: a value and a key in base64.
+/// The maximum size of a request body, which holds a value and a key in base64.
 pub(super) const MAX_REQUEST_BYTES: usize = 96 * 1024;
 
-/// A page of keys ends when it has so many, or after so many `SCAN`s.
+/// A page of keys ends after `PAGE_KEYS` keys or `PAGE_SCANS` calls of `SCAN`, whichever comes
+/// first.
 const PAGE_KEYS: usize = 100;
 const PAGE_SCANS: usize = 50;
 
-/// A request to any of the three paths.
+/// The body of a request to `/api/keys`, `/api/item` or `/api/change`.
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 struct ItemQuery {
     db: u8,
-    /// For a listing, the prefix.
+    /// The key in base64 or, for a listing, the prefix.
     key: String,
-    /// For a listing: what the keys must match, instead of a prefix.
+    /// For a listing: a glob pattern that keys must match, instead of a prefix.
     pattern: Option<String>,
-    /// Where a listing or a collection goes on.
+    /// The position at which to continue a listing or a collection.
     cursor: Option<String>,
-    /// About so many elements of a collection are wanted.
+    /// The approximate number of collection elements to return.
     count: Option<usize>,
-    /// The cas token that the item must have. Without one, there must be no item.
+    /// The CAS token that the item must have. If absent, the item must not exist.
     cas: Option<String>,
-    /// The new value. Without one, the item is deleted.
+    /// The new value. If absent, the item is deleted.
     value: Option<String>,
     /// The time to live of a new item.
     ttl_ms: Option<u64>,
 }
 
 impl ItemQuery {
-    /// The request and its key.
+    /// Parses a request body, and returns the query and its decoded key.
     fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), Failure> {
         let asked: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
         let key = STANDARD.decode(&asked.key).map_err(invalid)?;
@@ -59,15 +60,15 @@ impl ItemQuery {
     }
 }
 
-/// A pattern in base64.
+/// Decodes a base64 pattern, and checks its length.
 pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
     let pattern = STANDARD.decode(text).map_err(invalid)?;
     let too_long = || invalid(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
     (pattern.len() <= MAX_PATTERN_BYTES).then_some(pattern).ok_or_else(too_long)
 }
 
-/// A page of keys, in no order: all that match a pattern, or those with a prefix that `ml` does not
-/// list. The last page has no cursor.
+/// Handles `/api/keys`, which returns a page of keys in no particular order: all that match a
+/// pattern, or those with a prefix that `ml` does not list. The last page has no cursor.
 pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let (ItemQuery { db, pattern, cursor, .. }, prefix) = ItemQuery::parse(&body)?;
     let with_plain = pattern.is_some();
@@ -91,8 +92,8 @@ pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     Ok(json!({ "keys": rows, "cursor": cursor }).to_string())
 }
 
-/// Leaves out the items that are gone by now, and unless `with_plain` those that memcached's
-/// commands see.
+/// Returns a row with the type, size and TTL of each key. Omits items that no longer exist and,
+/// unless `with_plain` is true, those that memcached's commands can see.
 async fn describe(
     node: &Node,
     db: u8,
@@ -129,7 +130,8 @@ async fn describe(
     Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
-/// An item, or `null`. A collection comes with a page of its elements.
+/// Handles `/api/item`, which returns an item or `null`. A collection includes a page of its
+/// elements.
 pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let (ItemQuery { db, cursor, count, .. }, key) = ItemQuery::parse(&body)?;
     check_length(&node, db, &key).await?;
@@ -162,7 +164,7 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     Ok(shown.to_string())
 }
 
-/// Refuses a string that would hold up this node and the browser.
+/// Rejects a string that is so large that it would stall this node and the browser.
 async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), Failure> {
     let mut question = Builder::default();
     question.then(&[b"strlen", key]);
@@ -177,7 +179,8 @@ async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Creates, changes or deletes an item, unless somebody else has changed it.
+/// Handles `/api/change`, which creates, updates or deletes an item unless someone else has changed
+/// it.
 pub(super) async fn change(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,

@@ -1,4 +1,5 @@
-//! What administrators can do at the HTTP port. Each request needs the token, and has a line:
+//! The administration API of the HTTP port. Every request requires the token, and takes its
+//! argument as the body:
 //!
 //! ```text
 //! POST /api/login                         does nothing: the answer says whether the token is right
@@ -15,7 +16,8 @@
 //! POST /api/log        store_lb=debug     what is logged until the process ends, as in STORE_LOG
 //! ```
 //!
-//! Load balancers have all of them; servers, which take no orders, lack transfer, remove and backup.
+//! Load balancers serve all of these. Servers accept no orders, so they lack transfer, remove and
+//! backup.
 
 mod calls;
 mod collections;
@@ -46,22 +48,22 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::auth;
 use crate::node::{Administrator, Node};
 
-/// Most bytes of a request's line. A key has up to 250.
+/// The maximum size of a one-line request body. A key has up to 250 bytes.
 const MAX_LINE_BYTES: usize = 4096;
 
-/// Most bytes of a request that stores an item.
+/// The maximum size of a request that stores an item.
 const MAX_ITEM_BYTES: usize = 64 * 1024;
 
-/// An order must be carried out within this time.
+/// The time limit for carrying out an order.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time between two requests to the leader.
+/// The pause before an order is sent to the leader again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// An answer for people, or the reason why there is none.
+/// A response body, or an HTTP status with an error message.
 type Answer = Result<String, (StatusCode, String)>;
 
-/// The paths, if there is a token.
+/// Returns the administration routes, or an empty router if no token is configured.
 pub(crate) fn paths(node: &Arc<Node>) -> Router {
     let Some(token) = &node.token else { return Router::new() };
     let write = post(write).layer(DefaultBodyLimit::max(MAX_ITEM_BYTES));
@@ -92,7 +94,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_others))
 }
 
-/// Answers as a port for clients does.
+/// Handles `/api/read`, replying exactly as a client port would.
 async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
     let Some(request) = only_read(&line) else {
         let why = "Only mg, me and ml can be asked for here, without flags that write.\n";
@@ -108,7 +110,7 @@ async fn answer(node: &Node, request: Request) -> Response {
     }
 }
 
-/// Changes an item, and answers as a port for clients does.
+/// Handles `/api/write`, which changes one item and replies exactly as a client port would.
 async fn write(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,
@@ -122,7 +124,8 @@ async fn write(
     answer(&node, request).await
 }
 
-/// The request in this text if it changes one key, and what it does in words.
+/// Parses `text` as a memcached request, and returns it with a description for the audit log.
+/// Returns `None` unless it is a single request that changes one key and expects a reply.
 fn one_write(text: &[u8]) -> Option<(Request, String)> {
     let mut text = BytesMut::from(text);
     text.extend_from_slice(b"\r\n");
@@ -138,7 +141,8 @@ fn one_write(text: &[u8]) -> Option<(Request, String)> {
     (text.is_empty() && !request.noreply()).then_some((request, act))
 }
 
-/// The request in this line, if it changes nothing. Its key need not be UTF-8.
+/// Parses `line` as a memcached request, and returns it only if it changes nothing. The key need
+/// not be UTF-8.
 fn only_read(line: &[u8]) -> Option<Request> {
     let mut line = BytesMut::from(&[line.trim_ascii_end(), b"\r\n"].concat()[..]);
     let Parsed::Request(mut request) = Parser::new(0).next(&mut line) else { return None };
@@ -170,7 +174,8 @@ async fn remove(
     Extension(from): Extension<SocketAddr>,
     server: String,
 ) -> Answer {
-    // Once the server is gone, its name may mean another one. So the first order only finds its id.
+    // The first order only looks up the server's id, because once the server is gone, its name may
+    // refer to another one.
     let order = Order::Remove { server: server.trim().to_owned(), force: false, only_look: true };
     give(&node, from, order).await
 }
@@ -179,7 +184,7 @@ async fn back_up(State(node): State<Arc<Node>>, Extension(from): Extension<Socke
     give(&node, from, Order::BackUp).await
 }
 
-/// Gives an order, again and again until it is carried out.
+/// Sends an order repeatedly until it has been carried out, is refused or times out.
 async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
     let unavailable = |why: &str| Err((StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")));
     let (orders, taken) = mpsc::channel(1);
@@ -192,7 +197,7 @@ async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
     let mut pending = PendingOrder { order, removed: None };
     let until = Instant::now() + ORDER_TIMEOUT;
     loop {
-        // Fails only when the load balancer stops, and then no outcome comes.
+        // Sending fails only if the load balancer is stopping, which the receive below reports.
         let _ = orders.send(pending.order.clone()).await;
         match timeout_at(until, outcomes.recv()).await {
             Ok(Some(outcome)) => {
@@ -209,14 +214,15 @@ async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
 
 /// An order that is repeated until it is carried out.
 struct PendingOrder {
-    /// What to say next.
+    /// The order to send next.
     order: Order,
     /// The name of the server that is being removed.
     removed: Option<String>,
 }
 
 impl PendingOrder {
-    /// Takes the outcome of the last order. Returns the answer if there is nothing left to do.
+    /// Processes the outcome of the last attempt. Returns the response if the order is finished, or
+    /// `None` if it must be sent again.
     fn go_on(&mut self, outcome: OrderOutcome) -> Option<Answer> {
         match (outcome, &self.removed) {
             (OrderOutcome::Done(text), _) => return Some(Ok(format!("{text}.\n"))),

@@ -1,4 +1,4 @@
-//! What administrators can look up: the longest queues, hot keys and slow requests.
+//! Reports for administrators: the longest queues, hot keys and slow requests.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::Answer;
 use super::calls::{call, unexpected};
 use crate::node::Node;
 
-// The measured queues with all their keys. Reports have only the public ones.
+// The measured queues, with all their keys. Server reports name only the keys of public queues.
 
 pub(super) async fn longest(State(node): State<Arc<Node>>) -> Answer {
     let Reply::Array(rows) = call(&node, 0, &[b"item.longest"]).await? else {
@@ -57,9 +57,10 @@ fn backlog(parts: &[Reply]) -> Option<Backlog> {
     })
 }
 
-// Hot keys and slow requests. Both name keys, so they are in no report and no metric.
+// Hot keys and slow requests. Both reveal keys, so they appear in no server report or metric.
 
-/// The slow requests are this node's own, so they are there even if no server answers.
+/// Handles `/api/traffic`. The slow requests are this node's own, so they are returned even if no
+/// server replies.
 pub(super) async fn traffic(State(node): State<Arc<Node>>) -> String {
     let hot = call(&node, 0, &[b"item.hottest"]).await.and_then(|reply| match reply {
         Array(rows) => Ok(Vec::from_iter(rows.iter().filter_map(hot_key))),

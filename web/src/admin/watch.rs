@@ -1,5 +1,5 @@
-//! Keeps the key browser current. Each request is one step of a watch, and its answer has the last
-//! change of each key, without values.
+//! Long polling that keeps the key browser up to date. Each request is one step of a watch, and its
+//! response contains the latest change of each key, without values.
 //!
 //! ```text
 //! {"db", "prefix", "item", "place"}  ->  {"place", "cleared", "keys", "item_changed", "is_crowded"}
@@ -7,8 +7,9 @@
 //!                                        {"trouble": "..."}    there is no watch at the moment
 //! ```
 //!
-//! Keys are in base64. A `pattern` may stand in for the prefix. Without a place, the answer comes
-//! at once and has that of the present.
+//! Keys are in base64, and a `pattern` may be given instead of the prefix. The `place` is a
+//! position in the history of events. A request without one returns immediately with the current
+//! position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,8 +34,8 @@ use super::collections::add_lengths;
 use super::items::pattern_of;
 use crate::node::Node;
 
-/// A page that is behind by more polls, bytes of events or keys than this lists its keys again.
-/// That costs less than following a flood.
+/// If a browser is behind by more than this many polls, bytes of events or keys, it is told to list
+/// its keys again, which is cheaper than catching up.
 const MAX_POLLS: usize = 64;
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 const MAX_KEYS: usize = 2000;
@@ -45,13 +46,13 @@ struct WatchQuery {
     db: u8,
     prefix: String,
     pattern: Option<String>,
-    /// The key of the open item. It need not have the prefix.
+    /// The key of the item that is open in the browser. It need not have the prefix.
     item: Option<String>,
-    /// That of the last answer: `ID@CLUSTER`.
+    /// The position from the previous response, as `ID@CLUSTER`.
     place: Option<String>,
 }
 
-/// Waits for changes, and answers with all that there are.
+/// Handles `/api/watch`: waits for changes, and returns all that have accumulated.
 pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let WatchQuery { db, prefix, pattern, item, place } =
         serde_json::from_slice(&body).map_err(invalid)?;
@@ -73,12 +74,13 @@ pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     Ok(answer.to_string())
 }
 
-/// What all keys that match a pattern begin with.
+/// Returns the literal prefix that all keys matching `pattern` share.
 fn prefix_of(pattern: &[u8]) -> Bytes {
     pattern.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).collect()
 }
 
-/// The changes after a place. `None` if they are lost, or too many.
+/// Returns the changes after `place`, or `None` if they are no longer in the history or are too
+/// many.
 async fn follow(
     node: &Node,
     mut changes: Changes,
@@ -99,7 +101,7 @@ async fn follow(
         let polled = match answer {
             Ok(Some(polled)) => polled,
             Ok(None) => break,
-            // A failover may have used up its time.
+            // A failover may have used up the poll's time, so retry without waiting.
             Err(_) if waits => continue,
             Err(failure) => return Err(failure),
         };
@@ -111,7 +113,8 @@ async fn follow(
             break;
         }
         if polled.is_current {
-            // Events do not tell lengths. A newer length does no harm: its own event follows.
+            // Events do not include lengths, so fetch the current ones. A length that is newer than
+            // its event is harmless, because the newer event follows.
             let rows = changes.keys.iter_mut().map(|(key, row)| (&key[..], row)).collect();
             add_lengths(node, changes.db, rows).await?;
             let mut news = changes.into_json();
@@ -127,7 +130,7 @@ async fn follow(
     Ok(None)
 }
 
-/// The answer to a poll. `None` if its place is too old.
+/// Sends a poll and returns its reply, or `None` if its position is too old.
 async fn ask(node: &Node, poll: &EventsPoll) -> Result<Option<EventsAnswer>, Failure> {
     let reply = match poll.transaction() {
         Ok(transaction) => send(node, transaction).await?,
@@ -140,7 +143,7 @@ async fn ask(node: &Node, poll: &EventsPoll) -> Result<Option<EventsAnswer>, Fai
     }
 }
 
-/// What some events come to.
+/// The combined effect of a sequence of events.
 #[derive(Default)]
 struct Changes {
     db: u8,
@@ -148,14 +151,14 @@ struct Changes {
     pattern: Option<Vec<u8>>,
     item: Option<Bytes>,
     item_changed: bool,
-    /// All keys with these prefixes were removed, before the changes in `keys`.
+    /// The prefixes whose keys were all removed, before the changes in `keys`.
     cleared: BTreeSet<Vec<u8>>,
-    /// The new fields of each row; `null` if it is gone.
+    /// The new fields of each changed key, or `null` if the key was removed.
     keys: BTreeMap<Vec<u8>, Value>,
 }
 
 impl Changes {
-    /// Adds the next event. Returns false if there are too many changes now.
+    /// Applies the next event. Returns `false` if there are now too many changes.
     fn add(&mut self, event: Event<'_>) -> bool {
         self.item_changed |= self.item.as_ref().is_some_and(|item| {
             item == event.key || (event.kind.is_of_prefix() && item.starts_with(event.key))

@@ -1,4 +1,4 @@
-//! The text format of Prometheus.
+//! A writer for the Prometheus text exposition format.
 //!
 //! ```text
 //! # HELP store_connections Open connections of clients.
@@ -15,18 +15,19 @@ use base::telemetry::histogram::Histogram;
 pub(crate) enum Type {
     /// A value that rises and falls.
     Gauge,
-    /// A count that only rises, or begins again at zero.
+    /// A count that only increases, or resets to zero.
     Counter,
-    /// Durations in buckets.
+    /// A distribution of durations in buckets.
     Histogram,
 }
 
-/// A text with metrics. The names are this program's own, and begin with `store_`.
+/// A buffer of metrics in the text format. Metric names are not escaped, because they all come from
+/// this program.
 #[derive(Default)]
 pub(crate) struct Exposition(String);
 
 impl Exposition {
-    /// The whole text.
+    /// Returns the finished text.
     pub(crate) fn into_text(self) -> String {
         self.0
     }
@@ -65,7 +66,7 @@ impl Exposition {
     /// Adds a histogram, in seconds.
     pub(crate) fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.head(name, Type::Histogram, help);
-        // The sum is read first, so it never has more than the buckets.
+        // Read the sum first, so that it never includes more observations than the buckets do.
         let (sum, durations) = (histogram.sum().as_secs_f64(), histogram.durations());
         let mut so_far = 0;
         for (bound_us, count) in durations.buckets() {

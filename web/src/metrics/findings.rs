@@ -1,4 +1,4 @@
-//! The findings about the cluster, as metrics.
+//! Exports the findings about the cluster as metrics.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use super::exposition::{Exposition, Type};
 use crate::health::{findings, status};
 use crate::node::Node;
 
-/// Adds the metrics of the findings and of the voters.
+/// Adds the metrics for the findings and the voters.
 pub(super) async fn add(node: &Node, text: &mut Exposition) {
     let status = status(node).await;
     let findings = findings(status.as_ref());
-    // Each kind is always there: an alert cannot wait for a series that comes and goes.
+    // Export every kind, even with a count of zero, because an alert cannot rely on a series that
+    // comes and goes.
     let counts = Kind::ALL.iter().map(|kind| {
         let count = findings.iter().filter(|finding| finding.id == *kind).count();
         ([("id", kind.name()), ("severity", kind.severity().name())], count)
@@ -23,7 +24,8 @@ pub(super) async fn add(node: &Node, text: &mut Exposition) {
     let of_nodes = findings.iter().filter_map(|Finding { id, severity, node, .. }| {
         Some([("id", id.name()), ("severity", severity.name()), ("node", node.as_deref()?)])
     });
-    // Both certificates of a node may expire, but a series must not be there twice.
+    // Remove duplicates: both of a node's certificates may be expiring, but a series must not
+    // appear twice.
     let of_nodes = BTreeSet::from_iter(of_nodes).into_iter().map(|it| (it, 1));
     text.each("store_node_finding", Type::Gauge, "The node that a finding is about.", of_nodes);
     let Some(status) = status else { return };
@@ -36,20 +38,21 @@ pub(super) async fn add(node: &Node, text: &mut Exposition) {
     }
 }
 
-// Metrics by which the alerts of `docs/monitoring/alerts.yml` fire when only load balancers are
-// scraped, and by which they tell clusters apart.
+// Metrics that let the alerts in `docs/monitoring/alerts.yml` tell clusters apart, and fire even if
+// only load balancers are scraped.
 
-/// A request that takes longer is slow. It is the bound of a bucket.
+/// The duration above which a request counts as slow, in microseconds. It must be a bucket
+/// boundary.
 const SLOW_US: u64 = 100_000;
 
-/// The id of the node's cluster, once it has one.
+/// Adds the id of the node's cluster, once it has one.
 pub(crate) fn cluster_alerts(id: Option<ClusterId>, text: &mut Exposition) {
     let id = id.map(|id| id.to_string());
     let ids = id.iter().map(|id| ([("id", id.as_str())], 1));
     text.each("store_cluster_info", Type::Gauge, "The id of the node's cluster.", ids);
 }
 
-/// How fast the servers are, as they have reported to the load balancer.
+/// Adds the sync latency and request counts that the servers have reported to the load balancer.
 pub(crate) fn speed_alerts(status: &Status, text: &mut Exposition) {
     type Of = fn(&Said) -> f64;
     let of_report: [(&str, Type, &str, Of); 3] = [

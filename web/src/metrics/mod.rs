@@ -1,4 +1,5 @@
-//! `/metrics`. `docs/reference/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
+//! The `/metrics` endpoint. `docs/reference/monitoring.md` lists every metric, and
+//! `tests/processes/monitoring.rs` checks that the list matches.
 
 mod exposition;
 mod findings;
@@ -18,7 +19,7 @@ use model::transaction::{Backlog, Measured};
 use crate::node::Node;
 use exposition::{Exposition, Type};
 
-// What is told of a server's disk, by itself and by load balancers.
+// Help texts for the disk metrics, which both servers and load balancers export.
 const LOG_WRITTEN: &str = "Bytes of entries written to the log.";
 const LOG_BYTES: &str = "Disk space that the log takes.";
 const CHECKPOINTS: &str = "Checkpoints written.";
@@ -26,11 +27,11 @@ const CHECKPOINT_AT: &str = "When the last checkpoint was complete, as Unix time
 const CHECKPOINT_TOOK: &str = "How long writing it has taken.";
 const CHECKPOINT_BYTES: &str = "Length of the last checkpoint.";
 
-/// The version of the text format.
+/// The media type, including the version of the text format.
 const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Answers a scrape. If the node itself does not answer, the metrics of its port are there all the
-/// same, and `store_ready` is 0.
+/// Handles `/metrics`. If the node itself does not reply, the client port's metrics are still
+/// returned, and `store_ready` is 0.
 pub(crate) async fn scrape(
     State(node): State<Arc<Node>>,
 ) -> ([(HeaderName, &'static str); 1], String) {
@@ -71,7 +72,8 @@ pub(crate) async fn scrape(
 fn info(kind: &str, name: &str, version: &str, uptime_secs: u64, text: &mut Exposition) {
     let labels = [("name", name), ("kind", kind), ("version", version)];
     text.each("store_info", Type::Gauge, "The node's name, kind and version.", [(labels, 1)]);
-    // Computed anew from two rounded numbers, it would move by a second.
+    // Compute the start time only once. It is the difference of two rounded numbers, and would
+    // otherwise jitter by a second.
     static STARTED: OnceLock<u64> = OnceLock::new();
     let started = *STARTED.get_or_init(|| (unix_ms() / 1000).saturating_sub(uptime_secs));
     text.gauge("process_start_time_seconds", "Start of the process, as Unix time.", started);
@@ -81,7 +83,8 @@ fn ready(is_ready: bool, text: &mut Exposition) {
     text.gauge("store_ready", "Whether the node is ready, as at /ready.", u8::from(is_ready));
 }
 
-/// The rows of the table of statistics that are metrics, and have a value.
+/// Adds the entries of `STATISTICS` that are exported as metrics and for which `value_of` returns a
+/// value.
 fn statistics(value_of: impl Fn(&Statistic) -> Option<u64>, text: &mut Exposition) {
     for statistic in STATISTICS {
         if let Some((name, help)) = statistic.metric
@@ -93,7 +96,7 @@ fn statistics(value_of: impl Fn(&Statistic) -> Option<u64>, text: &mut Expositio
     }
 }
 
-/// What servers and load balancers know of their ports for clients.
+/// Adds the metrics of the client port, which servers and load balancers both have.
 fn port(counters: &Counters, text: &mut Exposition) {
     statistics(|it| it.of_port(counters), text);
     text.histogram(
@@ -141,7 +144,7 @@ fn seconds(ms: u64) -> f64 {
     ms as f64 / 1e3
 }
 
-/// The scheduled backups that a node knows of, if there is a schedule.
+/// Adds the metrics of the scheduled backups, if there is a schedule.
 fn backups(backups: Option<&Backups>, text: &mut Exposition) {
     let Some(backups) = backups else { return };
     let last = backups.last_ms.unwrap_or(0) as f64 / 1e3;
@@ -167,7 +170,7 @@ fn backups(backups: Option<&Backups>, text: &mut Exposition) {
     }
 }
 
-/// A trouble's name, and whether there is one.
+/// Returns the label and the value for a trouble metric: the trouble's name and 1, or `none` and 0.
 fn trouble(trouble: Option<Trouble>) -> (&'static str, u8) {
     trouble.map_or(("none", 0), |trouble| (trouble.name(), 1))
 }
@@ -204,7 +207,8 @@ fn balancer(lb: &Balancer, text: &mut Exposition) {
     text.each("store_lb_waiting_batches", Type::Gauge, help, waiting);
 }
 
-/// The servers, as they have reported to the load balancer. So one scrape shows the whole cluster.
+/// Adds the metrics that the servers have reported to the load balancer, so that one scrape covers
+/// the entire cluster.
 fn servers(status: &Status, text: &mut Exposition) {
     type Of = fn(&Server) -> u64;
     let is_leader: Of = |server| u64::from(server.role == Some(Role::Leader));
@@ -278,12 +282,12 @@ fn servers(status: &Status, text: &mut Exposition) {
     text.each("store_lb_server_trouble", Type::Gauge, help, troubles);
 }
 
-/// The servers that have ever reported, with their last reports.
+/// Iterates over the servers that have ever reported, with their latest reports.
 fn reports(status: &Status) -> impl Iterator<Item = (&str, &Said)> {
     status.servers.iter().filter_map(|(name, server)| Some((&**name, server.said.as_ref()?)))
 }
 
-/// What the servers have written to their disks.
+/// Adds the log and checkpoint metrics that the servers have reported to the load balancer.
 fn disks(status: &Status, text: &mut Exposition) {
     type Of = fn(WrittenToDisk) -> f64;
     let of_disk: [(&str, Type, &str, Of); 7] = [
@@ -309,7 +313,7 @@ fn disks(status: &Status, text: &mut Exposition) {
 
 // Metrics of watches and their history.
 
-/// In the order of [`WatchCounts::named`].
+/// The help texts for the watch metrics, in the order of [`WatchCounts::named`].
 const HELP: [&str; 5] = [
     "Polls of watches that wait for an event.",
     "Size of the history.",
@@ -318,14 +322,14 @@ const HELP: [&str; 5] = [
     "The revision of the newest event.",
 ];
 
-/// A server's own.
+/// Adds a server's own watch metrics.
 fn watches_of_server(counts: &WatchCounts, text: &mut Exposition) {
     for ((name, value), help) in counts.named().into_iter().zip(HELP) {
         text.gauge(&format!("store_{name}"), help, value);
     }
 }
 
-/// Those that the servers have reported to the load balancer.
+/// Adds the watch metrics that the servers have reported to the load balancer.
 fn watches_of_servers(status: &Status, text: &mut Exposition) {
     for (at, (name, _)) in WatchCounts::default().named().into_iter().enumerate() {
         let values = reports(status)
@@ -334,31 +338,33 @@ fn watches_of_servers(status: &Status, text: &mut Exposition) {
     }
 }
 
-// Metrics of queues, and of the clients that wait for them or for messages.
+// Metrics of queues, and of the clients that wait for elements or messages.
 
 const WAITERS: &str = "Clients that wait in a blocking command.";
 const SUBSCRIBERS: &str = "Clients that have subscribed to a channel or a pattern.";
 
-/// The clients of this node.
+/// Adds the numbers of blocked and subscribed clients of this node.
 fn waiters_of_port(vitals: &Vitals, text: &mut Exposition) {
     text.gauge("store_waiters", WAITERS, vitals.waiters);
     text.gauge("store_subscribers", SUBSCRIBERS, vitals.subscribers);
 }
 
-/// What the servers have reported to the load balancer.
+/// Adds the client and queue metrics that the servers have reported to the load balancer.
 fn queues_of_servers(status: &Status, text: &mut Exposition) {
     let live = || reports(status).filter(|(name, _)| status.servers[*name].state.is_live());
     let waiters = live().map(|(name, said)| ([("server", name)], said.vitals.waiters));
     text.each("store_lb_server_waiters", Type::Gauge, WAITERS, waiters);
     let subscribers = live().map(|(name, said)| ([("server", name)], said.vitals.subscribers));
     text.each("store_lb_server_subscribers", Type::Gauge, SUBSCRIBERS, subscribers);
-    // Each server has watched the queues since its own start, so the choice must be steady.
+    // Each server has measured the queues since its own start, so use the same one consistently,
+    // preferring the leader.
     let is_leader = |name: &str| status.leader.as_deref() == Some(name);
     let newest = live().max_by_key(|(name, said)| (is_leader(name), said.applied_index));
     longest_queues(newest.map_or(&[], |(_, said)| &said.longest), text);
 }
 
-/// Ranks are a fixed set of labels. Keys are labels only as far as an operator has chosen them.
+/// Adds the metrics of the longest queues. Ranks are a bounded set of labels. Keys are used as
+/// labels only for the queues that an operator has made public.
 fn longest_queues(queues: &[Queue], text: &mut Exposition) {
     let of_types = queues.chunk_by(|one, next| one.type_name == next.type_name);
     let ranked = of_types.flat_map(|queues| queues.iter().zip(1..=Measured::RANKS));

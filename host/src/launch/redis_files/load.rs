@@ -13,7 +13,7 @@ use crate::output::{CommandResult, Failure, complain};
 /// The interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
-/// Files that a start has to load.
+/// A pending load of Redis's files into a new server.
 pub(crate) struct Load {
     ledger: Ledger,
     source: Source,
@@ -21,12 +21,12 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// A load into a data directory that has no store yet.
+    /// Prepares a load into a data directory that has no store yet.
     pub(super) fn first(ledger: Ledger, source: Source) -> Self {
         Load { ledger, source, replacement: None }
     }
 
-    /// A load that replaces the data of a single server. No node may run yet.
+    /// Prepares a load that replaces the data of a single server. No node may be running yet.
     pub(super) fn instead_of(
         server: (Node, ServerSettings),
         ledger: Ledger,
@@ -34,7 +34,7 @@ impl Load {
         data_dir: &DataDir,
     ) -> CommandResult<Self> {
         let replacement = Replacement::begin(data_dir, server)?;
-        // The load balancers start before the load.
+        // Reset the load balancers now, because they start before the load.
         reset_load_balancers(data_dir)?;
         Ok(Load { ledger, source, replacement: Some(replacement) })
     }
@@ -60,7 +60,8 @@ impl Load {
     }
 }
 
-/// Reads `source`. If it is the first of Redis's own files that the store loads, keeps a copy.
+/// Reads `source`. If it is the first of Redis's own files that the store loads, also keeps a copy
+/// of it.
 pub(super) fn read_and_keep(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
     let is_redis_file = layout.source().as_ref() == Some(source);
     let state = read(source, layout).map_err(|failure| {
@@ -87,7 +88,8 @@ pub(super) fn report_load(state: &ReplayedState, began: Instant) {
     complain!("store: loaded {} keys in {seconds:.1} s", state.keystore.len());
 }
 
-/// The data with which a host without a disk begins. Redis's files stay as they are.
+/// Returns the initial data of a host without a disk, read from Redis's files if there are any. The
+/// files are left unchanged.
 pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState> {
     let Some((source, layout)) = layout.and_then(Layout::source).zip(layout) else {
         return Ok(ReplayedState::empty());

@@ -1,8 +1,8 @@
-//! A single host that has lost some or all of its server's files.
+//! Handles a single host that has lost some or all of its server's files.
 //!
-//! Such a host refuses to start, even beside a snapshot of its last clean stop. The files may only
-//! be moved or unmounted, and a snapshot lacks the users and settings that clients have stored. The
-//! refusal names a command for each source of data that is left.
+//! Such a host refuses to start, even if a snapshot from its last clean stop exists. The files may
+//! only have been moved or unmounted, and a snapshot lacks the users and settings that clients have
+//! stored. The error suggests a command for each remaining source of data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,26 +22,26 @@ use crate::node::server::lone_settings;
 use crate::operator::Cluster;
 use crate::output::{CommandResult, Failure, complain, suggestions};
 
-/// The time that a server which has failed to start gets to unlock its directory.
+/// How long to wait for a server that failed to start to unlock its directory.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The directories that may belong to nodes. Unlike [`DataDir::nodes`], this includes those that
-/// have lost their settings and their lock file.
+/// Returns the directories that may belong to nodes. Unlike [`DataDir::nodes`], this includes those
+/// that have lost their settings and their lock file.
 pub(super) fn subdirectories(data_dir: &DataDir) -> Vec<PathBuf> {
     let paths = fs::read_dir(data_dir.dir()).into_iter().flatten().flatten().map(|it| it.path());
     paths.filter(|it| it.is_dir() && !it.to_string_lossy().ends_with(RESTORING)).collect()
 }
 
-/// Whether `dir` has a server's log or checkpoint.
+/// Returns whether `dir` contains a server's log or checkpoint.
 pub(super) fn has_server_data(dir: &Path) -> bool {
     ["log-file", "keystore-file"].iter().any(|it| dir.join(it).exists())
 }
 
-/// Whether the data directory has had a cluster, but no server in it is still a member. A new server
-/// would wait forever for that cluster.
+/// Returns whether the data directory has had a cluster, but no server in it is still a member. A
+/// new server would wait forever for that cluster.
 pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
     let dirs = subdirectories(data_dir);
     let mut has_data_without_identity = false;
@@ -65,8 +65,9 @@ pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
     has_data_without_identity || saved.any(|it| it.cluster.is_some() && !is_forming(&it))
 }
 
-/// Whether any server registers with this host's load balancer, which has just started. A server
-/// that was added elsewhere by `store addsrv` leaves no trace in the load balancer's files.
+/// Returns whether any server registers with this host's load balancer, which has just started.
+/// This must be observed, because a server that was added elsewhere by `store addsrv` leaves no
+/// trace in the load balancer's files.
 pub(crate) fn has_other_servers(data_dir: &DataDir) -> bool {
     wait_until(2 * BOOTSTRAP_WAIT, || {
         let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
@@ -85,8 +86,8 @@ fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     true
 }
 
-/// The server of a single host. If its settings or its whole directory are lost, it gets default
-/// settings.
+/// Returns the server of a single host. If its settings or its entire directory are lost, it gets
+/// default settings.
 pub(super) fn lone_server(data_dir: &DataDir) -> CommandResult<(Node, ServerSettings)> {
     if let Some(server) = data_dir.servers()?.pop() {
         return Ok(server);
@@ -94,14 +95,14 @@ pub(super) fn lone_server(data_dir: &DataDir) -> CommandResult<(Node, ServerSett
     let dirs = subdirectories(data_dir);
     let name_of = |dir: &PathBuf| Some(dir.file_name()?.to_str()?.to_owned());
     let remains = dirs.iter().filter(|dir| has_server_data(dir)).find_map(name_of);
-    // The names of a host's two nodes have the same suffix.
+    // Derive the server's name from the load balancer's, since both have the same suffix.
     let derived =
         || dirs.iter().find_map(|dir| Some(format!("srv-{}", name_of(dir)?.strip_prefix("lb-")?)));
     let name = remains.or_else(derived).unwrap_or_else(|| "srv-1".to_owned());
     Ok((data_dir.node(&name), lone_settings(data_dir, &name)))
 }
 
-/// The error for a host for which [`is_server_lost`] holds.
+/// Returns the error for a host for which [`is_server_lost`] is true.
 pub(super) fn refusal(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Failure> {
     let (server, _) = lone_server(data_dir)?;
     Ok(Failure::refused(format!(
@@ -141,8 +142,8 @@ pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
     Failure { message, ..failure }
 }
 
-/// The commands that make the host start again, each with the data that it leads to, as the end of
-/// a sentence.
+/// Describes the commands that let the host start again, and the data that each leads to. The text
+/// completes a sentence.
 fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> String {
     let restore = |path: &Path| restore_command(path, data_dir);
     if has_server_data(&server.dir) && replay(&server.dir).is_ok_and(|it| it.meta.index > 0) {
@@ -175,8 +176,8 @@ fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> Strin
     choices.join(", or ")
 }
 
-/// The last index that can still be read from a damaged server's files, and the advice that leads
-/// to those data.
+/// Returns the last index that can still be read from a damaged server's files, and advice on how
+/// to recover that data.
 fn readable_part(data_dir: &DataDir, server: &Node) -> Option<(u64, String)> {
     if !has_server_data(&server.dir) {
         return None;

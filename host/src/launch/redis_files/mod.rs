@@ -1,13 +1,17 @@
-//! What a host does with Redis's files. docs/reference/redis-files.md has the rules.
+//! Loads and writes Redis's RDB and AOF files for a host. docs/reference/redis-files.md describes
+//! the rules.
+//!
+//! The *ledger* records which of these files the store has loaded or written. A *guard* is a
+//! placeholder AOF without data, which keeps Redis from starting while the store has the data.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `start` | whether a start loads them, and what it says otherwise |
-//! | `load` | reads them, and makes a server of their data |
+//! | `start` | decides whether a start loads the files, and warns if it does not |
+//! | `load` | reads the files, and creates a server from their data |
 //! | `restore` | `store restore --replace` |
-//! | `replacement` | puts a new server in the place of an earlier one |
-//! | `loss` | finds out that the server's own files are lost, and names the commands that help |
-//! | `stop` | writes them anew |
+//! | `replacement` | replaces an existing server with a new one |
+//! | `loss` | detects that the server's own files are lost, and suggests remedies |
+//! | `stop` | writes the files when the store stops |
 
 mod load;
 mod loss;
@@ -34,19 +38,19 @@ use tools::backup::rdb::Origin;
 use crate::data_dir::{DataDir, Node};
 use crate::output::suggestions;
 
-/// A server's cluster, and the state after the last entry in its log.
+/// Returns a server's cluster, and the state after the last entry in its log.
 fn state_of(server: &Node) -> anyhow::Result<(ClusterId, ReplayedState)> {
     let cluster = Folder::look(&server.dir)?.and_then(|it| it.cluster);
     let cluster = cluster.with_context(|| format!("{} belongs to no cluster", server.name))?;
     Ok((cluster, replay(&server.dir)?))
 }
 
-/// The state after the last log entry in a server's directory, whose identity may be lost. The
-/// entry need not be marked as committed, because those marks lag behind after a kill.
+/// Returns the state after the last log entry in a server's directory, even if its identity is
+/// lost. The entry need not be marked as committed, because commit marks lag behind after a kill.
 fn replay(dir: &Path) -> anyhow::Result<ReplayedState> {
     let log_file = dir.join("log-file");
     let (_, last) = storage::log_file::look(&log_file)?.0.range();
-    // Only the identity tells a log that has lost everything from a new one.
+    // Only the identity distinguishes a log that has lost all its entries from a new one.
     let known_end = Folder::look(dir).ok().flatten().and_then(|it| it.log);
     if last == 0
         && let Some(damage) = storage::log_file::verify(&log_file, known_end)?.0.damage.first()
@@ -56,15 +60,15 @@ fn replay(dir: &Path) -> anyhow::Result<ReplayedState> {
     Ok(ReplayedState::of_files(&dir.join("keystore-file"), &log_file, last)?)
 }
 
-/// A server's cluster and the index of its last log entry, or `None` if its files are unreadable.
-/// Unlike [`state_of`], this reads little more than the end of the log.
+/// Returns a server's cluster and the index of its last log entry, or `None` if its files are
+/// unreadable. Unlike [`state_of`], this reads little more than the end of the log.
 fn log_end_of(server: &Node) -> Option<Origin> {
     let cluster = Folder::look(&server.dir).ok()??.cluster?;
     let (_, index) = storage::log_file::look(&server.dir.join("log-file")).ok()?.0.range();
     Some(Origin { cluster, index })
 }
 
-/// The command that replaces the data in `data_dir` with those at `path`.
+/// Returns the command line that replaces the data in `data_dir` with the data at `path`.
 fn restore_command(path: &Path, data_dir: &DataDir) -> String {
     format!(
         "store restore {} --replace --dir {}",

@@ -60,7 +60,7 @@ impl Replacement {
                 state.skip(index);
                 state.keystore.inherit(settings);
             }
-            // A state from a server's own files has users and settings.
+            // A state that came from a server's own files already has its users and settings.
             None if !state.meta.membership.members.is_empty() => {}
             None => complain!(
                 "store: warning: only those users and settings stay that the start's options and files give"
@@ -98,7 +98,8 @@ pub(super) fn reset_load_balancers(data_dir: &DataDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves the directories of a committed replacement into place, if there is one.
+/// Completes a replacement that was committed but interrupted, if there is one, by moving its
+/// directories into place.
 pub(crate) fn finish(data_dir: &DataDir) -> CommandResult {
     move_into_place(data_dir, |old| replay(old).is_ok())
 }

@@ -1,4 +1,4 @@
-//! `store restore --replace`, which gives a stopped single host other data.
+//! `store restore --replace`, which replaces the data of a stopped single host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::process::lifeline;
 /// The path that stands for no data.
 pub(super) const NO_DATA: &str = "/dev/null";
 
-/// Where a restore finds its data.
+/// The source of the data to restore.
 enum Input {
     /// A snapshot or an AOF.
     Redis(Source),
@@ -30,7 +30,7 @@ enum Input {
     Server(PathBuf),
     /// The checkpoint of a server whose log is lost.
     Checkpoint(PathBuf),
-    /// The store begins empty.
+    /// No data, so the store starts empty.
     Empty,
 }
 
@@ -72,7 +72,7 @@ fn read_server(dir: &Path) -> anyhow::Result<ReplayedState> {
         "a server is running on {name}: stop that server first"
     );
     let state = replay(dir).with_context(|| format!("cannot read the data in {name}"))?;
-    // Only the log of a lone server is certain to have all writes, and no others.
+    // Only the log of a lone server is certain to contain all committed writes and no others.
     if state.meta.membership.voters().count() > 1 {
         bail!("{name} is one of several servers of a cluster: use `store recover` for it");
     }
@@ -113,8 +113,8 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
     let replacement = Replacement::begin(data_dir, loss::lone_server(data_dir)?)?;
     let mut state = input.read(&ledger.layout)?;
     replacement.complete(&mut state, ledger, |ledger| {
-        // Reset the load balancers as late as possible. If the server is lost, only their memory
-        // keeps a start after a failed restore from beginning without the data.
+        // Reset the load balancers as late as possible. If the server is lost and the restore
+        // fails, only their saved state prevents the next start from beginning without the data.
         reset_load_balancers(data_dir)?;
         match &input {
             Input::Redis(source) => ledger.note_load(source),

@@ -1,4 +1,4 @@
-//! Looks at Redis's files before any node starts.
+//! Examines Redis's files before any node starts.
 
 use tools::backup::rdb::Origin;
 use tools::backup::redis_files::{Choice, KEPT, Layout, Ledger, Progress, Source, choose};
@@ -10,7 +10,7 @@ use crate::output::{CommandResult, Failure, complain, suggestions};
 
 /// What a start has to do before its server runs.
 pub(crate) enum Action {
-    /// Nothing: the server has its data, or gets them from its cluster.
+    /// Nothing: the server has its data, or gets it from its cluster.
     Serve,
     /// Create the server from Redis's files.
     Load(Box<Load>),
@@ -21,7 +21,7 @@ pub(crate) enum Action {
 /// Decides which of Redis's files this start has to load, if any.
 ///
 /// # Errors
-/// The files hold other data than the store, and the user may expect the files' data.
+/// Fails if the files hold different data than the store, and the user may expect the files' data.
 pub(crate) fn examine(
     data_dir: &DataDir,
     layout: &Layout,
@@ -93,7 +93,7 @@ fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
     )))
 }
 
-/// Whether `source` is served instead of the data of `server`.
+/// Returns whether `source` should be served instead of the data of `server`.
 fn is_chosen(
     ledger: &Ledger,
     source: &Source,
@@ -115,7 +115,8 @@ fn is_chosen(
         }
         Choice::Same | Choice::Beside => {}
         Choice::Older => {
-            // A full disk must not keep nodes from starting.
+            // Only warn if the copy fails, because a full disk must not prevent nodes from
+            // starting.
             let kept =
                 source.keep(KEPT).inspect_err(|error| complain!("store: warning: {error:#}"));
             complain!(

@@ -1,4 +1,4 @@
-//! Writes the data of a stopped store for Redis.
+//! Writes the data of a stopped store to Redis's file formats.
 
 use std::sync::atomic::AtomicBool;
 
@@ -16,9 +16,11 @@ use crate::output::{CommandResult, Failure, complain};
 
 const SEVERAL: &str = "no files are written for Redis, as this cluster has several servers";
 
-/// Writes the files that Redis would leave at shutdown. Unless the store `has_run` until now, a
-/// file that another program wrote may be newer, and is kept. The caller holds the data directory's
+/// Writes the files that Redis would leave at shutdown. The caller must hold the data directory's
 /// lock.
+///
+/// `has_run` says whether the store was running until now. If it was not, a file that another
+/// program wrote may be newer, and is kept.
 pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     finish(data_dir)?;
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
@@ -43,8 +45,8 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         return Ok(());
     }
     let log_end = log_end_of(&server);
-    // A server of another cluster, such as a recovered one, may have less than the files. So it
-    // overwrites them only once it has served.
+    // A server of another cluster, such as a recovered one, may have less data than the files. It
+    // therefore overwrites them only after it has served.
     let is_same_cluster = ledger.stopped_at().map(|it| it.cluster) == cluster;
     if let Some(log_end) = log_end.filter(|_| has_run || is_same_cluster) {
         ledger.check_final(log_end);
@@ -72,7 +74,7 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     if stays && !has_guard(&ledger) {
         return Ok(());
     }
-    // Redis will look for the files that its redis.conf names after a `CONFIG REWRITE`.
+    // After a `CONFIG REWRITE`, Redis will look for the files that the rewritten redis.conf names.
     let directives = std::fs::read_to_string(data_dir.dir().join(DIRECTIVES)).unwrap_or_default();
     if let Some(appendonly) = RedisConf(&directives).saved().get("appendonly") {
         ledger.layout.appendonly = appendonly == "yes";
@@ -98,7 +100,7 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
         return Ok(());
     }
     let (cluster, state) = state_of(server)?;
-    // Only the log of a lone server is certain to have all writes, and no others.
+    // Only the log of a lone server is certain to contain all committed writes and no others.
     if state.meta.membership.voters().count() > 1 {
         complain!("store: {SEVERAL}");
         return Ok(());
@@ -141,8 +143,8 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
             written => tell(written?),
         }
     }
-    // With `save ""`, a clean stop writes no file. It is recorded all the same, so that the next
-    // start recognizes a backup that was copied in afterwards.
+    // With `save ""`, a clean stop writes no file. Record the stop anyway, so that the next start
+    // recognizes a backup that was copied in afterwards.
     if wants_snapshot || !loads_aof && save == FinalSave::Usual {
         saver.note_stop()?;
     }

@@ -1,5 +1,5 @@
-//! The logs of the two nodes that `store redis-server` hosts. Each has its `server.log`, and its name on
-//! its lines at standard error, as if it had its own process.
+//! Logging for the two nodes that `store redis-server` hosts. As if it had its own process, each
+//! node has its own `server.log`, and its lines on standard error are labeled with its name.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -10,16 +10,17 @@ use base::os::files;
 use base::telemetry::audit;
 use config::NodeKind;
 
-/// At this size, a new log file begins, and the one before the last is deleted.
+/// The size at which a log file is rotated. Only one previous file is kept.
 pub(super) const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
 thread_local! {
-    /// The node that this thread starts and waits for.
+    /// The kind of node that this thread starts and waits for.
     pub(super) static OF_THREAD: Cell<Option<NodeKind>> = const { Cell::new(None) };
 }
 
-/// Whose a line with this target is. They share a thread, so what both ports log counts as the load
-/// balancer's. `None`: it is about the process.
+/// Returns the node to which log lines with this `target` are attributed, or `None` if they concern
+/// the process itself. The nodes share a thread, so lines from both nodes' ports are attributed to
+/// the load balancer.
 pub(super) fn of_target(target: &str) -> Option<NodeKind> {
     let is_in = |modules: &[&str]| modules.iter().any(|it| target.starts_with(it));
     if is_in(&[
@@ -40,12 +41,13 @@ pub(super) fn of_target(target: &str) -> Option<NodeKind> {
 pub(super) struct NodeLog {
     pub(super) name: String,
     pub(super) path: PathBuf,
-    /// `None`: it is opened for the next line.
+    /// The open file, or `None` if it will be opened for the next line.
     pub(super) file: Option<File>,
 }
 
 impl NodeLog {
-    /// There is nowhere to complain if this fails.
+    /// Appends a line, rotating the file if it is full. Errors are ignored, because there is
+    /// nowhere to report them.
     pub(super) fn write(&mut self, line: &[u8]) {
         let is_full = |file: &mut File| {
             file.metadata().is_ok_and(|it| it.len() + line.len() as u64 > MAX_FILE_BYTES)

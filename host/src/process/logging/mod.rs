@@ -1,7 +1,7 @@
 //! Structured logging to standard error, which is `server.log` for a background process.
 //!
-//! `STORE_LOG` chooses what is logged: a level, or a level for each crate. An administrator can change
-//! it at the HTTP port, a client by `verbosity`. The audit log is always written.
+//! `STORE_LOG` sets the log level, either globally or per crate. An administrator can change it at
+//! the HTTP port, and a client with the `verbosity` command. The audit log is always written.
 
 pub mod hosted;
 pub mod logfile;
@@ -23,13 +23,13 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, reload};
 use writer::{LINES, LogLines, append_to, complain};
 
-/// Chooses what is logged.
+/// The environment variable that sets the log filter.
 const VARIABLE: &str = "STORE_LOG";
 
 /// The name under which `store up --foreground` logs.
 pub const FOREGROUND: &str = "up";
 
-/// Targets of log lines, each with another name that a filter may use for it.
+/// Log targets, each with an alternative name that a filter may use for it.
 const ALIASES: [(&str, &str); 14] = [
     ("store_host", "store"),
     ("store_storage", "store_server"),
@@ -47,11 +47,11 @@ const ALIASES: [(&str, &str); 14] = [
     ("store_transport", "store_common::quic"),
 ];
 
-/// Starts logging for the node `name`. `file` is where standard error goes, if this process is to look
-/// after it.
+/// Starts logging for the node `name`. `file` is the file behind standard error, if this process
+/// should rotate it.
 ///
 /// # Errors
-/// `STORE_LOG` says something that cannot be understood.
+/// Fails if `STORE_LOG` is invalid.
 pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
     let levels = asked.unwrap_or_else(|| "info".to_owned());
@@ -64,11 +64,12 @@ pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(),
     let lines = LINES.get_or_init(|| LogLines::start(file, format));
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(lines.clone())
-        // A line that cannot be written would be complained of where it could
-        // not be written, which ends the process.
+        // Otherwise a failed write would be reported to the same broken standard error, which
+        // terminates the process.
         .log_internal_errors(false);
     let lines = match format {
-        // The lines of hosted nodes also go to files.
+        // The foreground process uses no colors, because the lines of hosted nodes also go to
+        // files.
         LogFormat::Text => {
             lines.with_ansi(std::io::stderr().is_terminal() && name != FOREGROUND).boxed()
         }
@@ -81,13 +82,14 @@ pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(),
     Ok(())
 }
 
-/// Checks `STORE_LOG` for a node that is started from here.
+/// Validates `STORE_LOG`, which a node started by this process would inherit.
 pub(crate) fn check_levels() -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
     asked.map_or(Ok(()), |it| filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
 }
 
-/// The variables may be meant for other programs, so they are no error.
+/// Without the `otlp` feature, only warns about OpenTelemetry variables. They are not an error,
+/// because they may be meant for other programs.
 #[cfg(not(any(test, feature = "otlp")))]
 fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) {
     let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"].into_iter();
@@ -95,7 +97,8 @@ fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) 
     (None, set.map(|name| format!("{name} has no effect: build with `--features otlp`")).collect())
 }
 
-/// Notes in the log file of a stopped node what an administrator has done to it.
+/// Appends an audit line to the log file of a stopped node, recording what an administrator did to
+/// it.
 pub fn note_act(log: &Path, act: &str) {
     let (now, target, who) = (Timestamp::now(), audit::TARGET, audit::who());
     let line = format!("{now}  INFO {target}: {act} who={who:?}\n");
@@ -105,8 +108,9 @@ pub fn note_act(log: &Path, act: &str) {
     }
 }
 
-/// `info`, `store_server=trace,info`: levels, alone or for a crate. The audit log always passes. The
-/// library's own parser would take a misspelt level for a crate, and log nothing.
+/// Parses a log filter such as `info` or `store_server=trace,info`. The audit log is always
+/// enabled. The parser of `tracing_subscriber` is not used, because it would take a misspelled
+/// level for a crate name and log nothing.
 fn filter(asked: &str) -> Result<Targets, String> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| c.is_alphanumeric() || "_-:".contains(c))
@@ -132,8 +136,8 @@ fn filter(asked: &str) -> Result<Targets, String> {
     Ok(targets.with_targets(by_alias).with_target(audit::TARGET, LevelFilter::INFO))
 }
 
-/// The levels that `filter` gives to `target` and its modules under the name `alias`. There are none
-/// if it names the target itself, or its crate.
+/// Returns the levels that `filter` assigns to `target` and its modules under the name `alias`.
+/// Returns none if the filter names the target itself or its crate.
 fn levels_by_alias(filter: &Targets, target: &str, alias: &str) -> Vec<(String, LevelFilter)> {
     if filter.iter().any(|(name, _)| target.starts_with(name) && !alias.starts_with(name)) {
         return Vec::new();

@@ -1,13 +1,13 @@
-//! Sends slow requests to a collector of traces, by OTLP over HTTP.
+//! Exports slow requests as spans to a trace collector, using OTLP over HTTP.
 //!
 //! ```text
 //! lb-1    slow request command="set" client=10.0.0.7:51234 took_ms=214 trace=9f3c…0011
 //! srv-2   slow request command="set" node=10.0.0.1:5001    took_ms=212 trace=9f3c…0011
 //! ```
 //!
-//! Each such line in the log becomes a span, and its fields the span's attributes. The spans of a
-//! request have the same trace, as all nodes log the same name for it. The node that its client has
-//! asked has the root.
+//! Each such log line becomes a span, and its fields become the span's attributes. All nodes log
+//! the same trace id for a request, so its spans form one trace. The root span comes from the node
+//! that the client connected to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,21 +34,22 @@ use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use crate::process::spawn_without_signals;
 
-/// Spans that wait to be sent. The log has at most ten in a second.
+/// The capacity of the queue of unsent spans. At most ten slow requests are logged per second.
 const MAX_WAITING: usize = 256;
 
-/// Spans are dropped after so many requests. With pauses that double, these take about 40 s.
+/// The number of attempts after which a batch of spans is dropped. With exponential backoff, they
+/// take about 40 s.
 const ATTEMPTS: u32 = 7;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause that a collector can ask for.
+/// The maximum pause between attempts, even if the collector asks for a longer one.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-/// Takes spans out of what is logged.
+/// A tracing layer that turns slow-request events into spans.
 pub(super) struct Spans(SyncSender<Value>);
 
-/// Starts sending the spans of the node `name`, if the environment names a collector. Returns warnings
-/// about its variables, too.
+/// Starts exporting the spans of the node `name`, if the environment names a collector. Also
+/// returns warnings about the environment variables.
 pub(super) fn start(name: &str) -> (Option<Spans>, Vec<String>) {
     let get = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
     let (collector, warnings) = collector_of(&get, name);
@@ -62,12 +63,12 @@ pub(super) fn start(name: &str) -> (Option<Spans>, Vec<String>) {
 
 impl<S: Subscriber> Layer<S> for Spans {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        // Nothing else that is logged has a trace.
+        // Only slow-request events have a `trace` field.
         if event.metadata().fields().field("trace").is_some() {
             let mut fields = Fields::default();
             event.record(&mut fields);
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-            // If the collector is slow, spans are missing there.
+            // Drop the span if the queue is full because the collector is slow.
             let _ = self.0.try_send(fields.span(now.unwrap_or_default()));
         }
     }
@@ -91,22 +92,22 @@ impl Visit for Fields {
 }
 
 impl Fields {
-    /// The span of a request that was answered at `end`, since 1970.
+    /// Builds the span of a request that was answered at `end`, measured from the Unix epoch.
     fn span(mut self, end: Duration) -> Value {
         let took = Duration::from_millis(self.0["took_ms"].as_u64().unwrap_or_default());
         let trace = match self.0.remove("trace") {
             Some(Value::String(trace)) => trace,
-            // It has passed this node alone.
+            // The request involved only this node, so generate a trace id.
             _ => random() + &random(),
         };
-        // Everybody knows the id of the root.
+        // The root span's id is the second half of the trace id, so that every node can derive it.
         let root = trace[16..].to_owned();
         let (span, parent) = match self.0.contains_key("node") {
             true => (random(), root),
             false => (root, String::new()),
         };
         let attributes = self.0.iter().map(|(name, value)| match value {
-            // Integers of 64 bits are strings in this format.
+            // OTLP's JSON encoding represents 64-bit integers as strings.
             Value::Number(value) => json!({"key": name, "value": {"intValue": value.to_string()}}),
             value => json!({"key": name, "value": {"stringValue": value}}),
         });
@@ -123,12 +124,12 @@ impl Fields {
     }
 }
 
-/// 64 random bits as 16 hexadecimal digits.
+/// Returns 64 random bits as 16 hexadecimal digits.
 fn random() -> String {
     format!("{:016x}", rand::random::<u64>().max(1))
 }
 
-/// Sends spans until the process ends.
+/// Sends queued spans in batches until the process exits.
 fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
     let attribute = |(key, value)| json!({"key": key, "value": {"stringValue": value}});
     let resource: Vec<_> = collector.resource.iter().map(attribute).collect();
@@ -152,7 +153,7 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
             if attempt == ATTEMPTS || !is_transient(&error) {
                 break;
             }
-            // With jitter, so that the nodes do not all return at once.
+            // Add jitter, so that the nodes do not all retry at once.
             let backoff =
                 (FIRST_PAUSE * (1 << (attempt - 1))).mul_f64(1.0 + rand::random::<f64>() / 2.0);
             std::thread::sleep(backoff.max(retry_after.unwrap_or_default()).min(LONGEST_PAUSE));
@@ -160,13 +161,14 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
     }
 }
 
-/// Why spans were not taken, and how long the collector asks to wait.
+/// A failed export, with the pause that the collector requested, if any.
 struct Unsent {
     error: ureq::Error,
     retry_after: Option<Duration>,
 }
 
-/// Whether OTLP lets the request be repeated: after these four statuses, or without an answer.
+/// Returns whether OTLP allows a retry: after status 429, 502, 503 or 504, or if there was no
+/// response.
 fn is_transient(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::StatusCode(status) => matches!(status, 429 | 502..=504),
@@ -187,7 +189,7 @@ fn send(collector: &Collector, body: &str) -> Result<(), Unsent> {
     Err(Unsent { error: ureq::Error::StatusCode(answer.status().as_u16()), retry_after })
 }
 
-/// Reads `Retry-After`: seconds, or a date.
+/// Parses a `Retry-After` header, which is either a number of seconds or a date.
 fn pause(text: &str) -> Option<Duration> {
     text.parse().map(Duration::from_secs).ok().or_else(|| {
         let until = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
@@ -195,28 +197,28 @@ fn pause(text: &str) -> Option<Duration> {
     })
 }
 
-// Reads OpenTelemetry's variables: where spans go, and how.
+// Parsing of OpenTelemetry's environment variables, which say where and how to send spans.
 //
-// These variables are often set for a whole machine, and meant for other programs. So a bad one is a
-// warning, never an error. They may hold passwords, so no warning repeats a value.
+// These variables are often set for an entire machine and meant for other programs, so an invalid
+// one causes a warning, never an error. They may contain passwords, so warnings never echo a value.
 
-/// The specification's default for the time in which the collector must answer.
+/// The specification's default timeout for a request to the collector.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 
-/// A collector of traces.
+/// The connection settings of a trace collector.
 pub(super) struct Collector {
-    /// Without user and password. Its path or query may still be secret.
+    /// The URL without user and password. Its path or query may still be secret.
     pub(super) url: Uri,
-    /// The scheme, host and port, for the log.
+    /// The scheme, host and port, which are safe to log.
     pub(super) shown: String,
     pub(super) headers: HeaderMap,
-    /// What describes this node.
+    /// The resource attributes that describe this node.
     pub(super) resource: BTreeMap<String, String>,
     pub(super) agent: ureq::Agent,
 }
 
-/// The collector that the variables name for the node `name`, and warnings about them. `get` reads a
-/// variable.
+/// Returns the collector that the environment variables configure for the node `name`, and warnings
+/// about the variables. `get` reads a variable.
 fn collector_of(
     get: &dyn Fn(&str) -> Option<String>,
     name: &str,
@@ -235,12 +237,13 @@ struct Variables<'a> {
 }
 
 impl Variables<'_> {
-    /// An empty variable counts as one that is not set.
+    /// Returns a variable's trimmed value. An empty variable is treated as unset.
     fn value(&self, name: &str) -> Option<String> {
         (self.get)(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
     }
 
-    /// The name and the value of an option of the exporter. That for traces wins over the general one.
+    /// Returns the variable name and value of an exporter option. The variable for traces takes
+    /// precedence over the general one.
     fn option(&self, option: &str) -> Option<(String, String)> {
         let names = ["TRACES_", ""].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{option}"));
         names.into_iter().find_map(|name| self.value(&name).map(|value| (name, value)))
@@ -270,7 +273,7 @@ impl Variables<'_> {
             .tls_config(self.tls()?)
             .timeout_global(self.timeout())
             .http_status_as_error(false)
-            // The headers are for this collector alone.
+            // Do not follow redirects, because the headers are meant only for this collector.
             .max_redirects(0);
         let authority = url.authority().map_or("", |authority| authority.as_str());
         let shown = format!("{}://{authority}", url.scheme_str().unwrap_or_default());
@@ -332,7 +335,7 @@ impl Variables<'_> {
         resource
     }
 
-    /// `None`: no limit.
+    /// Returns the request timeout, or `None` for no limit.
     fn timeout(&mut self) -> Option<Duration> {
         let Some((variable, text)) = self.option("TIMEOUT") else { return Some(ANSWERS_WITHIN) };
         let Ok(ms) = text.parse::<u32>() else {
@@ -342,10 +345,10 @@ impl Variables<'_> {
         (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
 
-    /// The name of an option, and the contents of the file that it names.
+    /// Returns the variable name of an option, and the contents of the file that it names.
     fn file(&self, option: &str) -> Result<Option<(String, Vec<u8>)>, String> {
         let Some((variable, path)) = self.option(option) else { return Ok(None) };
-        // A pipe or a device might never end.
+        // Accept only regular files, because reading a pipe or a device might never finish.
         let read = std::fs::metadata(&path).and_then(|found| match found.is_file() {
             true => PkiFile::read(path.as_ref())
                 .map(|file| file.pem().to_vec())
@@ -365,7 +368,8 @@ impl Variables<'_> {
         }
     }
 
-    /// Without a certificate of its own, the collector needs one that the machine trusts.
+    /// Builds the TLS configuration. Unless a CA certificate is configured, the collector's
+    /// certificate must be trusted by the system.
     fn tls(&self) -> Result<TlsConfig, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let converted = |all: &[CertificateDer<'_>]| -> Vec<_> {
@@ -378,7 +382,8 @@ impl Variables<'_> {
         let own = match (self.certificates("CLIENT_CERTIFICATE")?, self.file("CLIENT_KEY")?) {
             (None, None) => None,
             (Some(chain), Some((variable, pem))) => {
-                // The library panics if they do not belong together.
+                // Check that the key matches the certificate, because the HTTP library would
+                // otherwise panic.
                 let fits = PrivateKeyDer::from_pem_slice(&pem)
                     .is_ok_and(|key| CertifiedKey::from_der(chain.clone(), key, &provider).is_ok());
                 let key = PrivateKey::from_pem(&pem).ok().filter(|_| fits).ok_or_else(|| {
@@ -399,13 +404,15 @@ impl Variables<'_> {
     }
 }
 
-/// The URL for spans, and the header for the user and password that were in it. An endpoint that
-/// `is_base` serves all signals, so it gets the path for traces.
+/// Splits an endpoint into the URL for spans and an `Authorization` header for any user and
+/// password in it. If `is_base` is true, the endpoint serves all signals, and the path for traces
+/// is appended.
 fn address(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> {
     let (scheme, rest) = endpoint.split_once("://")?;
     let scheme = ["http", "https"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme))?;
     let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    // It may end a password that has a slash. Its first part would be taken for the host, and logged.
+    // The `@` may end a password that contains a slash. Reject the endpoint, because the first part
+    // of the login would be taken for the host and logged.
     if rest.contains('@') && authority.contains(':') {
         return None;
     }
@@ -432,7 +439,7 @@ fn address(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> 
     Some((url, login))
 }
 
-/// Reads `a=1,b=x%20y`. `None` stands for a part that is no such pair.
+/// Parses a list such as `a=1,b=x%20y`. Yields `None` for each malformed pair.
 fn pairs(list: &str) -> impl Iterator<Item = Option<(String, String)>> {
     let decoded = |text: &str| percent_decode_str(text.trim()).decode_utf8().ok().map(String::from);
     list.split(',').filter(|part| !part.trim().is_empty()).map(move |part| {
@@ -445,7 +452,8 @@ fn pairs(list: &str) -> impl Iterator<Item = Option<(String, String)>> {
 mod tests {
     use super::*;
 
-    /// `_X` stands for `OTEL_EXPORTER_OTLP_X`. Nothing is sent anywhere.
+    /// Parses the given variables without sending anything. `_X` is short for
+    /// `OTEL_EXPORTER_OTLP_X`.
     fn read(set: &[(&str, &str)]) -> (Option<Collector>, String) {
         let get = |name: &str| {
             let short = name.strip_prefix("OTEL_EXPORTER_OTLP").unwrap_or(name);

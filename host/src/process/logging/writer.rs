@@ -1,13 +1,14 @@
-//! Log lines on their way to standard error. They never hold a node up.
+//! A non-blocking writer for log lines, so that logging never stalls a node.
 //!
-//! A thread writes them. While a pipe is full or a disk hangs, up to `MAX_WAITING` lines wait;
-//! what comes then is left out and counted:
+//! A dedicated thread writes the lines to standard error. While a pipe is full or a disk hangs, up
+//! to `MAX_WAITING` lines are queued. Further lines are dropped and counted:
 //!
 //! ```text
 //! 2026-12-18T09:00:00Z  WARN 311 lines are missing here: the log could not be written fast enough
 //! ```
 //!
-//! Nor do they fill a disk: `server.log` becomes `server.log.1` when it has `MAX_FILE_BYTES`.
+//! The log cannot fill the disk either: `server.log` is renamed to `server.log.1` when it reaches
+//! `MAX_FILE_BYTES`.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -29,19 +30,19 @@ use tracing_subscriber::fmt::MakeWriter;
 use super::hosted::{MAX_FILE_BYTES, NodeLog, OF_THREAD};
 use crate::process::spawn_without_signals;
 
-/// Lines that wait to be written: what a node says in its busiest second.
+/// The capacity of the queue, which holds what a node logs in its busiest second.
 const MAX_WAITING: usize = 4096;
 
-/// How long the end of a process waits for its last lines.
+/// How long `flush` waits for the queued lines to be written.
 const LAST_LINES: Duration = Duration::from_secs(1);
 
-/// Those of this process, once it logs.
+/// This process's log writer, once logging has started.
 pub(super) static LINES: OnceLock<LogLines> = OnceLock::new();
 
-/// Where a copy of each line goes: to the `store up --foreground` that shows it.
+/// The lifeline to `store up --foreground`, which receives and shows a copy of each line.
 pub(in crate::process) static COPY: OnceLock<UnixStream> = OnceLock::new();
 
-/// A line of a node's log, with the node's name.
+/// Labels a log line with the name of its node.
 pub(crate) fn labelled(format: LogFormat, name: &str, line: &str) -> String {
     match (format, line.strip_prefix('{')) {
         (LogFormat::Text, _) => format!("{name:<5} | {line}\n"),
@@ -52,12 +53,13 @@ pub(crate) fn labelled(format: LogFormat, name: &str, line: &str) -> String {
     }
 }
 
-/// Opens a log file, to add lines.
+/// Opens a log file for appending, creating it if necessary.
 pub(crate) fn append_to(path: &Path) -> io::Result<File> {
     File::options().append(true).create(true).mode(FILE_MODE).open(path)
 }
 
-/// Prints a line to standard error. A node does not wait for whoever reads it.
+/// Prints a line to standard error. Once logging has started, the line goes through the queue, so
+/// that a slow reader cannot block a node for long.
 pub fn complain(line: &str) {
     let line = match io::stderr().is_terminal() {
         true => base::os::terminal::escaped_but_colors(line) + "\n",
@@ -65,17 +67,18 @@ pub fn complain(line: &str) {
     };
     match LINES.get() {
         Some(lines) => {
-            // It drops what it has no room for, and never fails.
+            // The queue drops lines when it is full, and never fails.
             let _ = lines.clone().write_all(line.as_bytes());
             flush();
         }
-        // If standard error is closed, `eprintln!` would end the process with a misleading exit code.
+        // Avoid `eprintln!`, which panics if standard error is closed and so would produce a
+        // misleading exit code.
         None => drop(io::stderr().lock().write_all(line.as_bytes())),
     }
 }
 
-/// Waits briefly until all messages are written. Call it before the process ends, or continues as
-/// another program.
+/// Waits briefly for all queued lines to be written. Call this before the process exits or
+/// re-executes.
 pub fn flush() {
     let Some(lines) = LINES.get() else { return };
     let (sender, done) = sync_channel(1);
@@ -84,15 +87,15 @@ pub fn flush() {
     }
 }
 
-/// The log file was moved away: a new one is begun.
+/// Reopens the log files after they have been rotated externally.
 pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
-        // With a full queue nothing is written, wherever that would be.
+        // The request is dropped if the queue is full, but then nothing is being written anyway.
         lines.hand_over(Task::Reopen);
     }
 }
 
-/// From now on, this thread hosts the node `name`, whose log is at `path`.
+/// Declares that the current thread hosts the node `name`, whose log file is at `path`.
 pub fn host(kind: NodeKind, name: &str, path: PathBuf) {
     OF_THREAD.set(Some(kind));
     if let Some(lines) = LINES.get() {
@@ -102,18 +105,19 @@ pub fn host(kind: NodeKind, name: &str, path: PathBuf) {
 
 #[derive(Debug)]
 enum Task {
-    /// With the node that it belongs to, if this process hosts nodes.
+    /// A line to write, with the node that it belongs to if this process hosts nodes.
     Line(Vec<u8>, Option<NodeKind>),
     Host(NodeKind, NodeLog),
     Reopen,
-    /// Says that everything before is done.
+    /// Requests a notification once all earlier tasks are done.
     Tell(SyncSender<()>),
 }
 
-/// Takes lines, each by one write.
+/// A handle that queues log lines. Each call to `write` must pass one complete line.
 #[derive(Clone, Debug)]
 pub(super) struct LogLines {
-    /// `None`: there is no thread, and who logs writes.
+    /// The queue, or `None` if the writer thread could not be started, in which case callers write
+    /// directly.
     queue: Option<LogQueue<Task>>,
     node: Option<NodeKind>,
 }
@@ -134,9 +138,9 @@ impl MakeWriter<'_> for LogLines {
 }
 
 impl LogLines {
-    /// Starts the thread. `file` is where standard error goes, if it is to be looked after. On a
-    /// machine that has no more threads the log can hold the node up: it has to say why it does not
-    /// start.
+    /// Starts the writer thread. `file` is the file behind standard error, if it should be rotated.
+    /// If no thread can be spawned, logging falls back to blocking writes, because the node must
+    /// still be able to report why it does not start.
     pub(super) fn start(file: Option<PathBuf>, format: LogFormat) -> Self {
         let (queue, tasks) = log_queue(MAX_WAITING);
         let writer = Writer {
@@ -149,7 +153,8 @@ impl LogLines {
         LogLines { queue: is_started.then_some(queue), node: None }
     }
 
-    /// Hands a task to the thread. False: there is no room.
+    /// Queues a task for the writer thread. Returns `false` if the queue is full or there is no
+    /// thread.
     fn hand_over(&self, task: Task) -> bool {
         self.queue.as_ref().is_some_and(|queue| queue.add(task))
     }
@@ -167,12 +172,12 @@ impl Write for LogLines {
     }
 }
 
-/// The thread's part.
+/// The state of the writer thread.
 struct Writer<W> {
     out: W,
     file: Option<LogFile>,
     format: LogFormat,
-    /// By [`NodeKind`].
+    /// The logs of the hosted nodes, indexed by [`NodeKind`].
     hosted: [Option<NodeLog>; 2],
 }
 
@@ -201,14 +206,14 @@ impl<W: Write> Writer<W> {
                 }
                 Task::Tell(done) => {
                     self.note_missing(tasks.missing());
-                    // Whoever asked may have given up.
+                    // The requester may have timed out.
                     let _ = done.send(());
                 }
             }
         }
     }
 
-    /// Writes a line, and before it how many are missing.
+    /// Writes a line, preceded by a warning if `missing` lines were dropped before it.
     fn line(&mut self, line: &[u8], missing: u64) {
         self.note_missing(missing);
         self.write(line);
@@ -223,7 +228,7 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    /// A line of the log about itself.
+    /// Writes a warning about the log itself.
     fn note(&mut self, text: &str) {
         let now = Timestamp::now();
         let line = match self.format {
@@ -244,7 +249,7 @@ impl<W: Write> Writer<W> {
             file.rotate_if_full(line.len());
         }
         super::logfile::copy(line);
-        // There is nowhere to complain of the place for complaints.
+        // Ignore errors, because there is nowhere to report a failure of standard error.
         let _ = self.out.write_all(line);
         if let Some(mut copy) = COPY.get() {
             let _ = copy.write_all(line);
@@ -252,7 +257,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// The file that standard error goes to.
+/// The file behind standard error.
 struct LogFile {
     path: PathBuf,
     bytes: u64,
@@ -267,15 +272,16 @@ impl LogFile {
     fn rotate_if_full(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         if self.bytes > MAX_FILE_BYTES {
-            // Where that fails the file grows on: a log is worth more than its bound.
+            // If the rename fails, let the file keep growing, because the log matters more than its
+            // size limit.
             let _ = fs::rename(&self.path, files::beside(&self.path, ".1"));
             self.open();
             self.bytes += bytes as u64;
         }
     }
 
-    /// Standard error goes to the file of that name from now on, also for what does not pass here:
-    /// the words of a panic.
+    /// Reopens the file and redirects standard error to it, so that output that bypasses this
+    /// writer, such as a panic message, goes there too.
     fn open(&mut self) {
         if let Ok(file) = append_to(&self.path) {
             let _ = dup2_stderr(&file);
