@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_of_settings_are_those_of_the_options() {
+    fn setting_defaults_match_option_defaults() {
         let both = Vec::from_iter(settings::ALL.iter().filter_map(|it| Some((it, find(it.name)?))));
         assert_eq!(both.len(), 12);
         for (setting, option) in both {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn only_given_options_count_and_equal_values_are_equal_texts() {
+    fn settings_contain_only_given_options_in_canonical_form() {
         assert_eq!(settings_of("heartbeat", "20ms"), settings::Options::new());
         for (name, text, stored) in [
             ("dead-after", "1m", "60000"),

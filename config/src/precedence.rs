@@ -32,7 +32,7 @@ pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config,
     for option in options_of(kind) {
         given.values.retain(|name, value| *name != option.name || value.origin != Origin::File);
     }
-    let mut config = remember(&given, before, kind, |origin| match origin {
+    let mut config = merge_recorded(&given, before, kind, |origin| match origin {
         Origin::Typed | Origin::Redis => true,
         Origin::Variable => !now.has_all_variables,
         Origin::File => false,
@@ -70,11 +70,11 @@ pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config,
 /// # Errors
 /// Fails if a recorded value is no longer valid.
 pub fn resume(now: &Config, before: &Record, kind: NodeKind) -> Result<Config> {
-    remember(now, before, kind, |_| true)
+    merge_recorded(now, before, kind, |_| true)
 }
 
 /// Returns `now` extended by the recorded options whose origin satisfies `counts`.
-fn remember(
+fn merge_recorded(
     now: &Config,
     before: &Record,
     kind: NodeKind,

@@ -447,20 +447,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interval_is_never_zero() {
+    fn interval_rejects_zero() {
         assert_eq!(interval("5ms"), Ok(Duration::from_millis(5)));
         assert!(interval("0s").unwrap_err().contains("more than 0"));
     }
 
     #[test]
-    fn a_node_serves_at_least_one_client() {
+    fn count_accepts_only_positive_integers() {
         assert_eq!(count("1"), Ok(1));
         assert!(count("0").unwrap_err().contains("at least 1"));
         assert!(count("-1").is_err() && count("many").unwrap_err().contains("whole number"));
     }
 
     #[test]
-    fn answers_take_neither_no_time_nor_for_ever() {
+    fn answer_within_enforces_its_bounds() {
         assert_eq!(answer_within("400ms"), Ok(AnswerWithin(Some(Duration::from_millis(400)))));
         assert_eq!(answer_within("auto"), Ok(AnswerWithin(None)));
         for bad in ["", "0", "99ms", "11s"] {
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_load_balancer_is_kept() {
+    fn join_keeps_host_names_and_adds_the_default_port() {
         let address = |text: &str| Remote::Address(text.parse().unwrap());
         assert_eq!(join("10.0.0.1"), Ok(address("10.0.0.1:5001")));
         assert_eq!(join("[::1]:7"), Ok(address("[::1]:7")));
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_go_up() {
+    fn range_requires_ascending_nonzero_bounds() {
         let range_ms = |low, high| (Duration::from_millis(low), Duration::from_millis(high));
         assert_eq!(range("200ms..400ms"), Ok(range_ms(200, 400)));
         for bad in ["200ms", "400ms..200ms", "0..1ms", "1ms..1ms", "1..2", ".."] {
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn item_sizes_are_those_of_memcached() {
+    fn item_size_accepts_memcached_notation() {
         assert_eq!(item_size("1m"), Ok(1024 * 1024));
         assert_eq!(item_size("512k"), Ok(512 * 1024));
         assert_eq!(item_size("2048"), Ok(2048));
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_off_or_of_a_useful_size() {
+    fn history_size_accepts_zero_or_16k_to_1g() {
         for (text, bytes) in [("0", 0), ("16k", 16 << 10), ("65536", 64 << 10), ("1G", 1 << 30)] {
             assert_eq!(history_size(text), Ok(bytes), "{text}");
         }
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_are_not_due_all_the_time() {
+    fn checkpoint_after_rejects_sizes_below_64k() {
         assert_eq!(checkpoint_after("64m"), Ok(64 << 20));
         assert_eq!(checkpoint_after("2g"), Ok(2 << 30));
         for bad in ["", "0", "63k", "64x", "99999999999999999999g"] {
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_must_lead_somewhere() {
+    fn ip_rejects_unspecified_and_malformed_addresses() {
         assert_eq!(ip("localhost"), Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         assert!(ip("::1").is_ok() && ip(" [::1]") == ip("::1"));
         for bad in ["", "0.0.0.0", "::", "127.0.0.1:80", "300.1.1.1"] {
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn http_has_an_address_or_a_port_alone() {
+    fn http_accepts_an_address_a_port_or_off() {
         let at = |text: &str| Ok(HttpAddress::At(text.parse().unwrap()));
         assert_eq!(http("7080"), Ok(HttpAddress::Port(7080)));
         assert_eq!(http("0.0.0.0:7080"), at("0.0.0.0:7080"));
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_open_http_by_a_name_alone() {
+    fn host_rejects_schemes_ports_and_wildcards() {
         assert_eq!(host("Store.example.com").as_deref(), Ok("store.example.com"));
         assert_eq!(host("").as_deref(), Ok(""));
         for bad in ["https://store.example.com", "store.example.com:443", "*.example.com", "a b"] {
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn node_names_stay_in_their_folder() {
+    fn node_name_rejects_paths_and_special_characters() {
         assert!(node_name("srv-1").is_ok());
         for bad in ["", ".", "..", "a/b", "-x", "a b", "srv-1/../x"] {
             assert!(node_name(bad).is_err(), "{bad}");
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_octal() {
+    fn mode_parses_octal_permissions() {
         for text in ["770", "0770", "0o770", " 770"] {
             assert_eq!(mode(text), Ok(0o770), "{text}");
         }
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_follow_the_memory_unless_they_are_given() {
+    fn buffers_default_to_a_capped_share_of_memory() {
         let found = [Some(512 << 20), Some(64 << 30), None].map(buffers_within);
         assert_eq!(found, [128 << 20, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_BUFFER_BYTES]);
         assert_eq!(buffers("900g"), Ok(900 << 30));

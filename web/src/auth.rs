@@ -26,14 +26,14 @@ use ring::digest::{Digest, SHA256, digest};
 // ```
 
 /// The minimum length of a token. 16 random characters cannot be guessed.
-const MIN_BYTES: usize = 16;
+const MIN_TOKEN_BYTES: usize = 16;
 
 /// The delay before a request with a wrong token is answered.
 const PENALTY: Duration = Duration::from_millis(500);
 
 /// The minimum interval between audit log lines about wrong tokens, so that they cannot flood the
 /// log.
-const ONE_LINE_IN: Duration = Duration::from_secs(1);
+const WRONG_TOKEN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The administrator token, which is read from a file.
 pub(crate) struct Token {
@@ -64,9 +64,9 @@ impl Token {
         let text = base::input::text_file::read_decoded(&self.file)
             .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?;
         let token = text.trim_ascii();
-        if token.len() < MIN_BYTES || !token.iter().all(u8::is_ascii_graphic) {
+        if token.len() < MIN_TOKEN_BYTES || !token.iter().all(u8::is_ascii_graphic) {
             return Err(io::Error::other(format!(
-                "{file}: a token is one line of at least {MIN_BYTES} letters and digits; `openssl \
+                "{file}: a token is one line of at least {MIN_TOKEN_BYTES} letters and digits; `openssl \
                  rand -hex 32` makes one"
             )));
         }
@@ -77,7 +77,7 @@ impl Token {
     fn note_wrong(&self, from: SocketAddr) {
         let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
         wrong.count += 1;
-        if wrong.last_line.is_none_or(|last| last.elapsed() >= ONE_LINE_IN) {
+        if wrong.last_line.is_none_or(|last| last.elapsed() >= WRONG_TOKEN_LOG_INTERVAL) {
             audit::note("http", from, &format!("wrong token, {} since the last line", wrong.count));
             *wrong = WrongTokens { count: 0, last_line: Some(Instant::now()) };
         }

@@ -143,7 +143,7 @@ fn updates(current: &mut Current) -> impl Stream<Item = Result<Event, Infallible
 // and the load of the last few minutes.
 
 /// The maximum number of updates queued for one browser.
-const MAX_WAITING: usize = 8;
+const MAX_QUEUED_UPDATES: usize = 8;
 
 /// The maximum number of events that a browser receives when it connects.
 const MAX_EVENTS: usize = 256;
@@ -209,7 +209,7 @@ impl Current {
             events: Vec::new(),
             samples: Samples::default(),
             administered,
-            updates: broadcast::Sender::new(MAX_WAITING),
+            updates: broadcast::Sender::new(MAX_QUEUED_UPDATES),
         }
     }
 
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_gets_everything_and_then_what_is_new() {
+    fn page_receives_the_full_state_and_then_only_new_events() {
         let mut current = Current::new(false);
         current.update(None, vec![event(1)], 1000);
         let (whole, mut updates) = current.open();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_takes_the_place_of_its_steps() {
+    fn failover_event_replaces_its_steps() {
         let mut current = Current::new(false);
         current.update(None, vec![event(1), event(2)], 1000);
         let failover = ClusterEvent { is_failover: true, steps: vec![event(2)], ..event(3) };
@@ -301,7 +301,7 @@ mod tests {
     fn a_page_that_does_not_read_loses_the_stream() {
         let mut current = Current::new(false);
         let (_, mut updates) = current.open();
-        for _ in 0..=MAX_WAITING {
+        for _ in 0..=MAX_QUEUED_UPDATES {
             current.update(None, Vec::new(), 0);
         }
         assert_eq!(updates.try_recv(), Err(TryRecvError::Lagged(1)));

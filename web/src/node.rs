@@ -23,7 +23,7 @@ use crate::auth::Token;
 const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long a reply from the node is cached, so that frequent scrapes put almost no load on it.
-const FRESH: Duration = Duration::from_millis(200);
+const CACHE_TTL: Duration = Duration::from_millis(200);
 
 /// The maximum number of key browsers that wait for changes at the same time. Each holds one of the
 /// port's connections, so further ones get an immediate response.
@@ -140,7 +140,7 @@ impl Node {
         // Hold the lock during the request, so that concurrent callers wait and share the reply.
         let mut answers = self.answers.lock().await;
         if let Some((at, answer)) = answers.get(what)
-            && at.elapsed() < FRESH
+            && at.elapsed() < CACHE_TTL
         {
             return answer.clone();
         }
@@ -174,7 +174,7 @@ impl Node {
         // Hold the lock during the check, so that concurrent callers wait and share the result.
         let mut latest = self.readiness.lock().await;
         if let Some((at, answer)) = &*latest
-            && at.elapsed() < FRESH
+            && at.elapsed() < CACHE_TTL
         {
             return answer.clone();
         }

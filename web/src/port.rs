@@ -38,7 +38,7 @@ const MAX_CONNECTIONS: usize = 64;
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 /// The timeout for reading a request's line and headers.
-const HEAD_WITHIN: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum lifetime of a connection, so that clients that read nothing cannot hold all
 /// connections forever. A dashboard reconnects by itself.
@@ -58,7 +58,7 @@ const PRIVATE: &str = "Clients of this cluster must log in, so only the load bal
                        sees this page. Use ssh -L, or open it to all with the option --http.\n";
 
 /// The time that already accepted connections get to finish at a restart.
-const LAST_ANSWERS: Duration = Duration::from_millis(100);
+const DRAIN_TIME: Duration = Duration::from_millis(100);
 
 /// The content security policy: a page may load and request only resources from this port, and no
 /// other site may frame it.
@@ -94,7 +94,7 @@ impl HttpPort {
             runtime.block_on(stopped.run_until_cancelled(serve(&listener, node)));
             drop((listener, listening));
             if handover::stays_open(port) && runtime.metrics().num_alive_tasks() > 0 {
-                runtime.block_on(async { tokio::time::sleep(LAST_ANSWERS).await });
+                runtime.block_on(async { tokio::time::sleep(DRAIN_TIME).await });
             }
         };
         let thread = std::thread::Builder::new().name("http".to_owned()).spawn(serving)?;
@@ -163,7 +163,7 @@ async fn no_dashboard() -> (StatusCode, &'static str) {
 
 /// Adds the security headers to a response, so that browsers neither cache it nor expose it to
 /// another site.
-async fn guarded(mut answer: Response) -> Response {
+async fn add_security_headers(mut answer: Response) -> Response {
     for (name, value) in [
         (CACHE_CONTROL, "no-store"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -178,8 +178,8 @@ async fn guarded(mut answer: Response) -> Response {
 
 async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
     let public =
-        public_paths(node).fallback((StatusCode::FORBIDDEN, PRIVATE)).layer(map_response(guarded));
-    let paths = paths.clone().layer(map_response(guarded));
+        public_paths(node).fallback((StatusCode::FORBIDDEN, PRIVATE)).layer(map_response(add_security_headers));
+    let paths = paths.clone().layer(map_response(add_security_headers));
     let mut open = VecDeque::<AbortHandle>::new();
     loop {
         tokio::time::sleep(PACE).await;
@@ -233,7 +233,7 @@ async fn serve_one(socket: TcpStream, from: SocketAddr, paths: Router) {
     let serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .keep_alive(false)
-        .header_read_timeout(HEAD_WITHIN)
+        .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(socket), TowerToHyperService::new(paths));
     // Malformed, oversized or slow requests end the connection. Only administrators may send a

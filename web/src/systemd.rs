@@ -20,10 +20,10 @@ use cluster::readiness::Needs;
 use crate::node::Node;
 
 /// How long a new node waits to hear of a cluster before its start counts as complete.
-const CLUSTER_WITHIN: Duration = Duration::from_secs(2);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node that knows its cluster waits for a leader before its start counts as complete.
-const LEADER_WITHIN: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between readiness checks, during the start and afterwards.
 const POLL_AT_START: Duration = Duration::from_millis(100);
@@ -64,8 +64,8 @@ impl Start {
         let timeout = match needs {
             None => return true,
             Some(Needs::Time | Needs::Operator) => return false,
-            Some(Needs::Cluster) => CLUSTER_WITHIN,
-            Some(Needs::Leader) => LEADER_WITHIN,
+            Some(Needs::Cluster) => CLUSTER_TIMEOUT,
+            Some(Needs::Leader) => LEADER_TIMEOUT,
         };
         self.alone_since = Some(since);
         now - since > timeout

@@ -16,7 +16,7 @@ const BEFORE_CHANNELS: &str = "default on nopass ~* +@all";
 
 /// Commands that cannot be renamed. New names are part of a user's permissions, and clients need
 /// these commands before they have logged in as a user.
-const FOR_LOGINS: [&str; 2] = ["auth", "hello"];
+const LOGIN_COMMANDS: [&str; 2] = ["auth", "hello"];
 
 impl Directives {
     /// Returns the directive lines to pass to the nodes. Adds a warning to `notes` if `requirepass`
@@ -100,7 +100,7 @@ impl Directives {
             };
             if !exists(old) {
                 return Err(line.error("there is no such command, or it is renamed already"));
-            } else if FOR_LOGINS.contains(&&**old) {
+            } else if LOGIN_COMMANDS.contains(&&**old) {
                 return Err(line.error("AUTH and HELLO keep their names here: remove the line"));
             } else if (exists(new) && new != old) || new.contains(char::is_control) {
                 return Err(

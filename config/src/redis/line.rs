@@ -9,7 +9,7 @@ use crate::error::{Error, Result, meant};
 /// Prefixes of Redis's tuning directives. An unknown name with one of these prefixes only causes a
 /// warning, because Redis keeps adding such directives. Any other unknown name is an error, since
 /// it may be a misspelled `requirepass`.
-const TUNING: &str = "active aof append array- auto-aof- bgsave bio cluster- commandlog- crash- \
+const TUNING_PREFIXES: &str = "active aof append array- auto-aof- bgsave bio cluster- commandlog- crash- \
     dual-channel- hash- hll- io-threads jemalloc- latency- lazyfree- lfu- list- lua- max-new- \
     min-replicas- min-slaves- oom-score-adj prefetch- rdb rdma- repl- replica- set- shutdown- slave- \
     slot-migration- slowlog- stream- syslog- tcp- tls-client-key-file tls-session- tracking- vset- zset-";
@@ -28,12 +28,12 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Returns `None` if `name` is unknown and has none of the prefixes in `TUNING`.
+    /// Returns `None` if `name` is unknown and has none of the prefixes in `TUNING_PREFIXES`.
     pub(super) fn new(name: &str, values: Vec<String>, place: Option<String>) -> Option<Line> {
         let name = name.to_ascii_lowercase();
         let row = directives::find(&name);
         let is_tuning = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
-            && TUNING.split(' ').any(|start| name.starts_with(start));
+            && TUNING_PREFIXES.split(' ').any(|start| name.starts_with(start));
         (row.is_some() || is_tuning).then(|| Line {
             name,
             row,
@@ -50,7 +50,7 @@ impl Line {
         let (name, rest) = word.split_at(word.find(['=', ' ']).unwrap_or(word.len()));
         let values = match rest.strip_prefix('=') {
             Some(value) => vec![value.to_owned()],
-            None => words_of(rest.as_bytes()).ok()?,
+            None => split_arguments(rest.as_bytes()).ok()?,
         };
         Line::new(name, values, None)
     }
@@ -61,7 +61,7 @@ impl Line {
             return Ok(None);
         }
         let fail = |why: &str| Error(format!("{place}: {why}"));
-        let mut words = words_of(text).map_err(fail)?.into_iter();
+        let mut words = split_arguments(text).map_err(fail)?.into_iter();
         let Some(name) = words.next() else { return Ok(None) };
         let line = Line::new(&name, words.collect(), Some(place.to_owned()));
         line.map(Some)
@@ -145,7 +145,7 @@ impl Line {
     }
 }
 
-fn words_of(line: &[u8]) -> std::result::Result<Vec<String>, &'static str> {
+fn split_arguments(line: &[u8]) -> std::result::Result<Vec<String>, &'static str> {
     let mut line = line.to_vec();
     let mut places = Vec::new();
     split_words(&mut line, &mut places).ok_or("its quotes are unbalanced")?;

@@ -116,7 +116,7 @@ impl Translation<'_> {
 
     /// Returns whether `--ip`, `--listen` or `--join` determines the address. Protected mode does
     /// not restrict such an address.
-    fn is_placed(&self) -> bool {
+    fn has_explicit_address(&self) -> bool {
         self.options.has(IP) || self.options.has(LISTEN) || self.options.has(JOIN)
     }
 
@@ -306,7 +306,7 @@ impl Translation<'_> {
         }
         if self.options.get(TLS_CLIENT_CA).is_some()
             && !self.has_login()
-            && (given.is_none() || self.is_placed())
+            && (given.is_none() || self.has_explicit_address())
         {
             self.notes.push(format!(
                 "port {port} is not served, as anybody would get in there: --plain-port {port} opens it"
@@ -352,20 +352,20 @@ impl Translation<'_> {
             self.for_nodes += &format!("\n{PROTECTED_BY_PASSWORD} yes");
         }
         self.options.resets.push(LISTEN.name);
-        let is_placed = self.is_placed();
+        let has_explicit_address = self.has_explicit_address();
         if self.options.get(UNIX_ONLY) {
-            return if is_placed { Ok(()) } else { self.set_default(&IP, "127.0.0.1") };
+            return if has_explicit_address { Ok(()) } else { self.set_default(&IP, "127.0.0.1") };
         }
         let mut addresses = match bind {
             Some(bind) => BindAddresses::parse(bind.words()).map_err(|why| bind.error(&why))?,
             None => BindAddresses::parse(bind::DEFAULT).map_err(Error)?,
         };
         self.redis.loopback = addresses.loopback();
-        if bind.is_none() && is_placed && is_protected {
+        if bind.is_none() && has_explicit_address && is_protected {
             return Ok(());
         }
         if is_protected && !self.has_login() && addresses.are_reachable() {
-            if let Some(bind) = bind.filter(|_| is_placed && !addresses.first.is_loopback()) {
+            if let Some(bind) = bind.filter(|_| has_explicit_address && !addresses.first.is_loopback()) {
                 return Err(bind.error(PROTECTED));
             }
             self.notes.push(PROTECTED.to_owned());

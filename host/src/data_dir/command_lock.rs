@@ -87,7 +87,7 @@ impl CommandLock {
         super::refuse_orphans(data_dir)?;
         if let Some(note) = Note::read(data_dir) {
             note.refuse(data_dir)?;
-            note.tell(data_dir)?;
+            note.report_killed(data_dir)?;
         }
         lock.note(Work::Starts)?;
         Ok(lock)
@@ -241,7 +241,7 @@ impl Note {
     }
 
     /// Reports the killed command, and the running nodes that it did not get to report.
-    fn tell(&self, data_dir: &DataDir) -> CommandResult {
+    fn report_killed(&self, data_dir: &DataDir) -> CommandResult {
         let nodes = data_dir.nodes()?;
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
         let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();

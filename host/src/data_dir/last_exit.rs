@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_says_why_until_the_node_serves_again() {
+    fn note_reports_the_exit_until_it_is_removed() {
         let began_ms = unix_ms();
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_is_found_in_either_hierarchy() {
+    fn unit_is_detected_with_cgroup_v1_and_v2() {
         for (lines, advice) in [
             ("0::/system.slice/store.service\n", Some("`systemctl start store`")),
             ("2:cpu:/b.service\n1:name=systemd:/a.service\n0::/\n", Some("`systemctl start a`")),

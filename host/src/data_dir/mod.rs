@@ -314,7 +314,7 @@ pub(crate) fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let dir = canonical(data_dir.dir());
     let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let orphan = |pid| Some((data_dir.node(&deleted(&dir, pid)?), pid));
+    let orphan = |pid| Some((data_dir.node(&deleted_node_name(&dir, pid)?), pid));
     pids.filter_map(orphan).collect()
 }
 
@@ -326,7 +326,7 @@ fn canonical(dir: &Path) -> PathBuf {
 
 /// Returns the name of the deleted node directory in `dir` whose lock file the process has open, if
 /// any.
-fn deleted(dir: &Path, pid: u32) -> Option<String> {
+fn deleted_node_name(dir: &Path, pid: u32) -> Option<String> {
     let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
     files.flatten().find_map(|file| {
         let open = fs::read_link(file.path()).ok()?;
@@ -369,7 +369,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn settings_come_back_and_nodes_are_in_order() {
+    fn settings_round_trip_and_nodes_are_sorted_numerically() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(&temp.path().join("a/b")).unwrap();
         assert!(data_dir.nodes().unwrap().is_empty());
@@ -384,7 +384,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_server_never_takes_a_used_folder() {
+    fn next_server_name_skips_directories_in_use() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-1");
@@ -397,7 +397,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_a_held_lock_names_a_process() {
+    fn running_ignores_the_pid_in_an_unlocked_file() {
         let temp = tempfile::tempdir().unwrap();
         let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         assert_eq!(node.running(), None);

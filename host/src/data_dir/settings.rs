@@ -138,7 +138,7 @@ impl Node {
             Ok(None) => None,
             Err(failure) => Some(failure),
         };
-        let server = self.identified().map(Settings::Server);
+        let server = self.settings_from_identity().map(Settings::Server);
         match (lost, &server) {
             (None, _) => {}
             (Some(failure), Some(_)) => self.warn_once(&format!(
@@ -158,7 +158,7 @@ impl Node {
         Ok(server)
     }
 
-    fn identified(&self) -> Option<ServerSettings> {
+    fn settings_from_identity(&self) -> Option<ServerSettings> {
         let identity = Folder::look(&self.dir).ok()??;
         let registered = identity.cluster.is_some();
         let lbs = identity.lbs.into_iter().map(Remote::Address).collect();
@@ -309,7 +309,7 @@ mod tests {
     use crate::data_dir::tests::server;
 
     #[test]
-    fn a_damaged_record_leaves_out_only_its_own_node() {
+    fn damaged_settings_exclude_only_their_own_node() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         for name in ["srv-1", "srv-2", "srv-3"] {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_settings_is_where_its_identity_says() {
+    fn lost_settings_are_recovered_from_the_identity() {
         let temp = tempfile::tempdir().unwrap();
         let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         let Settings::Server(known) = server(false) else { unreachable!() };

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_whose_name_is_gone_is_where_it_was() {
+    fn unresolvable_host_keeps_its_recorded_address() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::at(temp.path()).unwrap();
         let node = data_dir.node("srv-1");

@@ -33,7 +33,7 @@ pub(crate) fn has(ip: IpAddr) -> bool {
 }
 
 /// Returns the non-loopback addresses at which other hosts may reach this one, IPv4 first.
-fn outer_addresses() -> Vec<IpAddr> {
+fn external_addresses() -> Vec<IpAddr> {
     let all = getifaddrs().into_iter().flatten();
     let all = all.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|it| {
         let address = it.address?;
@@ -103,7 +103,7 @@ impl Location {
 pub(crate) fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback()
         || matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
-        || outer_addresses().contains(&ip)
+        || external_addresses().contains(&ip)
 }
 
 /// Chooses the address by which other hosts know this one: the `given` one, else this host's own
@@ -116,7 +116,7 @@ fn address(
     options: &Config,
     data_dir: &DataDir,
 ) -> CommandResult<Option<IpAddr>> {
-    let outer = outer_addresses();
+    let outer = external_addresses();
     let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
     let recorded = recorded.map(|settings| settings.peer().ip());
     let everywhere = options.given(LISTEN).filter(IpAddr::is_unspecified);
@@ -209,7 +209,7 @@ pub(crate) fn load_balancers(
         let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
         let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
         let mut kept = kept.filter(|_| is_member || !options.has(JOIN)).cloned().collect();
-        forget_former(&mut kept, &options.join(), |lbs| hosts::answering(data_dir, lbs));
+        prune_stale_addresses(&mut kept, &options.join(), |lbs| hosts::answering(data_dir, lbs));
         more.extend(kept);
     }
     let mut all = options.join();
@@ -231,7 +231,7 @@ pub(crate) fn load_balancers(
 /// itself at each new address, and servers would dial all of those forever. Once there are many,
 /// only the `answering` ones are kept. This is safe because a host that is merely down introduces
 /// itself again when it starts.
-fn forget_former(
+fn prune_stale_addresses(
     known: &mut Vec<Remote>,
     join: &[Remote],
     answering: impl FnOnce(&[SocketAddr]) -> Vec<SocketAddr>,
@@ -328,12 +328,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_addresses_are_forgotten_if_they_are_many_and_hosts_have_names() {
+    fn unreachable_addresses_are_pruned_only_if_many_and_hosts_are_named() {
         let at = |port| Remote::from(SocketAddr::new(LOOPBACK, port));
         let named = || Remote::named("a.test", LB_SERVER_PORT);
         let left = |addresses, join| {
             let mut known = (1..=addresses).map(at).chain([named()]).collect();
-            forget_former(&mut known, &[join], |asked| vec![asked[1]]);
+            prune_stale_addresses(&mut known, &[join], |asked| vec![asked[1]]);
             known
         };
         assert_eq!(left(9, named()), [at(2), named()]);

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_up_to_a_bound() {
+    fn pause_doubles_up_to_the_maximum() {
         let pauses = [0, 1, 2, 8, 9, 40].map(|failures| pause_after(failures).as_millis());
         assert_eq!(pauses, [100, 200, 400, 25_600, 30_000, 30_000]);
     }

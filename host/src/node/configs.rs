@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_of_options_are_those_of_the_configurations() {
+    fn option_defaults_match_the_server_and_lb_defaults() {
         let (none, dir, key) = (&Config::default(), Path::new("d"), PathBuf::new);
         let clients = PortOptions::default;
         let server = ServerConfig { clients: clients(), ..server(none, "a", dir, key()) };

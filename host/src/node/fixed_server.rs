@@ -25,7 +25,7 @@ use crate::output::{CommandResult, Failure, say};
 use crate::process::{signals, spawn_without_signals};
 
 /// The capacity of the queue of progress lines. A start produces fewer lines than this.
-const MAX_WAITING: usize = 16;
+const MAX_QUEUED_LINES: usize = 16;
 
 /// The pause before an unresolved name is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ pub fn serve_member(
 /// Spawns a thread that prints the lines sent to the returned channel. The server must not print
 /// them itself, because a terminal or a pipe may block.
 fn spawn_printer() -> SyncSender<String> {
-    let (lines, told) = sync_channel(MAX_WAITING);
+    let (lines, told) = sync_channel(MAX_QUEUED_LINES);
     // If the thread cannot be spawned, the lines are dropped.
     spawn_without_signals("progress", move || told.iter().for_each(|line: String| say!("{line}")));
     lines
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_the_same_on_every_server_and_for_every_shape() {
+    fn ids_do_not_depend_on_the_server_or_the_file_layout() {
         let one = file(r#"{"Ser": {"1": "127.0.0.1:6001", "2": "127.0.0.1:6002"}}"#);
         let other = file(
             r#"{"object": {"total": 2, "Servers": [
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stays_the_same_member_wherever_it_is() {
+    fn cluster_id_does_not_depend_on_resolved_addresses() {
         let file = file(r#"{"Ser": {"1": "localhost:6001", "2": "127.0.0.1:6002"}}"#);
         let (before, now) = (fixed_cluster(&file, 2), fixed_cluster(&file.looked_up(), 2));
         assert_eq!(before.cluster, now.cluster);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_the_published_one() {
+    fn fnv_128_matches_the_published_test_vectors() {
         assert_eq!(fnv_128(b""), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
         assert_eq!(fnv_128(b"a"), 0xd228_cb69_6f1a_8caf_7891_2b70_4e4a_8964);
     }

@@ -27,8 +27,8 @@ use crate::process::{reexec, signals};
 
 /// How long to wait for a hosted node to release its socket after it has ended, and how often to
 /// check.
-const RELEASED_WITHIN: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Where a node runs.
 #[derive(Clone)]
@@ -157,9 +157,9 @@ impl Placement {
 /// node. If the node failed before it could close its endpoint, the tasks of its links hold the
 /// socket for a moment longer.
 fn await_release(udp: SocketAddr) {
-    let until = Instant::now() + RELEASED_WITHIN;
+    let until = Instant::now() + RELEASE_TIMEOUT;
     let is_taken = || UdpSocket::bind(udp).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
     while is_taken() && Instant::now() < until {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -87,7 +87,7 @@ pub fn load_balancers(
     let recorded = recorded.map_or(&[][..], |server| &server.lbs);
     if let Some(join) = options.given(JOIN) {
         let mut named: Vec<_> =
-            join.iter().map(|lb| found(lb, recorded)).collect::<CommandResult<_>>()?;
+            join.iter().map(|lb| resolve_or_recall(lb, recorded)).collect::<CommandResult<_>>()?;
         // A server that restarts by itself also keeps the load balancers that were introduced to
         // it.
         for lb in recorded.iter().filter(|_| reexec::has_served()) {
@@ -122,7 +122,7 @@ pub fn load_balancers(
 
 /// Returns `lb` with an address. If its name does not resolve now, the `recorded` address is used:
 /// a member must be able to serve without its load balancers and without DNS.
-fn found(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
+fn resolve_or_recall(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
     if lb.is_found() {
         return Ok(lb.clone());
     }
@@ -349,16 +349,16 @@ mod tests {
     }
 
     #[test]
-    fn a_load_balancer_without_a_name_service_is_where_it_was() {
+    fn unresolvable_load_balancer_keeps_its_recorded_address() {
         let lost = Remote::named("lb.test", 5001);
         let known = Remote::Named { name: "lb.test:5001".to_owned(), address: lb() };
-        assert_eq!(found(&lost, &[lb().into(), known.clone()]).unwrap(), known);
-        assert!(found(&lost, &[lb().into()]).is_err());
-        assert_eq!(found(&lb().into(), &[]).unwrap(), lb().into());
+        assert_eq!(resolve_or_recall(&lost, &[lb().into(), known.clone()]).unwrap(), known);
+        assert!(resolve_or_recall(&lost, &[lb().into()]).is_err());
+        assert_eq!(resolve_or_recall(&lb().into(), &[]).unwrap(), lb().into());
     }
 
     #[test]
-    fn what_a_start_asked_for_counts_once_it_is_taken_in() {
+    fn new_settings_are_recorded_once_the_server_is_accepted() {
         let temp = tempfile::tempdir().unwrap();
         let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         std::fs::create_dir(&node.dir).unwrap();

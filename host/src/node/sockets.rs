@@ -37,7 +37,7 @@ const LB_HTTP_PORT: u16 = 5080;
 pub(super) const LONE_SERVER_PORT: Port = Port::From(27001);
 
 /// The number of following ports to try when searching for a free one.
-const SEARCH: u16 = 200;
+const PORT_SEARCH_RANGE: u16 = 200;
 
 /// A requested port, and what to do if it is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -310,7 +310,7 @@ pub(super) fn bind<'a, S>(
 ) -> CommandResult<S> {
     let (first, last) = match port {
         Port::Exactly(port) | Port::Own(port) => (port, port),
-        Port::From(port) => (port, port.saturating_add(SEARCH)),
+        Port::From(port) => (port, port.saturating_add(PORT_SEARCH_RANGE)),
     };
     let advice = purpose.advice;
     let is_own = matches!(port, Port::Own(_));
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_named_or_passed_over() {
+    fn taken_port_is_reported_or_skipped() {
         let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap();
         let port = taken.local_addr().unwrap().port();
         let failure = peer(Port::Exactly(port), &[]).unwrap_err();
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_machine_is_no_matter_of_ports() {
+    fn foreign_ip_address_is_not_reported_as_a_port_conflict() {
         // No machine has an address in TEST-NET-1.
         let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
         let failure =
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_of_one_that_is_away_is_kept_for_it() {
+    fn port_of_a_stopped_node_is_reserved() {
         // No other test uses this IP address, and the port is outside the ephemeral range.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let taken = SocketAddr::from(([127, 202, high, low], 30_000));
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_comes_first() {
+    fn requested_addresses_override_recorded_and_default_ones() {
         let mut asked = Config::default();
         asked.set(CPORT, 1);
         let recorded = ["127.0.0.2:2", "127.0.0.2:3"].map(|address| address.parse().unwrap());

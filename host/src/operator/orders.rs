@@ -47,7 +47,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     let cluster = Cluster::find(args)?;
     let key = key(cluster.data_dir())?;
     if !cluster.is_fixed() {
-        return converse(&key, &cluster.peers()?, "; name one with --lb", give);
+        return with_order_channel(&key, &cluster.peers()?, "; name one with --lb", give);
     }
     // A fixed cluster has no load balancer, so send the order directly to the leader.
     let servers = cluster.of_servers()?.map(|status| status.servers).unwrap_or_default();
@@ -68,7 +68,7 @@ pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
         OrderOutcome::Done(settings) => Ok(settings),
         _ => Err(Failure::unreachable("no server leads")),
     };
-    key(data_dir).and_then(|key| converse(&key, &[lb], "", ask)).is_ok()
+    key(data_dir).and_then(|key| with_order_channel(&key, &[lb], "", ask)).is_ok()
 }
 
 /// Tells the servers that are registered with one of the load balancers `others` to also register
@@ -78,7 +78,7 @@ pub fn introduce(
     lb: SocketAddr,
     others: &[SocketAddr],
 ) -> CommandResult<String> {
-    converse(&key(data_dir)?, others, "", async |mut channel: OrderChannel| {
+    with_order_channel(&key(data_dir)?, others, "", async |mut channel: OrderChannel| {
         match channel.ask(&Order::Introduce { lb }).await? {
             OrderOutcome::Done(names) => Ok(names),
             other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
@@ -94,7 +94,7 @@ pub fn run(
 ) -> CommandResult {
     let key = key(&DataDir::at(args.data_dir.dir())?)?;
     let lbs = Cluster::find(args)?.peers()?;
-    say!("{}", converse(&key, &lbs, "; name one with --lb", give)?);
+    say!("{}", with_order_channel(&key, &lbs, "; name one with --lb", give)?);
     Ok(())
 }
 
@@ -105,7 +105,7 @@ fn key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
 
 /// Connects to the first of the load balancers `lbs` that replies, and lets `give` send its orders.
 /// If none replies, `advice` is appended to the error.
-fn converse(
+fn with_order_channel(
     key: &ClusterKey,
     lbs: &[SocketAddr],
     advice: &str,
@@ -191,7 +191,7 @@ impl OrderChannel {
         tokio::select! {
             answer = timeout_at(self.until, self.answers.recv()) => match answer {
                 Ok(Some(answer)) => Ok(answer),
-                _ => Err(late(self.told.last().map_or("no answer came", String::as_str))),
+                _ => Err(timeout_failure(self.told.last().map_or("no answer came", String::as_str))),
             },
             why = self.link.closed() => Err(lost(why)),
         }
@@ -201,7 +201,7 @@ impl OrderChannel {
     /// deadline has passed.
     pub async fn wait(&mut self, why: &str) -> CommandResult {
         if Instant::now() + RETRY_AFTER >= self.until {
-            return Err(late(why));
+            return Err(timeout_failure(why));
         }
         let left = self.until.saturating_duration_since(Instant::now());
         if !self.told.iter().any(|told| told == why) && left + NOTICE_AFTER < TIMEOUT {
@@ -213,7 +213,7 @@ impl OrderChannel {
     }
 }
 
-fn late(why: &str) -> Failure {
+fn timeout_failure(why: &str) -> Failure {
     Failure::unreachable(format!(
         "not done within {} s: {why}; `store status` shows the outcome",
         TIMEOUT.as_secs()

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_balancer_that_hangs_is_not_waited_for() {
+    fn status_does_not_wait_for_a_hung_load_balancer() {
         // This listener never accepts, but the kernel still completes connections to it.
         let hung = TcpListener::bind("127.0.0.1:0").unwrap();
         let lb = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn age_size_and_failure_are_told() {
+    fn description_includes_age_size_and_failure() {
         let mut backups = Backups::every(3600);
         let none = "there is none yet, one is due every 1 h 0 m";
         assert_eq!(describe_at(&backups, 5_000), none);

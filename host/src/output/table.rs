@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_read_well() {
+    fn durations_sizes_and_counts_are_formatted_compactly() {
         assert_eq!(uptime(12), "12 s");
         assert_eq!(uptime(250), "4 m 10 s");
         assert_eq!(uptime(7260), "2 h 1 m");

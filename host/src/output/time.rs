@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_those_of_the_standard() {
+    fn until_parses_rfc_3339_unix_seconds_and_indexes() {
         for (text, ms) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2026-03-01t12:00:00.25z", 1_772_366_400_250),
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_is_read_back() {
+    fn formatted_times_round_trip() {
         for ms in [1, 951_868_799_001, 1_772_366_400_250, 4_102_444_800_000] {
             assert_eq!(until(&shown(ms)), Ok(Until::ClockMs(ms)), "{}", shown(ms));
         }

@@ -38,7 +38,7 @@ const GIVES: u8 = b'G';
 const TAKES: u8 = b'T';
 
 /// The timeout for reads from and writes to the keeper, whose command may be suspended.
-const PATIENCE: Duration = Duration::from_secs(3);
+const KEEPER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first file descriptor passed by socket activation, as in `sd_listen_fds(3)`.
 const FIRST_ACTIVATED: RawFd = 3;
@@ -148,7 +148,7 @@ pub fn finish(dir: &Path) {
 
 fn call_keeper(dir: &Path, wish: u8) -> Option<UnixStream> {
     let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
-    keeper.set_read_timeout(Some(PATIENCE)).and(keeper.set_write_timeout(Some(PATIENCE))).ok()?;
+    keeper.set_read_timeout(Some(KEEPER_TIMEOUT)).and(keeper.set_write_timeout(Some(KEEPER_TIMEOUT))).ok()?;
     keeper.write_all(&[wish]).ok().map(|()| keeper)
 }
 

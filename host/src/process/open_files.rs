@@ -10,13 +10,13 @@ use tracing::warn;
 
 /// The number of descriptors reserved for the log-file, checkpoints, snapshots, backups and links
 /// to other nodes.
-const OWN: u64 = 128;
+const RESERVED_FILES: u64 = 128;
 
 /// The minimum number of clients that a node must be able to serve in order to start.
-const FEWEST_CLIENTS: u64 = 16;
+const MIN_CLIENTS: u64 = 16;
 
 /// The highest limit that a node requests.
-const ENOUGH: u64 = 1 << 20;
+const MAX_LIMIT: u64 = 1 << 20;
 
 /// Raises the soft limit on open files as far as the hard limit allows, up to 2^20.
 ///
@@ -24,28 +24,28 @@ const ENOUGH: u64 = 1 << 20;
 /// Fails if the resulting limit is too low for a node.
 pub fn raise_limit() -> Result<(), String> {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return Ok(()) };
-    let wanted = hard.min(ENOUGH).max(soft);
+    let wanted = hard.min(MAX_LIMIT).max(soft);
     // If raising the limit fails, continue with the current one.
     let _ = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard);
     let limit = limit();
-    if limit >= OWN + FEWEST_CLIENTS {
+    if limit >= RESERVED_FILES + MIN_CLIENTS {
         return Ok(());
     }
     Err(format!(
         "this process may open only {limit} files, and a node needs {}: raise the limit, for \
          example with ulimit -n 16384",
-        OWN + FEWEST_CLIENTS
+        RESERVED_FILES + MIN_CLIENTS
     ))
 }
 
 /// Returns how many clients a node can serve with an open file limit of `limit`.
 pub fn clients_within(limit: u64) -> usize {
-    usize::try_from(limit.saturating_sub(OWN)).unwrap_or(usize::MAX)
+    usize::try_from(limit.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX)
 }
 
 /// Returns the open file limit that a node needs to serve `clients` clients.
 pub fn needed(clients: usize) -> u64 {
-    clients as u64 + OWN
+    clients as u64 + RESERVED_FILES
 }
 
 /// Returns the highest limit that a node started now could reach.

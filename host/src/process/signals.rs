@@ -22,15 +22,15 @@ use super::{handover, state};
 
 /// The time limit for a graceful stop. A leader needs half of it to hand over and wait for its last
 /// replies.
-const ENDS_WITHIN: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for a graceful stop during `store restart`, in which a load balancer first waits
 /// for late replies.
-const RESTARTS_WITHIN: Duration =
+const RESTART_STOP_TIMEOUT: Duration =
     frontend::LATE_REPLIES_WITHIN.saturating_add(Duration::from_secs(2));
 
 /// How long to wait for a node's worker threads after the node has stopped.
-const THREADS_END_WITHIN: Duration = Duration::from_secs(5);
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Unblocks all signals except SIGXFSZ, so that they have their default effect until [`listen`] is
 /// called. With SIGXFSZ blocked, exceeding `ulimit -f` fails the write instead of killing the
@@ -91,7 +91,7 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
             handover::give_listeners(dir);
         }
         let within =
-            if base::os::handover::has_successor() { RESTARTS_WITHIN } else { ENDS_WITHIN };
+            if base::os::handover::has_successor() { RESTART_STOP_TIMEOUT } else { STOP_TIMEOUT };
         shutdown.cancel();
         systemd::stopping();
         std::thread::sleep(within);
@@ -125,7 +125,7 @@ where
     // Wait for the runtime's threads, which must no longer touch the disk. The wait is bounded
     // because one may hang, for example on the mount for scheduled backups. Such a thread ends when
     // the process exits or re-executes.
-    runtime.shutdown_timeout(THREADS_END_WITHIN);
+    runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
     result
 }
 

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_in_the_state_that_signals_bring_about() {
+    fn process_state_reflects_sigstop_and_sigkill() {
         assert_eq!(ProcessState::of(std::process::id()), ProcessState::Running);
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let (id, pid) = (child.id(), Pid::from_raw(child.id() as i32));

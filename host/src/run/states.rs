@@ -30,17 +30,17 @@ use crate::process::reexec;
 use crate::supervisor::{Foreground, Supervisor, Watchdog};
 
 /// The interval between checks of the nodes: in the first second of `Joining`, and otherwise.
-const LOOK_AT_FIRST_EVERY: Duration = Duration::from_millis(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between checks while all nodes run in this process and serve.
-const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
+const HOSTED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between lookups of the names in `--join`, until this host is in a cluster.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
 /// How long the command that started a daemon waits for a leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(120);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -224,14 +224,14 @@ impl<'a> Host<'a> {
                 readiness::announce(&self.config.options, client);
                 return Ok(State::Serving);
             }
-            if began.elapsed() > LEADER_WITHIN && std::mem::take(&mut is_awaited) {
+            if began.elapsed() > LEADER_TIMEOUT && std::mem::take(&mut is_awaited) {
                 emit!("{}", daemon::NO_LEADER);
             }
             std::thread::sleep(match state {
-                State::Joining if began.elapsed().as_secs() == 0 => LOOK_AT_FIRST_EVERY,
-                State::Serving if self.process.hosts_all() => LOOK_AT_HOSTED_EVERY,
+                State::Joining if began.elapsed().as_secs() == 0 => INITIAL_POLL_INTERVAL,
+                State::Serving if self.process.hosts_all() => HOSTED_POLL_INTERVAL,
                 // On a slow CPU, the status queries must leave the nodes time for their handshakes.
-                _ => (asked.elapsed() * 4).clamp(LOOK_EVERY, LOOK_AT_HOSTED_EVERY),
+                _ => (asked.elapsed() * 4).clamp(POLL_INTERVAL, HOSTED_POLL_INTERVAL),
             });
         }
         Ok(State::Stopping)

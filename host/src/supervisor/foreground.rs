@@ -35,7 +35,7 @@ use crate::process::{logging, spawn_without_signals, state};
 
 /// How long to wait for nodes to stop. A node exits within five seconds of being asked, unless it
 /// hangs.
-const ENDS_WITHIN: Duration = Duration::from_secs(7);
+const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long the exit waits for the nodes' last log lines to be read.
 const LAST_LINES: Duration = Duration::from_secs(1);
@@ -302,7 +302,7 @@ fn running(nodes: &[Node]) -> impl Iterator<Item = Node> {
 /// Waits until `running` returns no nodes, calling `nudge` on the remaining ones at each poll.
 /// Returns `false` on timeout.
 fn wait_for(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
-    let until = Instant::now() + ENDS_WITHIN;
+    let until = Instant::now() + STOP_TIMEOUT;
     loop {
         let running = running();
         if running.is_empty() || Instant::now() > until {

@@ -15,7 +15,7 @@ use crate::operator::access;
 use crate::output::{emit, say};
 
 /// The interval between progress lines if no bar can be drawn.
-const LINES: Duration = Duration::from_secs(2);
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The output format of startup reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,7 +120,7 @@ impl Bar {
         if let Some(bar) = &self.bar {
             bar.update(|state| state.set_pos(permille));
             bar.set_message(format!("{name} fetches {what}"));
-        } else if self.said.is_none_or(|said| said.elapsed() >= LINES) {
+        } else if self.said.is_none_or(|said| said.elapsed() >= LINE_INTERVAL) {
             self.said = Some(Instant::now());
             self.reporter.tell(&format!("{name} fetches {what}, {} %.", permille / 10));
         }

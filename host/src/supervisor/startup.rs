@@ -19,14 +19,14 @@ use crate::output::{CommandResult, Failure, suggestions};
 
 /// How long to wait for a server to read its files, which takes long for a large log. The command
 /// reports that it is still waiting.
-const RECOVERY: Duration = Duration::from_secs(600);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long to wait for a registered server to learn its role.
-const ROLE: Duration = Duration::from_secs(5);
+const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time within which a registered member normally hears from its leader. After that, the
 /// command reports that there is no leader.
-const QUIET: Duration = Duration::from_millis(700);
+const NO_LEADER_NOTICE_AFTER: Duration = Duration::from_millis(700);
 
 /// A server that has begun to serve, but may not be a voter yet.
 pub struct Startup {
@@ -50,7 +50,7 @@ impl Startup {
         plan: &Plan,
         reporter: Reporter,
     ) -> CommandResult<Startup> {
-        let until = Instant::now() + RECOVERY;
+        let until = Instant::now() + RECOVERY_TIMEOUT;
         let mut notice = Instant::now() + Duration::from_secs(3);
         let (client, peer) = loop {
             match process.next_step(notice.min(until))? {
@@ -64,7 +64,7 @@ impl Startup {
                     reporter.tell(&format!("{} still reads its files ...", process.node.name));
                     notice = Instant::now() + Duration::from_secs(10);
                 }
-                None => return Err(process.too_slow(RECOVERY)),
+                None => return Err(process.too_slow(RECOVERY_TIMEOUT)),
             }
         };
         let registrations = Registrations::new(data_dir, &plan.lbs, plan.registered);
@@ -112,18 +112,18 @@ impl Startup {
                 return Ok(());
             }
             let expects_leader = is_registered && !self.is_member && self.waiting_for.is_none();
-            let is_quiet = expects_leader && since.elapsed() < QUIET;
+            let is_quiet = expects_leader && since.elapsed() < NO_LEADER_NOTICE_AFTER;
             let until = match () {
                 () if !is_registered => self.registrations.until(),
-                () if is_quiet => since + QUIET,
-                () => since + if self.is_member { wait } else { ROLE },
+                () if is_quiet => since + NO_LEADER_NOTICE_AFTER,
+                () => since + if self.is_member { wait } else { ROLE_TIMEOUT },
             };
             let progress = match self.process.next_step(until)? {
                 // `Serving` is reported again once a cluster has accepted the server.
                 Some(Progress::Serving { .. }) => continue,
                 Some(progress) => progress,
                 None if is_quiet => {
-                    let seconds = ROLE.as_secs();
+                    let seconds = ROLE_TIMEOUT.as_secs();
                     reporter.tell(&format!(
                         "No server leads: {name} waits up to {seconds} s for a leader."
                     ));
@@ -233,17 +233,17 @@ impl Startup {
 
 /// How long to wait for a load balancer's reply. It is chosen so that the entire command fails
 /// within five seconds.
-const REGISTRATION: Duration = Duration::from_millis(4500);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// How long to wait for a load balancer's reply on a host with `--join`.
-const REGISTRATION_OF_HOST: Duration = Duration::from_secs(60);
+const HOST_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the other servers have to accept a known server after all load balancers have rejected
 /// it.
-const PEERS: Duration = Duration::from_millis(1500);
+const PEER_ACCEPT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long to wait for the load balancers once the server is already a voter.
-const VOTES_ALREADY: Duration = Duration::from_secs(1);
+const VOTER_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a load balancer has not registered the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -280,13 +280,13 @@ impl Registrations {
             others: BTreeMap::new(),
             has_vote: false,
             ignores_silence: false,
-            until: Instant::now() + REGISTRATION,
+            until: Instant::now() + REGISTRATION_TIMEOUT,
         }
     }
 
     fn extend(&mut self) {
         self.ignores_silence = true;
-        self.until = Instant::now() + REGISTRATION_OF_HOST;
+        self.until = Instant::now() + HOST_REGISTRATION_TIMEOUT;
     }
 
     /// Records a step of the server's start.
@@ -299,13 +299,13 @@ impl Registrations {
             Progress::NotRegistered { refuses: false, .. } if self.ignores_silence => {}
             Progress::NotRegistered { lb, refuses, why } => {
                 self.others.insert(*lb, Rejection { refuses: *refuses, why: why.clone() });
-                if self.was_registered && self.is_out() {
-                    self.until = self.until.min(now + PEERS);
+                if self.was_registered && self.is_rejected_by_all() {
+                    self.until = self.until.min(now + PEER_ACCEPT_TIMEOUT);
                 }
             }
             Progress::Voter { .. } | Progress::Standby { .. } => {
                 self.has_vote = true;
-                self.until = self.until.min(now + VOTES_ALREADY);
+                self.until = self.until.min(now + VOTER_REGISTRATION_TIMEOUT);
             }
             _ => {}
         }
@@ -339,13 +339,13 @@ impl Registrations {
 
     /// Returns whether every load balancer has either refused the server or failed to reply for a
     /// long time.
-    fn is_out(&self) -> bool {
+    fn is_rejected_by_all(&self) -> bool {
         self.lbs.iter().all(|lb| self.others.contains_key(&lb.address())) && !self.is_registered()
     }
 
     /// Returns the deadline for a load balancer's reply.
     pub(super) fn until(&self) -> Instant {
-        let is_over = self.is_out() && (self.has_vote || !self.was_registered);
+        let is_over = self.is_rejected_by_all() && (self.has_vote || !self.was_registered);
         if is_over { Instant::now() } else { self.until }
     }
 
@@ -365,7 +365,7 @@ impl Registrations {
     pub(super) fn give_up(&self, process: Background) -> Failure {
         let (name, log) = (process.node.name.clone(), process.node.log_path());
         let (log, why) = (log.display(), self.missing());
-        let refused = self.is_out() && self.others.values().all(|no| no.refuses);
+        let refused = self.is_rejected_by_all() && self.others.values().all(|no| no.refuses);
         if self.was_registered && !refused {
             return Failure::unreachable(format!(
                 "{name} is not registered: {why}.\nIt holds data, so it keeps running (pid {}) \
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_server_waits_until_everybody_has_said_no() {
+    fn new_server_waits_until_all_load_balancers_refuse() {
         let began = Instant::now();
         let mut fresh = registrations(false);
         fresh.note(&no(1, true));
@@ -418,18 +418,18 @@ mod tests {
     }
 
     #[test]
-    fn a_host_outwaits_silence_but_not_refusals() {
+    fn host_keeps_waiting_after_timeouts_but_not_after_refusals() {
         for refuses in [false, true] {
             let mut host = registrations(false);
             host.extend();
             host.note(&no(1, refuses));
             host.note(&no(2, refuses));
-            assert_eq!(waits(&host) > REGISTRATION, !refuses);
+            assert_eq!(waits(&host) > REGISTRATION_TIMEOUT, !refuses);
         }
     }
 
     #[test]
-    fn one_that_takes_it_is_enough() {
+    fn one_registration_is_enough_to_be_accepted() {
         let mut server = registrations(false);
         server.note(&no(1, true));
         server.note(&Progress::Registered { lb: lb(2), waiting_for: None });
@@ -438,13 +438,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_waits_a_moment_for_its_peers_and_then_for_nobody() {
+    fn refused_member_waits_briefly_for_its_peers() {
         let began = Instant::now();
         let mut member = registrations(true);
         for port in [1, 2] {
             member.note(&no(port, true));
         }
-        assert!(member.until() >= began + PEERS && waits(&member) <= PEERS);
+        assert!(member.until() >= began + PEER_ACCEPT_TIMEOUT && waits(&member) <= PEER_ACCEPT_TIMEOUT);
         let vote =
             Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![], format: 1 };
         member.note(&vote);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_votes_waits_only_a_moment_for_load_balancers_that_are_away() {
+    fn voter_waits_only_briefly_for_unreachable_load_balancers() {
         let began = Instant::now();
         let mut member = registrations(true);
         member.note(&Progress::Voter {
@@ -462,7 +462,7 @@ mod tests {
             replaces: vec![],
             format: 1,
         });
-        assert!(member.until() >= began + VOTES_ALREADY && waits(&member) <= VOTES_ALREADY);
+        assert!(member.until() >= began + VOTER_REGISTRATION_TIMEOUT && waits(&member) <= VOTER_REGISTRATION_TIMEOUT);
         assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());
     }
 }

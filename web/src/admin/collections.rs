@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cursors_are_checked() {
+    fn malformed_cursors_are_rejected() {
         let stream = PageStart::of(ItemType::Stream, "stream:5-1");
         assert_eq!(stream, Ok(PageStart { at: "5-1", skip: 0 }));
         assert_eq!(PageStart::of(ItemType::Set, "list:7"), Ok(PageStart::FIRST));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_that_gives_too_much_is_cut_into_pages() {
+    fn oversized_scan_reply_is_split_into_pages() {
         let members = Reply::Array(["a", "b", "c"].map(Reply::bulk).into());
         let reply = Reply::Array(vec![Reply::bulk("0"), members]);
         let page = |skip| page_of(ItemType::Set, &reply, PageStart { at: "0", skip }, 2).unwrap();

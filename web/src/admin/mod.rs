@@ -58,7 +58,7 @@ const MAX_ITEM_BYTES: usize = 64 * 1024;
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause before an order is sent to the leader again.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A response body, or an HTTP status with an error message.
 type Answer = Result<String, (StatusCode, String)>;
@@ -166,7 +166,7 @@ async fn transfer(
     to: String,
 ) -> Answer {
     let to = Some(to.trim().to_owned()).filter(|to| !to.is_empty());
-    give(&node, from, Order::Transfer { to }).await
+    send_order(&node, from, Order::Transfer { to }).await
 }
 
 async fn remove(
@@ -177,15 +177,15 @@ async fn remove(
     // The first order only looks up the server's id, because once the server is gone, its name may
     // refer to another one.
     let order = Order::Remove { server: server.trim().to_owned(), force: false, only_look: true };
-    give(&node, from, order).await
+    send_order(&node, from, order).await
 }
 
 async fn back_up(State(node): State<Arc<Node>>, Extension(from): Extension<SocketAddr>) -> Answer {
-    give(&node, from, Order::BackUp).await
+    send_order(&node, from, Order::BackUp).await
 }
 
 /// Sends an order repeatedly until it has been carried out, is refused or times out.
-async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
+async fn send_order(node: &Node, from: SocketAddr, order: Order) -> Answer {
     let unavailable = |why: &str| Err((StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")));
     let (orders, taken) = mpsc::channel(1);
     let (sender, mut outcomes) = mpsc::channel(1);
@@ -208,7 +208,7 @@ async fn give(node: &Node, from: SocketAddr, order: Order) -> Answer {
             Ok(None) => return unavailable("The load balancer stops."),
             Err(_) => return unavailable("Not done within 5 s: the dashboard shows the outcome."),
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_can_be_changed_by_a_read() {
+    fn read_endpoint_rejects_commands_that_write() {
         for line in ["mg a v t", "me a", "ml user/ s t N10", "ml * b"] {
             assert!(only_read(line.as_bytes()).is_some(), "{line}");
         }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn one_item_can_be_changed_at_a_time() {
+    fn write_endpoint_accepts_only_one_single_key_write() {
         for text in ["md a", "ms a 5 T0\r\nhello", "set a 0 0 2\r\n\r\n", "incr a 1", "touch a 0"] {
             assert!(one_write(text.as_bytes()).is_some(), "{text}");
         }

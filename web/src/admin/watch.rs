@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_change_of_a_key_is_told() {
+    fn only_the_last_change_of_a_key_is_reported() {
         let mut changes = changes();
         for (kind, key, value) in [
             (EventKind::Set, "a1", "x"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_open_item_need_not_be_in_the_list() {
+    fn open_item_is_watched_outside_the_prefix() {
         for (kind, key) in [(EventKind::Set, "item"), (EventKind::DeletePrefix, "it")] {
             let mut changes = changes();
             changes.add(Event::new(kind, 0, key.as_bytes()));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_chooses_among_the_keys_of_its_prefix() {
+    fn pattern_filters_the_keys_of_its_prefix() {
         let pattern = b"a?[12]".to_vec();
         let mut changes =
             Changes { prefix: prefix_of(&pattern), pattern: Some(pattern), ..changes() };
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_keys_is_given_up() {
+    fn add_fails_beyond_the_key_limit() {
         let mut changes = changes();
         let mut add = |n| changes.add(Event::new(EventKind::Set, 0, format!("a{n}").as_bytes()));
         assert!((0..MAX_KEYS).all(&mut add) && add(0) && !add(MAX_KEYS));

@@ -314,7 +314,7 @@ fn disks(status: &Status, text: &mut Exposition) {
 // Metrics of watches and their history.
 
 /// The help texts for the watch metrics, in the order of [`WatchCounts::named`].
-const HELP: [&str; 5] = [
+const WATCH_HELP: [&str; 5] = [
     "Polls of watches that wait for an event.",
     "Size of the history.",
     "Limit of the history; 0 if there are no watches.",
@@ -324,7 +324,7 @@ const HELP: [&str; 5] = [
 
 /// Adds a server's own watch metrics.
 fn watches_of_server(counts: &WatchCounts, text: &mut Exposition) {
-    for ((name, value), help) in counts.named().into_iter().zip(HELP) {
+    for ((name, value), help) in counts.named().into_iter().zip(WATCH_HELP) {
         text.gauge(&format!("store_{name}"), help, value);
     }
 }
@@ -334,7 +334,7 @@ fn watches_of_servers(status: &Status, text: &mut Exposition) {
     for (at, (name, _)) in WatchCounts::default().named().into_iter().enumerate() {
         let values = reports(status)
             .map(|(server, said)| ([("server", server)], said.watches.named()[at].1));
-        text.each(&format!("store_lb_server_{name}"), Type::Gauge, HELP[at], values);
+        text.each(&format!("store_lb_server_{name}"), Type::Gauge, WATCH_HELP[at], values);
     }
 }
 

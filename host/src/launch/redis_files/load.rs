@@ -11,7 +11,7 @@ use crate::data_dir::{DataDir, Node, ServerSettings};
 use crate::output::{CommandResult, Failure, complain};
 
 /// The interval between progress messages.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A pending load of Redis's files into a new server.
 pub(crate) struct Load {
@@ -110,7 +110,7 @@ pub fn read(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
     complain!("store: loading {name}");
     let mut told_at = Instant::now();
     let loaded = redis_files::load(source, layout, &mut |bytes, total| {
-        if told_at.elapsed() >= TELL_EVERY {
+        if told_at.elapsed() >= PROGRESS_INTERVAL {
             told_at = Instant::now();
             complain!("store: loading {name}: {} of {}", HumanBytes(bytes), HumanBytes(total));
         }

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_name_decides_and_the_audit_log_always_passes() {
+    fn most_specific_target_wins_and_audit_log_is_always_enabled() {
         let passes =
             |asked: &str, target, level| filter(asked).unwrap().would_enable(target, &level);
         assert!(passes("store_server=trace,warn", "store_server::control", Level::TRACE));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn filter_rejects_invalid_levels() {
         for good in [
             "info",
             "DEBUG",

@@ -35,7 +35,7 @@ use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use crate::process::spawn_without_signals;
 
 /// The capacity of the queue of unsent spans. At most ten slow requests are logged per second.
-const MAX_WAITING: usize = 256;
+const MAX_QUEUED_SPANS: usize = 256;
 
 /// The number of attempts after which a batch of spans is dropped. With exponential backoff, they
 /// take about 40 s.
@@ -54,7 +54,7 @@ pub(super) fn start(name: &str) -> (Option<Spans>, Vec<String>) {
     let get = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
     let (collector, warnings) = collector_of(&get, name);
     let spans = collector.and_then(|collector| {
-        let (queue, waiting) = sync_channel(MAX_WAITING);
+        let (queue, waiting) = sync_channel(MAX_QUEUED_SPANS);
         spawn_without_signals("spans", move || send_all(&collector, &waiting))
             .then_some(Spans(queue))
     });
@@ -203,7 +203,7 @@ fn pause(text: &str) -> Option<Duration> {
 // one causes a warning, never an error. They may contain passwords, so warnings never echo a value.
 
 /// The specification's default timeout for a request to the collector.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connection settings of a trace collector.
 pub(super) struct Collector {
@@ -337,10 +337,10 @@ impl Variables<'_> {
 
     /// Returns the request timeout, or `None` for no limit.
     fn timeout(&mut self) -> Option<Duration> {
-        let Some((variable, text)) = self.option("TIMEOUT") else { return Some(ANSWERS_WITHIN) };
+        let Some((variable, text)) = self.option("TIMEOUT") else { return Some(DEFAULT_TIMEOUT) };
         let Ok(ms) = text.parse::<u32>() else {
             self.warnings.push(format!("{variable} is ignored: write milliseconds, like 10000"));
-            return Some(ANSWERS_WITHIN);
+            return Some(DEFAULT_TIMEOUT);
         };
         (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn what_switches_traces_off_is_named_if_it_may_be_a_mistake() {
+    fn variable_that_disables_traces_is_reported_if_it_may_be_a_mistake() {
         for (variable, value, is_named) in [
             ("_ENDPOINT", "", false),
             ("OTEL_SDK_DISABLED", "True", false),
@@ -523,7 +523,7 @@ mod tests {
             let collector = collector.unwrap();
             assert!(warnings.contains(variable), "{variable}={value}: {warnings}");
             assert!(collector.headers.is_empty() && collector.resource["service.name"] == "store");
-            assert_eq!(collector.agent.config().timeouts().global, Some(ANSWERS_WITHIN));
+            assert_eq!(collector.agent.config().timeouts().global, Some(DEFAULT_TIMEOUT));
         }
     }
 

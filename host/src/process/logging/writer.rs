@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_lost_is_told() {
+    fn dropped_lines_are_reported() {
         let mut writer =
             Writer { out: Vec::new(), file: None, format: LogFormat::Text, hosted: [None, None] };
         writer.line(b"one\n", 3);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn old_lines_become_todays() {
+    fn old_command_lines_are_rewritten() {
         for (old, new) in [
             ("addsrv --heartbeat 50 --wait=500", "addsrv --heartbeat 50ms --wait=500ms"),
             ("addsrv --dead-after 30000", "addsrv --dead-after 30000ms"),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn todays_lines_stay() {
+    fn current_command_lines_are_unchanged() {
         for line in [
             "addsrv --dir d --heartbeat 20ms --dead-after 0 --wait 1m --backup-every 5",
             "addsrv --heartbeat soon --election-timeout 5",
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_servers_folder_is_a_source_of_backups() {
+    fn backup_dir_becomes_from_only_for_a_server_directory() {
         let data_dir = tempfile::tempdir().unwrap();
         let server = data_dir.path().join("srv-1");
         std::fs::create_dir_all(server.join("log-file")).unwrap();

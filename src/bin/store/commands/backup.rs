@@ -136,30 +136,30 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
 }
 
 /// An error while writing a backup to a file.
-enum Trouble {
+enum WriteError {
     /// Writing the file failed.
     Disk(io::Error),
     /// No server delivered a complete backup.
     Source(Failure),
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for WriteError {
     fn from(error: io::Error) -> Self {
-        Trouble::Disk(error)
+        WriteError::Disk(error)
     }
 }
 
 /// Writes the backup to `path` atomically, and returns its metadata and its size in bytes.
 fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResult<(Written, u64)> {
     signals::remove_at_end(files::unfinished(path))?;
-    let written = Disk::replace_with(path, |file| -> Result<_, Trouble> {
+    let written = Disk::replace_with(path, |file| -> Result<_, WriteError> {
         let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
-        let about = write(source, format, &mut out).map_err(Trouble::Source)?;
+        let about = write(source, format, &mut out).map_err(WriteError::Source)?;
         Ok((about, out.bytes))
     });
     written.map_err(|trouble| match trouble {
-        Trouble::Source(failure) => failure,
-        Trouble::Disk(error) => {
+        WriteError::Source(failure) => failure,
+        WriteError::Disk(error) => {
             Failure::usage(format!("cannot write the backup {}: {error}", path.display()))
         }
     })

@@ -29,7 +29,7 @@ use crate::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 const USERS: &str = "users";
 
 /// How long to wait for all live nodes to confirm a committed change.
-const SPREADS_WITHIN: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between checks of whether the nodes have applied a change.
 const POLL: Duration = Duration::from_millis(20);
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
                 .into_iter()
                 .chain(closes.then_some((default, None)));
             let status = change(&args.cluster, values.collect())?;
-            tell(&status, name, args.json)
+            print_setting(&status, name, args.json)
         }
         (ConfigAction::Unset, Some(name), None) => {
             let names = match name {
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
                 name => vec![name.to_owned()],
             };
             let status = change(&args.cluster, names.into_iter().map(|it| (it, None)).collect())?;
-            tell(&status, name, args.json)
+            print_setting(&status, name, args.json)
         }
         _ => Err(Failure::usage("only `store config set NAME VALUE` takes a value")),
     }
@@ -248,7 +248,7 @@ pub(crate) fn warn_of_conflicts(status: &Status) {
     }
 }
 
-fn tell(status: &Status, name: &str, json: bool) -> CommandResult {
+fn print_setting(status: &Status, name: &str, json: bool) -> CommandResult {
     if json {
         say!("{}", as_json(status, Some(name)));
         return Ok(());
@@ -301,9 +301,9 @@ pub(super) fn change(
     }
     let (version, cluster) = (settings(args)?.version(), Cluster::find(args)?);
     let lbs = cluster.clients().unwrap_or_default();
-    let until = Instant::now() + SPREADS_WITHIN;
+    let until = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
-        let late = status(&cluster).map(|status| (behind(&lbs, &status, version), status));
+        let late = status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
         match late {
             Ok((late, status)) if late.is_empty() => return Ok(status),
             _ if Instant::now() < until => std::thread::sleep(POLL),
@@ -321,7 +321,7 @@ pub(super) fn change(
 }
 
 /// Returns the names of the live nodes whose settings are older than `version`.
-fn behind(lbs: &[SocketAddr], status: &Status, version: u64) -> Vec<String> {
+fn lagging_nodes(lbs: &[SocketAddr], status: &Status, version: u64) -> Vec<String> {
     let live = status.servers.iter().filter(|(_, it)| it.state.is_live() && it.vote.is_some());
     let servers =
         live.filter(|(_, it)| it.said.as_ref().is_some_and(|it| it.settings_version < version));

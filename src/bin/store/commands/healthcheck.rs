@@ -65,7 +65,7 @@ fn hosted_folder(process: &Path) -> Option<PathBuf> {
 fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
     let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
     let own = std::env::current_exe().ok();
-    let processes = processes.filter(|it| is_of(&it.path(), own.as_deref()));
+    let processes = processes.filter(|it| may_run_program(&it.path(), own.as_deref()));
     let lines =
         processes.filter_map(|it| Some((it.path(), fs::read(it.path().join("cmdline")).ok()?)));
     let word = |word: &[u8]| OsStr::from_bytes(word).to_owned();
@@ -76,7 +76,7 @@ fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
 
 /// Returns whether `process` may be running `program`. The executable of another user's process is
 /// unknown, so it counts as a match.
-fn is_of(process: &Path, program: Option<&Path>) -> bool {
+fn may_run_program(process: &Path, program: Option<&Path>) -> bool {
     installed_at(&process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
 }
 

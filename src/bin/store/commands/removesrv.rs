@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::command_line::RemoveArgs;
 
 /// How long to wait for the process of a removed server to exit.
-const STOPS_WITHIN: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `store removesrv`.
 pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                 }
                 OrderOutcome::Stops(_) => {
                     let (name, folder) = removed.unwrap_or((args.server.clone(), None));
-                    return Ok(see_it_end(
+                    return Ok(wait_for_exit(
                         &mut channel,
                         &wanted,
                         &data_dir,
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                 OrderOutcome::Unknown(why) => match removed {
                     None => return Err(Failure::refused(why)),
                     Some((name, folder)) => {
-                        return Ok(see_it_end(
+                        return Ok(wait_for_exit(
                             &mut channel,
                             &wanted,
                             &data_dir,
@@ -94,7 +94,7 @@ fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
 ///
 /// Checks both this machine and the load balancer for whether the server is still running. Returns
 /// a message for the user.
-async fn see_it_end(
+async fn wait_for_exit(
     channel: &mut OrderChannel,
     wanted: &Order,
     data_dir: &DataDir,
@@ -102,7 +102,7 @@ async fn see_it_end(
     folder: Option<FolderId>,
     host: Option<IpAddr>,
 ) -> String {
-    let by = Instant::now() + STOPS_WITHIN;
+    let by = Instant::now() + EXIT_TIMEOUT;
     channel.until = by;
     let node = folder.and_then(|folder| node_of(data_dir, folder));
     loop {

@@ -50,7 +50,7 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
                  second line gives it a second password"
             )));
         }
-        UserAction::Set => with_rights(args, known),
+        UserAction::Set => with_permissions(args, known),
         UserAction::Passwd => with_password(args, name, known)?,
     };
     let mut values = logins.iter().map(ToString::to_string);
@@ -125,7 +125,7 @@ fn keeps_a_password(args: &UserArgs) -> bool {
 }
 
 /// Applies the permissions given in `args`. Also returns a description of the result.
-fn with_rights(args: &UserArgs, mut logins: Vec<StoredUser>) -> (Vec<StoredUser>, String) {
+fn with_permissions(args: &UserArgs, mut logins: Vec<StoredUser>) -> (Vec<StoredUser>, String) {
     for login in &mut logins {
         if let Some(prefix) = &args.prefix {
             login.prefix = prefix.clone().into_bytes();

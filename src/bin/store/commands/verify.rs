@@ -14,12 +14,12 @@ use super::server_files::Files;
 use crate::command_line::VerifyArgs;
 
 /// Advice about damaged files.
-const WAY_OUT: &str = "\
+const DAMAGE_ADVICE: &str = "\
 A server repairs itself from the others when it starts, or says why it cannot; docs/troubleshooting.md
 tells what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
 
 /// Advice about files that could not be read.
-const UNREAD: &str = "What is UNREADABLE may be intact: check it again when it can be read.";
+const UNREADABLE_ADVICE: &str = "What is UNREADABLE may be intact: check it again when it can be read.";
 
 /// The findings about one server or backup.
 struct Report {
@@ -47,10 +47,10 @@ pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
             say!("{}", report.to_text());
         }
         if !unread.is_empty() {
-            say!("{UNREAD}");
+            say!("{UNREADABLE_ADVICE}");
         }
         if !flawed.is_empty() {
-            say!("{WAY_OUT}");
+            say!("{DAMAGE_ADVICE}");
         }
     }
     match bad {

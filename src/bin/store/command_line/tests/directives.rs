@@ -36,7 +36,7 @@ A start lists these once, and warns of a wrong value. `CONFIG SET` checks and ke
 ";
 
 #[test]
-fn the_reference_has_todays_directives() {
+fn directives_reference_is_up_to_date() {
     let [mut used, mut refused, mut ignored] = [USED, REFUSED, IGNORED].map(str::to_owned);
     let mut by_reason = BTreeMap::<_, Vec<_>>::new();
     for row in ALL {
@@ -57,7 +57,7 @@ fn the_reference_has_todays_directives() {
 }
 
 #[test]
-fn the_options_in_its_rows_exist() {
+fn directive_table_names_only_existing_options() {
     for name in ALL.iter().filter_map(|row| row.option) {
         assert!(config::options::find(name).is_some(), "{name}");
     }

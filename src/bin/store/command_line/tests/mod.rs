@@ -36,12 +36,12 @@ fn after(before: &Config, line: &str) -> Config {
 }
 
 #[test]
-fn the_definition_is_consistent() {
+fn clap_definition_is_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn what_is_typed_counts_then_what_was_typed_before_then_the_default() {
+fn flags_override_recorded_options_and_defaults() {
     let before = typed("store addsrv --heartbeat 20ms --keep-log -m 64");
     let options = after(&before, "store addsrv --heartbeat 30ms --keep-log=false");
     assert_eq!(options.get(HEARTBEAT), Duration::from_millis(30));
@@ -53,7 +53,7 @@ fn what_is_typed_counts_then_what_was_typed_before_then_the_default() {
 }
 
 #[test]
-fn a_port_for_clients_gets_its_options() {
+fn client_port_reflects_its_options() {
     let read = |line| typed(line).client_port();
     let log_slow = Some(Duration::from_millis(100));
     let max_buffer_bytes = Config::default().get(CLIENT_BUFFERS);
@@ -67,7 +67,7 @@ fn a_port_for_clients_gets_its_options() {
 }
 
 #[test]
-fn names_of_the_http_port_are_recorded_together() {
+fn repeated_http_hosts_are_recorded_as_one_list() {
     let told = typed("store addsrv --http-host Store.example.com --http-host lb.example.com");
     assert_eq!(
         after(&told, "store addsrv").get(HTTP_HOST),
@@ -77,7 +77,7 @@ fn names_of_the_http_port_are_recorded_together() {
 }
 
 #[test]
-fn a_background_process_is_told_the_same() {
+fn options_round_trip_to_a_background_process() {
     let line = "STORE_KEEP=2 store addsrv --cport 0 --sip ::1 --join 127.0.0.1:1,127.0.0.1:2 -I 2k --keep-log \
                 --election-timeout 20ms..40ms --name srv-9 --wait 0";
     let told = Record::of_start(&typed(line).for_node(NodeKind::Server, true));
@@ -91,7 +91,7 @@ fn a_background_process_is_told_the_same() {
 }
 
 #[test]
-fn the_options_of_a_server_must_fit_together() {
+fn check_server_rejects_inconsistent_options() {
     let check = |flags| typed(&format!("store addsrv {flags}")).check_server();
     for flags in [
         "",
@@ -113,7 +113,7 @@ fn the_options_of_a_server_must_fit_together() {
 }
 
 #[test]
-fn a_record_that_nobody_could_have_typed_is_refused() {
+fn record_rejects_invalid_values_and_skips_unknown_names() {
     let odd: Record = serde_json::from_str(r#"{"heartbeat":"soon","colour":"blue"}"#).unwrap();
     let why = odd.config().unwrap_err().0;
     assert!(why.contains("soon") && !why.contains("blue"), "{why}");

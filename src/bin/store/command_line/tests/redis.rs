@@ -22,7 +22,7 @@ fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> 
 }
 
 #[test]
-fn redis_server_is_called_in_all_its_ways() {
+fn all_forms_of_redis_server_yield_the_same_options() {
     for line in [
         "store redis-server --requirepass x --appendonly yes",
         "/usr/bin/valkey-server --save '' --requirepass=x",
@@ -41,7 +41,7 @@ fn redis_server_is_called_in_all_its_ways() {
 }
 
 #[test]
-fn flags_become_options() {
+fn redis_flags_are_translated_to_options() {
     for (flags, wanted) in [
         ("--port 0 --dir=d", "cport=0 dir=d"),
         ("--maxmemory 2000000", "memory-limit=2000000b"),
@@ -87,7 +87,7 @@ fn flags_become_options() {
 }
 
 #[test]
-fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
+fn redis_conf_accepts_common_encodings_and_reports_ignored_directives_once() {
     let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nrdbcompression no\nrdbcompression yes\ndir '/a b'\nunixsocket s\n\
                 requirepass \"\\x41 #\\\"\"\nbind ::1\nnotify-keyspace-events \"\"";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
@@ -107,7 +107,7 @@ fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
 }
 
 #[test]
-fn what_must_not_be_ignored_is_refused_without_its_secret() {
+fn invalid_directives_are_rejected_without_echoing_secrets() {
     for (text, wanted) in [
         ("requirpass secret", "did you mean `requirepass`?"),
         ("secret", "not known"),
@@ -148,7 +148,7 @@ fn what_must_not_be_ignored_is_refused_without_its_secret() {
 }
 
 #[test]
-fn a_reset_ends_an_option_and_gives_a_setting_its_default() {
+fn omitted_directives_unset_options_and_reset_settings() {
     let before = typed("store addsrv --listen 0.0.0.0 --evict lru");
     let now = after(&before, "store redis-server");
     assert!(!now.has(LISTEN) && !now.has(MEMORY_LIMIT));
@@ -156,7 +156,7 @@ fn a_reset_ends_an_option_and_gives_a_setting_its_default() {
 }
 
 #[test]
-fn lines_with_which_a_release_has_started_get_a_warning() {
+fn directives_accepted_by_earlier_releases_only_warn() {
     for (text, wanted) in [
         ("hash-nonsense 1", "not known"),
         ("databases 1000", "only 256"),
@@ -178,7 +178,7 @@ fn lines_with_which_a_release_has_started_get_a_warning() {
 }
 
 #[test]
-fn no_directive_hides_in_the_value_of_another() {
+fn directive_inside_a_value_is_rejected() {
     for (flags, file) in [
         ("'--appendonly yes --requirepass secret'", ""),
         ("'--appendonly=yes --requirepass secret'", ""),
@@ -220,7 +220,7 @@ fn wildcards_include_visible_files_in_the_order_of_their_names() {
 }
 
 #[test]
-fn no_default_opens_a_way_around_the_certificates_of_clients() {
+fn default_plain_port_never_bypasses_client_certificates() {
     let file = "tls-port 1\ntls-cert-file c\ntls-key-file k\ntls-ca-cert-file a";
     for (flags, is_served) in [
         ("--protected-mode no", false),

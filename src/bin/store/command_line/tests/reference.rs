@@ -194,7 +194,7 @@ fn sections(program: &Command) -> String {
 }
 
 #[test]
-fn the_reference_has_todays_options() {
+fn options_reference_is_up_to_date() {
     let page =
         [INTRODUCTION, &sections(&Cli::command()), &sections(&client::command_line())].concat();
     assert_written("options.md", &page);

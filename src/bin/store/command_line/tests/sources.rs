@@ -65,7 +65,7 @@ fn values(options: &Config) -> String {
 }
 
 #[test]
-fn typed_counts_then_a_variable_then_the_file_then_the_record() {
+fn precedence_is_flag_then_variable_then_file_then_record() {
     let host = Host::with("keep = 3\nlog-slow = '3s'\nidle-timeout = '3s'\n");
     let (before, _) =
         host.start("addsrv --keep 4 --log-slow 4s --idle-timeout 4s -c 4", &Record::default());
@@ -91,7 +91,7 @@ fn typed_counts_then_a_variable_then_the_file_then_the_record() {
 }
 
 #[test]
-fn a_typed_address_outlasts_the_file_and_an_edited_one_moves() {
+fn file_edits_change_only_addresses_not_given_as_flags() {
     let host = Host::with("cport = 1\nsport = 2");
     let (before, _) = host.start("addsrv --config FILE --cport 3", &Record::default());
     host.save("cport = 4\nsport = 5");
@@ -122,7 +122,7 @@ fn every_option_of_a_node_has_a_variable_and_a_key() {
 }
 
 #[test]
-fn variables_with_another_meaning_keep_it() {
+fn unrelated_store_variables_set_no_options() {
     let others = "STORE_LB=a STORE_LOG=b STORE_KEY_FILE=c STORE_KEY=d STORE_LOGIN=e STORE_TLS_CA=f \
         STORE_TLS_NAME=g STORE_TLS_IDENTITY=h STORE_LOCK_TOKEN=i STORE_PORT=tcp://j STORE_LB_PORT=k \
         STORE_SERVICE_HOST=l STORE_LBIP=m STORE_JSON=n STORE_FORCE=o STORE_BEGAN_AGAIN=p";
@@ -143,7 +143,7 @@ fn variables_with_another_meaning_keep_it() {
 }
 
 #[test]
-fn a_file_is_read_as_people_write_and_save_it() {
+fn config_file_accepts_common_spellings_and_encodings() {
     let text = "# Größe\nMax_Connections = 1_000  \n\nkeep-log = 'Yes'\nauth-file = 'users'\n\
         ip = '127.0.0.2'\n[Server]\njoin = ['127.0.0.3', '127.0.0.4:1']\nsip = '127.0.0.5'\n\
         backup-to = ''\n[lb]\nmax-connections = 7";
@@ -168,7 +168,7 @@ fn a_file_is_read_as_people_write_and_save_it() {
 }
 
 #[test]
-fn a_mistake_in_the_file_is_named_with_its_line() {
+fn config_file_errors_name_the_line() {
     for (text, wanted) in [
         ("\nhartbeat = '1s'", "line 2: there is no option `hartbeat`: did you mean `heartbeat`?"),
         ("memory = 64", "did you mean `memory-limit`?"),
@@ -197,7 +197,7 @@ fn a_mistake_in_the_file_is_named_with_its_line() {
 }
 
 #[test]
-fn the_ports_of_a_file_for_up_are_the_load_balancers() {
+fn up_gives_the_ports_in_the_file_to_the_load_balancer() {
     let host =
         Host::with("http = 9\nlog-slow = '1s'\n[lb]\npolicy = 'round-robin'\n[server]\nkeep = 1");
     let (typed, none) = (host.typed("up --config FILE"), Record::default());
@@ -215,7 +215,7 @@ fn the_ports_of_a_file_for_up_are_the_load_balancers() {
 }
 
 #[test]
-fn a_fixed_server_tells_its_two_files_apart() {
+fn run_distinguishes_the_cluster_file_from_the_options_file() {
     let host = Host::with("keep = 1");
     assert_eq!(values(&host.typed("run 1 c.json l k --config FILE")), "keep=1");
     assert_eq!(values(&host.typed("run --config FILE 1 l k")), "");
@@ -223,7 +223,7 @@ fn a_fixed_server_tells_its_two_files_apart() {
 }
 
 #[test]
-fn the_flags_of_memcached_work_or_name_their_counterpart() {
+fn memcached_flags_are_translated_or_rejected_with_advice() {
     let host = Host::with("");
     for (line, wanted) in [
         ("addsrv -p 11211 -l 127.0.0.2 -d -M", "cip=127.0.0.2 cport=11211 evict=none"),

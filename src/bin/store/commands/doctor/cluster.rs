@@ -125,7 +125,7 @@ fn version(status: &Status) -> Option<Finding> {
 // Comparison of the nodes' clocks with this machine's clock.
 
 /// The clock offset at which a problem is reported. Nodes report their time in whole seconds.
-const CLOCK_MS: i64 = 1000;
+const MAX_CLOCK_OFFSET_MS: i64 = 1000;
 
 /// The measured offset of a node's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +161,7 @@ pub(super) fn compare_clocks(clocks: &[(&str, Clock)]) -> Option<Finding> {
     if clocks.is_empty() {
         return None;
     }
-    let wrong = clocks.iter().filter(|(_, clock)| clock.ahead_ms.abs() >= CLOCK_MS);
+    let wrong = clocks.iter().filter(|(_, clock)| clock.ahead_ms.abs() >= MAX_CLOCK_OFFSET_MS);
     let wrong: Vec<_> = wrong
         .map(|(name, Clock { ahead_ms })| {
             let way = if *ahead_ms > 0 { "ahead" } else { "behind" };
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_differ_only_if_the_whole_seconds_prove_it() {
+    fn clock_offset_allows_for_rounding_to_seconds() {
         let ahead_ms = |time_s, sent_ms| clock(&[("time", time_s)], sent_ms).ahead_ms;
         assert_eq!([ahead_ms(5, 5_900), ahead_ms(5, 6_000), ahead_ms(9, 5_900)], [0, -1, 3_099]);
         let at = |ahead_ms| Clock { ahead_ms };
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_judged_by_its_own_clock_and_not_by_the_time_of_the_cluster() {
+    fn clock_offset_uses_the_server_clock_not_the_cluster_time() {
         let ahead_s = |time, behind, ahead| {
             let stats = [("time", time), ("clock_behind_ms", behind), ("clock_ahead_ms", ahead)];
             clock(&stats, 100_000).ahead_ms / 1000

@@ -44,9 +44,9 @@ pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
 }
 
 /// A guard that deletes the file when it is dropped.
-struct Removed(PathBuf);
+struct RemoveOnDrop(PathBuf);
 
-impl Drop for Removed {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         // A concurrent `store doctor` may already have removed the file.
         let _ = std::fs::remove_file(&self.0);
@@ -55,7 +55,7 @@ impl Drop for Removed {
 
 /// Writes and syncs small blocks for `duration`, and returns the latency of each.
 fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
-    let path = Removed(dir.join(FILE));
+    let path = RemoveOnDrop(dir.join(FILE));
     let file: File = Disk::create(&path.0)?;
     file.write_all_at(&vec![0; FILE_BYTES as usize], 0)?;
     file.sync_all()?;
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_judged_by_what_elections_and_leaders_need() {
+    fn sync_latency_is_graded_against_election_and_handover_limits() {
         assert_eq!(judged(&[1, 2, 3]).state, Grade::Ok);
         assert_eq!(judged(&[10, 10, 12]).state, Grade::Hint);
         let uneven = judged(&[1, 1, 1, 100]);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_measured_file_is_gone_afterwards() {
+    fn measure_removes_its_test_file() {
         let temp = tempfile::tempdir().unwrap();
         assert!(!measure(temp.path(), Duration::ZERO).unwrap().is_empty());
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);

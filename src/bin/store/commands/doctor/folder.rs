@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_private_if_it_or_all_in_it_is() {
+    fn directory_is_private_if_it_or_all_node_directories_are() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(&temp.path().join("data")).unwrap();
         let nodes = [stopped(&data_dir, "srv-1")];
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_there_whole_and_private() {
+    fn key_check_reports_missing_exposed_and_invalid_keys() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         assert_eq!(key(&data_dir, &[]).state, Grade::Ok);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_needs_room_beside_the_last_one() {
+    fn too_little_space_for_a_checkpoint_is_a_problem() {
         assert_eq!(enough(1 << 30, 1 << 29).state, Grade::Ok);
         let full = enough(1 << 29, 1 << 30);
         assert_eq!(full.state, Grade::Problem);

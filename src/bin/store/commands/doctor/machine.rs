@@ -23,12 +23,12 @@ pub(super) fn open_files(nodes: &[LocalNode]) -> Finding {
     // If no node is running, use the hard limit, to which a node raises its soft limit.
     let here = ("a node", open_files::highest(), DEFAULT_MAX_CONNECTIONS);
     let all: Vec<_> = running.collect();
-    few_files(if all.is_empty() { std::slice::from_ref(&here) } else { &all })
+    grade_file_limits(if all.is_empty() { std::slice::from_ref(&here) } else { &all })
 }
 
 /// Grades the open file limits. Each element of `limits` is a node's name, its open file limit, and
 /// its maximum number of clients.
-fn few_files(limits: &[(&str, u64, usize)]) -> Finding {
+fn grade_file_limits(limits: &[(&str, u64, usize)]) -> Finding {
     const ABOUT: &str = "files";
     for &(name, limit, wanted) in limits {
         let clients = open_files::clients_within(limit);
@@ -104,16 +104,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_of_files_is_compared_with_the_clients() {
-        assert_eq!(few_files(&[("srv-1", 4224, 4096)]).state, Grade::Ok);
-        let few = few_files(&[("srv-1", 4224, 4096), ("srv-2", 1024, 4096)]);
+    fn low_open_file_limit_is_a_hint() {
+        assert_eq!(grade_file_limits(&[("srv-1", 4224, 4096)]).state, Grade::Ok);
+        let few = grade_file_limits(&[("srv-1", 4224, 4096), ("srv-2", 1024, 4096)]);
         assert_eq!(few.state, Grade::Hint);
         assert!(few.what.contains("srv-2") && few.what.contains("896 clients"), "{few:?}");
         assert!(few.advice.unwrap().contains("ulimit -n 4224"));
     }
 
     #[test]
-    fn the_ports_of_a_stopped_node_are_free_or_a_problem() {
+    fn taken_port_of_a_stopped_node_is_a_problem() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         let taken = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_stands_below_its_finding() {
+    fn advice_is_printed_below_its_finding() {
         let findings =
             [Finding::ok("disk", "fast"), Finding::problem("srv-2", "it is silent", "start it")];
         let lines = "ok       disk   fast\n\
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_is_a_problem_of_its_node_alone() {
+    fn damaged_settings_are_reported_only_for_their_node() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         for name in ["srv-1", "srv-2"] {

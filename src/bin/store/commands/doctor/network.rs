@@ -20,7 +20,7 @@ use super::cluster::{Clock, compare_clocks};
 use super::{Finding, LocalNode, shortest_timeout};
 
 /// The timeout for a request over TCP.
-const ANSWER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node to probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -232,7 +232,7 @@ async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<Cluster
 /// Returns the round-trip time of a request, and the offset of the node's clock.
 async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
     let access = access::access();
-    let options = Options { deadline: ANSWER, access, ..Options::default() };
+    let options = Options { deadline: REPLY_TIMEOUT, access, ..Options::default() };
     let node = client::Cluster::with_servers(vec![client], options);
     // Leave the first request out of the measurement, because it includes connecting.
     node.stats("").await?;
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_have_to_be_open_and_short() {
+    fn tcp_and_udp_must_both_be_reachable_and_fast() {
         let well = judged(Ok(1), Some(Ok(2)));
         assert_eq!(well.what, "it answers by TCP in 1.0ms, by UDP in 2.0ms");
         assert_eq!((well.state, judged(Ok(1), None).state), (Grade::Ok, Grade::Ok));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_has_to_reach_its_load_balancers() {
+    fn targets_include_the_load_balancers_of_a_server() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         let targets = targets(&[stopped(&data_dir, "srv-1")], None);

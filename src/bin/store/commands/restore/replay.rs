@@ -144,7 +144,7 @@ pub(super) fn of_server(
     // Skip the check for a log that begins after the backup's last entry, as the log of a cluster
     // restored from this backup does.
     if !args.allow_other_log && first <= state.meta.index {
-        refuse_other(state, cluster, &files)?;
+        reject_foreign_log(state, cluster, &files)?;
     }
     let until = within(args.until, state, last);
     let replayed = restore::replay_archive(state, &archive, &files.log, until)?;
@@ -162,7 +162,7 @@ pub(super) fn of_server(
 
 /// Rejects a log that belongs to a different cluster than the backup. This compares ids, because
 /// terms cannot tell clusters apart: every log begins with term 1.
-fn refuse_other(state: &ReplayedState, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
+fn reject_foreign_log(state: &ReplayedState, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
     let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
     let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
     // After `store recover`, a former member continues its log under a new cluster id.

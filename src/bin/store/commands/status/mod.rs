@@ -49,7 +49,7 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
             if !args.json && cluster.is_of_folder() {
                 // Ignore a failure to list the directory, because the original error is more
                 // informative.
-                let _ = folders(cluster.data_dir());
+                let _ = print_local_nodes(cluster.data_dir());
             }
         })?;
         if args.json {
@@ -91,7 +91,7 @@ fn look(cluster: &Cluster) -> CommandResult<Observation> {
 }
 
 /// Prints the nodes of the data directory and their processes. Used when no node replies.
-fn folders(data_dir: &DataDir) -> CommandResult {
+fn print_local_nodes(data_dir: &DataDir) -> CommandResult {
     let mut rows = Vec::new();
     for node in data_dir.nodes()? {
         let running = node.running();

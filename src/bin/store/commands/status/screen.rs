@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn text_from_other_nodes_stays_text() {
+    fn control_characters_from_other_nodes_are_escaped() {
         let odd = "a\x1b]0;b\x07\x1b[31m\r\n\t\u{9b}2J";
         let mut view = view(&[report(2, 0)]);
         let server = view.status.servers["srv-2"].clone();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_last_heard_stays_while_nobody_answers() {
+    fn last_status_stays_visible_while_no_node_replies() {
         let began = std::time::Instant::now();
         let mut screen = screen();
         let observed = Err("no load balancer answers".to_owned());

@@ -207,7 +207,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn servers_are_rows_of_100_columns_in_the_order_of_their_numbers() {
+    fn server_rows_are_sorted_numerically_and_fit_in_100_columns() {
         let mut second = report(2, 1_234_567_890);
         let now = view(&[report(10, 1_234_567_890), second.clone()]);
         let before = View { at: now.at - WATCH, ..view(&[report(10, 5), report(2, 5)]) };
@@ -229,7 +229,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_not_seen_is_said_to_be_so() {
+    fn leader_unreachable_from_the_load_balancer_is_reported() {
         let mut unseen = view(&[report(10, 0)]);
         assert!(text(&unseen, None, false).contains("Without a load balancer, the servers say:"));
         unseen.status.lb = Some(cluster::status::Balancer {
@@ -264,7 +264,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_missing_majority_is_named() {
+    fn missing_majority_is_reported() {
         let without_leader = |number| Report { leader: None, ..report(number, 0) };
         let half = view(&[without_leader(2)]);
         let said =

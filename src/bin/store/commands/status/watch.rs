@@ -24,7 +24,7 @@ use super::view::Tone;
 use super::{Observation, WATCH, look};
 
 /// How long to wait for a key press before checking for updates and signals.
-const BLINK: Duration = Duration::from_millis(50);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Shows the live view until the user quits or a signal arrives.
 pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
@@ -71,9 +71,9 @@ fn show(
         if std::mem::take(&mut is_new) {
             terminal.draw(&screen)?;
         }
-        if event::poll(BLINK)? {
+        if event::poll(KEY_POLL_INTERVAL)? {
             match event::read()? {
-                Event::Key(key) if leaves(&key) => return Ok(()),
+                Event::Key(key) if is_quit_key(&key) => return Ok(()),
                 Event::Resize(..) => is_new = true,
                 _ => {}
             }
@@ -92,7 +92,7 @@ fn show(
     Ok(())
 }
 
-fn leaves(key: &KeyEvent) -> bool {
+fn is_quit_key(key: &KeyEvent) -> bool {
     match key.code {
         KeyCode::Char('q') | KeyCode::Esc => true,
         KeyCode::Char('c') => key.modifiers.contains(KeyModifiers::CONTROL),
@@ -115,7 +115,7 @@ impl Terminal {
         // destructors.
         let report = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            leave();
+            restore_terminal();
             report(panic);
         }));
         execute!(io::stdout(), EnterAlternateScreen, Hide)?;
@@ -137,12 +137,12 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        leave();
+        restore_terminal();
     }
 }
 
 /// Restores the terminal. Errors are ignored, because the terminal may be gone.
-fn leave() {
+fn restore_terminal() {
     let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
     let _ = terminal::disable_raw_mode();
 }

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 const ITEMS: usize = 1000;
 
 /// The pause between two requests of the load.
-const BEAT: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the load runs before the leader is killed, and again afterwards.
 const PHASE: Duration = Duration::from_secs(3);
@@ -105,7 +105,7 @@ async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
             _ => drop(client.get(&[&key]).await?),
         }
         times.push(asked.elapsed());
-        tokio::time::sleep(BEAT).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     times.sort_unstable();
     let (requests, median) = (times.len(), times[times.len() / 2]);
@@ -139,7 +139,7 @@ const PRODUCERS: usize = 2;
 const WORKERS: usize = 4;
 
 /// The pause between two jobs of a producer.
-const JOB_BEAT: Duration = Duration::from_millis(10);
+const JOB_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The timeout of a worker's `BRPOP`.
 const WAIT: Duration = Duration::from_millis(500);
@@ -228,7 +228,7 @@ async fn produce(mut queue: Queue, first: usize, is_over: Arc<AtomicBool>) -> Jo
         let job = first + pushed.len() * PRODUCERS;
         queue.push(job).await?;
         pushed.push(job);
-        tokio::time::sleep(JOB_BEAT).await;
+        tokio::time::sleep(JOB_INTERVAL).await;
     }
     Ok(pushed)
 }

@@ -33,7 +33,7 @@ impl Nodes {
         for (place, (node, lb)) in lbs.iter().enumerate() {
             let Some(pid) = node.running() else { continue };
             if place == 0 {
-                stays_where_it_is(options, &node.name, pid, lb)?;
+                check_address_unchanged(options, &node.name, pid, lb)?;
                 let given =
                     options.iter().map(|(it, _)| it).filter(|it| it.is_exclusive && it.is_of(kind));
                 nodes
@@ -165,7 +165,7 @@ fn differ<'a>(
 }
 
 /// Fails if the options request a different address for a running load balancer, which cannot move.
-fn stays_where_it_is(
+fn check_address_unchanged(
     options: &Config,
     name: &str,
     pid: u32,

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_of_envoy_have_the_same_owners() {
+    fn alternative_yaml_spellings_yield_the_same_owners() {
         for (ours, other) in [
             ("enable_hashtagging: true", "enableHashtagging: yes"),
             ("lb_policy: MAGLEV", "lbPolicy: 'MAGLEV'"),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_computed_is_refused() {
+    fn unsupported_configurations_are_rejected() {
         let ring = "lb_policy: MAGLEV";
         for (ours, other, why) in [
             (ring, "lb_policy: RING_HASH", "must be MAGLEV"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_expands_without_end_is_refused() {
+    fn alias_bombs_and_deep_nesting_are_rejected() {
         let doubling = (1..64).map(|it| format!("a{it}: &a{it} [*a{0}, *a{0}]\n", it - 1));
         for text in [format!("a0: &a0 x\n{}", String::from_iter(doubling)), "- ".repeat(100_000)] {
             assert!(sharding(&text, None).err().unwrap().contains("too large, or nested"));

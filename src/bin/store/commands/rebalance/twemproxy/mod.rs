@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_that_agree_are_moved_together() {
+    fn pools_are_combined_only_if_their_placements_agree() {
         let text =
             format!("---\nm:\n{SERVERS}r: # Redis\n  redis: true\n  redis_db: '3'\n{SERVERS}");
         assert_eq!(choose(&text, None).unwrap().1, [0, 3]);
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn yamls_booleans_are_read() {
+    fn yaml_boolean_spellings_are_accepted() {
         for (yes, no) in [("True", "False"), ("TRUE", "no"), ("on", "'false'")] {
             for (redis, db) in [(yes, 3), (no, 0)] {
                 let text = format!(
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_computed_is_refused() {
+    fn unsupported_configurations_are_rejected() {
         for (setting, why) in [
             ("hash: jenkins", "line 2: `hash` must be one of md5,"),
             ("distribution: random", "must be ketama"),
