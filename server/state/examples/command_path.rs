@@ -1,5 +1,5 @@
-//! The way of a command through a leader's draft and lookahead and three keystores, without log and
-//! network. It is small enough for a profiler. It needs Linux.
+//! Runs commands through a leader's draft and lookahead and through three keystores, without a log
+//! or a network. The program is small enough to profile, and requires Linux.
 //!
 //! ```text
 //! cargo build --release -p store-state --example command_path
@@ -7,9 +7,9 @@
 //! valgrind --tool=callgrind --toggle-collect='*measure*' command_path ...
 //! ```
 //!
-//! The first command fills the keystores, and the second one is measured. `#` counts up, `%` is a
-//! tenth of that, and `?` is a random number below the first count. `; ` joins commands as in a
-//! `MULTI`.
+//! The first command fills the keystores, and the second is measured. In a command, `#` expands to
+//! a counter, `%` to a tenth of the counter, and `?` to a random number below the first count. `; `
+//! joins commands as in a `MULTI`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,10 +27,10 @@ use xxhash_rust::xxh3::xxh3_64;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Servers apply so many entries at a time, while as many more are under way.
+/// The number of entries that servers apply at a time, while as many more are in flight.
 const BATCH: usize = 25;
 
-/// So many commands fill the keystores in one transaction.
+/// The number of commands per transaction while filling the keystores.
 const FILL_COMMANDS: u64 = 1000;
 
 struct NoScripts;
@@ -46,7 +46,7 @@ impl Interpreter for NoScripts {
 }
 
 struct Servers {
-    /// The first is the leader's.
+    /// The first keystore is the leader's.
     keystores: [Keystore; 3],
     lookahead: Lookahead,
     unapplied: VecDeque<(Stamp, Done)>,
@@ -139,7 +139,7 @@ fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Tra
         .expect("the commands are valid")
 }
 
-/// The number after `label` in a file about this process.
+/// Returns the number that follows `label` in the given file of `/proc/self`.
 fn read_number(file: &str, label: &str) -> f64 {
     let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("this is Linux");
     let word = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
@@ -158,7 +158,7 @@ fn main() {
         now: Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: COLLECTIONS },
     };
 
-    // The first third also takes the memory that does not grow with the data.
+    // Exclude the first third from the measurement, because it also allocates the fixed overhead.
     servers.fill(&filling, 0..elements / 3);
     let kib = read_number("status", "VmRSS:");
     servers.fill(&filling, elements / 3..elements);

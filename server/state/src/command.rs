@@ -1,4 +1,5 @@
-//! The contents of an entry in the log: a stamp, and an action.
+//! The payload of a log entry, which consists of a stamp (time, format version and optional request
+//! id) and an action.
 //!
 //! ```text
 //! command    stamp [reads] action
@@ -29,8 +30,8 @@
 //! format 0   48 operation
 //! ```
 //!
-//! Integers are little-endian. The leader creates the stamp. The operation is exactly as the
-//! client's server or load balancer has sent it.
+//! Integers are little-endian. The leader creates the stamp. An operation is stored exactly as the
+//! client's server or load balancer sent it.
 
 use bytes::{Buf, BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
@@ -42,92 +43,96 @@ use model::settings::Change;
 use model::transaction::{Effects, Flushes};
 use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, rehearses};
 
-/// One decoded command; borrows from the entry's payload.
+/// A decoded command, which borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Command<'a> {
-    /// The replicated clock at the proposal. It never goes back along the log.
+    /// The replicated clock when the entry was proposed. It never decreases along the log.
     pub clock_ms: u64,
     /// See [`Stamp::offset_ms`].
     pub offset_ms: u64,
     /// See [`Stamp::version`].
     pub version: u32,
-    /// The id of a write that may be sent again. The write is applied once.
+    /// The id of a write that may be retried, which ensures that the write is applied only once.
     pub id: Option<RequestId>,
-    /// The keys that the client has read just before this write, packed. They change nothing in the
-    /// state. Servers keep the items under these keys, in case the batch is retried.
+    /// The packed keys that the client read just before this write. They do not affect the state.
+    /// Servers retain the items under these keys so that a retried batch gets the same replies.
     pub reads: &'a [u8],
     /// What the entry does when it is applied.
     pub action: Action<'a>,
 }
 
-/// The id of a write.
+/// Identifies a write across retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestId {
-    /// The id of the session that numbers the sender's writes; never 0.
+    /// The id of the session in which the sender numbers its writes. Never 0.
     pub session: u64,
-    /// The number of the write in its session.
+    /// The sequence number of the write within its session.
     pub sequence: u64,
-    /// The sender has the answers to all writes below this number.
+    /// The sender has received the replies to all writes with a lower sequence number than this.
     pub done_below: u64,
 }
 
-/// The action of a command.
+/// What a command does when it is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action<'a> {
-    /// A write of a client.
+    /// A client's write.
     Write(Operation<&'a [u8]>),
-    /// A write from a log of format 0. It is applied by the rules of that format, and its item does
-    /// not get the entry's index, because the checkpoints of that format have none.
+    /// A write from a format 0 log. It is applied by the rules of that format, and its item does
+    /// not record the entry's index, because format 0 checkpoints do not store indexes.
     Format0(Operation<&'a [u8]>),
-    /// The changes that a client's transaction has made, and its reply.
+    /// The changes made by a client's transaction, and its reply.
     Effects(Effects<'a>),
     /// The changes and replies of several transactions: see [`Command::unbundle`].
     Bundle(Bundle<'a>),
-    /// A part of effects that are too large for one entry.
+    /// One part of a transaction's effects that are too large for a single entry.
     Part(Part<'a>),
-    /// Each replica notes the digest of its keystore at this entry. Changes nothing.
+    /// Makes each replica record the digest of its keystore as of this entry. Does not change the
+    /// state.
     Check {
-        /// The version of the digest's computation. A replica with another version takes no part.
+        /// The version of the digest algorithm. A replica with a different version does not
+        /// participate.
         algorithm: u8,
     },
     /// Only advances the replicated clock, so that items expire even without writes.
     Clock,
-    /// Removes items to free memory. The leader has chosen them: see
+    /// Evicts the items that the leader has chosen, to free memory. See
     /// `keystore/dataset/eviction`.
     Evict {
-        /// The applied index when the leader chose the keys. An item that a later entry has stored
-        /// stays.
+        /// The leader's applied index when it chose the keys. An item stored by a later entry is
+        /// not evicted.
         up_to: u64,
-        /// The keys, packed: see [`pack_any_key`](model::operation::pack_any_key).
+        /// The keys to evict, packed with [`pack_any_key`](model::operation::pack_any_key).
         keys: &'a [u8],
     },
     /// Changes the cluster's settings.
     Configure {
-        /// The change: see [`change_of`].
+        /// The change as JSON, which [`change_of`] decodes.
         change: &'a [u8],
     },
-    /// The last entry of a leader that has lost its majority. Changes nothing.
+    /// The last entry of a leader that has lost its majority. Does not change the state.
     Resign {
         /// The next leader drops the entries after this index.
         keeps: u64,
     },
-    /// The digest that the majority has noted at an earlier check. Changes nothing.
+    /// Announces the digest that the majority recorded at an earlier check. Does not change the
+    /// state.
     Verdict {
-        /// Index of the check's entry.
+        /// The index of the `Check` entry.
         index: u64,
-        /// The digest of a majority of the voters.
+        /// The digest reported by a majority of the voters.
         digest: u64,
     },
 }
 
-/// One entry of a *series*: the entries that hold the effects of one large transaction.
+/// One entry of a *series*, which is a sequence of entries that holds the effects of one large
+/// transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Part<'a> {
-    /// The position of this part in its series, from 0.
+    /// The zero-based position of this part in its series.
     pub number: u32,
-    /// Whether this part ends the series. Only the last part's id, guard and flushes count.
+    /// Whether this part ends the series. Only the last part's id, guard and flushes are used.
     pub is_last: bool,
-    /// The part's encoded effects, with some of the changes and a piece of the reply. Or a
+    /// Either encoded effects, which hold some of the changes and a piece of the reply, or a
     /// [`Fragment`].
     encoded: &'a [u8],
 }
@@ -135,9 +140,9 @@ pub struct Part<'a> {
 /// The contents of one part of a series.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Piece<'a> {
-    /// Whole changes, and a piece of the reply.
+    /// Complete changes and a piece of the reply.
     Effects(Effects<'a>),
-    /// A piece of one change.
+    /// A piece of a single large change.
     Fragment(Fragment<'a>),
 }
 
@@ -154,20 +159,20 @@ impl<'a> Fragment<'a> {
     /// The first byte of a fragment. Encoded effects never begin with it.
     const CODE: u8 = 2;
 
-    /// Cuts a change into fragments of at most `length` bytes.
+    /// Splits a change into fragments of at most `length` bytes.
     pub fn all(change: &'a [u8], length: usize) -> impl Iterator<Item = Self> {
         let fragment = move |(at, bytes)| Fragment { left: change.len() - at * length, bytes };
         change.chunks(length).enumerate().map(fragment)
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded fragment to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(Self::CODE);
         out.put_u32_le(self.left as u32);
         out.put_slice(self.bytes);
     }
 
-    /// Decodes the contents of a part. `None` if they are not a fragment.
+    /// Decodes the contents of a part. Returns `None` if they are not a fragment.
     pub fn decode(encoded: &'a [u8]) -> Option<Self> {
         let mut bytes = encoded.strip_prefix(&[Self::CODE])?;
         let left = bytes.try_get_u32_le().ok()? as usize;
@@ -176,16 +181,16 @@ impl<'a> Fragment<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Creates a part. `None` if `encoded` is neither [effects](Effects::encode) nor a fragment.
-    /// The last part cannot be a fragment.
+    /// Creates a part. Returns `None` if `encoded` holds neither [effects](Effects::encode) nor a
+    /// fragment, or if the last part would be a fragment.
     pub fn new(number: u32, is_last: bool, encoded: &'a [u8]) -> Option<Self> {
         let is_fragment = !is_last && Fragment::decode(encoded).is_some();
         let is_valid = is_fragment || Effects::decode(encoded).is_some();
         is_valid.then_some(Part { number, is_last, encoded })
     }
 
-    /// This part's share of the effects. The change in a fragment can be read only together with
-    /// its other fragments.
+    /// Returns this part's share of the effects. For a fragment, `changes` holds an incomplete
+    /// change that can only be decoded together with the other fragments.
     pub fn effects(&self) -> Effects<'a> {
         match Fragment::decode(self.encoded) {
             Some(Fragment { bytes, .. }) => Effects { changes: bytes, ..Effects::default() },
@@ -193,7 +198,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// The part's effects or fragment, encoded.
+    /// Returns the part's encoded effects or fragment.
     pub fn encoded(&self) -> &'a [u8] {
         self.encoded
     }
@@ -206,15 +211,16 @@ impl<'a> Part<'a> {
     }
 }
 
-/// The encoded reply of a leader's own transactions, such as the removal of expired fields. No
-/// command replies with this status, so these transactions do not count as writes of clients.
+/// The encoded reply of the leader's internal transactions, such as the removal of expired fields.
+/// No command replies with this status, so it marks transactions that do not count as client
+/// writes.
 pub const HOUSEKEEPING_REPLY: &[u8] = b"\x07\x0cHOUSEKEEPING";
 
 const NAMED: u8 = 1;
 const OFFSET: u8 = 4;
 
-/// The bits of a stamp's kind for each format version, from 0 on. The last is for the extra version
-/// that a debug build speaks when it rehearses an upgrade.
+/// The bits in a stamp's kind byte for each format version, starting at version 0. The last element
+/// is for the extra version that a debug build uses when it rehearses an upgrade.
 const FORMATS: [u8; NEWEST as usize + 2] =
     [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62, 0x62 | REHEARSED];
 
@@ -233,7 +239,7 @@ const FORMAT_0: u8 = 48;
 /// The bit that marks the stamps of the extra version in an upgrade rehearsal.
 const REHEARSED: u8 = 0x80;
 
-/// The length of the longest stamp.
+/// The maximum length of an encoded stamp.
 pub const STAMP_BYTES: usize = 1 + 8 + 8 + 8 + 8 + 4;
 
 /// The payload of a Raft entry: an encoded [`Command`].
@@ -259,16 +265,16 @@ impl raft::Payload for Payload {
     }
 }
 
-/// The reason why bytes are not a command.
+/// An error from decoding a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The bytes end too early.
+    /// The input is truncated.
     #[error("the command is cut short")]
     Short,
     /// The kind of stamp is unknown.
     #[error("unknown stamp {0}: written by a newer version?")]
     Stamp(u8),
-    /// The session is 0, which is not a session.
+    /// The request id has the reserved session id 0.
     #[error("a write under the session 0")]
     NoSession,
     /// The distance back to the lowest unanswered write is larger than the write's own number.
@@ -286,13 +292,15 @@ pub enum CommandError {
 }
 
 impl<'a> Command<'a> {
-    /// Whether the command swaps databases. A swap in the last part of a series does not count.
+    /// Returns whether the command swaps databases. A swap in the last part of a series is not
+    /// detected.
     #[inline]
     pub fn swaps(&self) -> bool {
         matches!(&self.action, Action::Effects(effects) if effects.swap().is_some())
     }
 
-    /// Whether the command is a write or an eviction, and not the servers' own bookkeeping.
+    /// Returns whether the command is a write or an eviction, as opposed to the servers' own
+    /// bookkeeping.
     #[inline]
     pub fn may_change_items(&self) -> bool {
         match &self.action {
@@ -309,13 +317,13 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// A command with this stamp.
+    /// Creates a command with the given stamp.
     pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
         let Stamp { clock_ms, offset_ms, version } = stamp.into();
         Command { clock_ms, offset_ms, version, id, reads: &[], action }
     }
 
-    /// A client's write with its stamp.
+    /// Creates a command for a client's write.
     pub fn write(
         stamp: impl Into<Stamp>,
         id: Option<RequestId>,
@@ -324,13 +332,13 @@ impl<'a> Command<'a> {
         Command::new(stamp, id, Action::Write(operation))
     }
 
-    /// The command's time and format version.
+    /// Returns the command's time and format version.
     pub fn stamp(&self) -> Stamp {
         let Command { clock_ms, offset_ms, version, .. } = *self;
         Stamp { clock_ms, offset_ms, version }
     }
 
-    /// Appends the stamp and the reads. The binary form of the action must follow.
+    /// Appends the stamp and the reads to `out`. The caller must append the encoded action next.
     pub fn encode_stamp(&self, out: &mut impl BufMut) {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         let kind = bit(self.id.is_some(), NAMED)
@@ -356,7 +364,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Appends the encoded command.
+    /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         self.encode_stamp(out);
         match self.action {
@@ -405,10 +413,10 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Reads only the time and the format. The rest may be a command of a newer version.
+    /// Decodes only the stamp, so the rest may be a command from a newer version.
     ///
     /// # Errors
-    /// When there are too few bytes, or the stamp is unknown.
+    /// Fails if the input is truncated or the kind of stamp is unknown.
     pub fn stamp_of(mut bytes: &[u8]) -> Result<Stamp, CommandError> {
         Ok(take_stamp(&mut bytes)?.0)
     }
@@ -416,7 +424,7 @@ impl<'a> Command<'a> {
     /// Decodes a command.
     ///
     /// # Errors
-    /// When the bytes are not exactly one command.
+    /// Fails unless `bytes` is exactly one valid command.
     #[inline]
     pub fn decode(mut bytes: &'a [u8]) -> Result<Self, CommandError> {
         let (stamp, id) = take_stamp(&mut bytes)?;
@@ -467,10 +475,10 @@ fn with_reads(
     Ok(Command { reads, ..Command::write(stamp, id, Operation::decode(bytes)?) })
 }
 
-/// Reads the change of an [`Action::Configure`].
+/// Decodes the change in an [`Action::Configure`].
 ///
 /// # Errors
-/// When the bytes are not a change in JSON.
+/// Fails if `json` is not a valid change of settings.
 #[cold]
 pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
     serde_json::from_slice(json).map_err(|_| CommandError::Change)
@@ -489,7 +497,7 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
         version.filter(|it| *it > 1 || kind & OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
     let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
-    // An offset of 0 must be left out, so that each command has only one encoding.
+    // An offset of 0 must be omitted, so that each command has exactly one encoding.
     if kind & OFFSET != 0 && offset_ms == 0 {
         return Err(CommandError::Stamp(kind));
     }
@@ -507,19 +515,19 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     Ok((stamp, Some(RequestId { session, sequence, done_below })))
 }
 
-/// The transactions of a batch share one entry, a *bundle*. It has one stamp, one id and one guard.
+/// Several transactions of a batch that share one entry, with a single stamp, id and guard.
 ///
 /// ```text
 /// bundle       has_guard:u8 [guard:u64] transaction, at least one
 /// transaction  distance:number reply:bytes changes:bytes
 /// ```
 ///
-/// A transaction's sequence number in the session is that of the entry plus the transaction's
-/// `distance`.
+/// A transaction's sequence number in the session is the entry's sequence number plus the
+/// transaction's `distance`.
 ///
-/// **Invariant.** A bundle does what its transactions would do as consecutive entries, except that
-/// they share one index. Each transaction is applied, skipped or outdated by itself. So a retried
-/// batch may be bundled in another way.
+/// **Invariant.** A bundle has the same effect as its transactions would have as consecutive
+/// entries, except that they share one index. Each transaction is individually applied, skipped or
+/// found to be outdated, so a retried batch may be bundled differently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bundle<'a> {
     guard: Option<u64>,
@@ -563,7 +571,7 @@ impl<'a> Bundle<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// One command for each transaction of a bundle. Any other command yields itself.
+    /// Yields one command for each transaction in a bundle. Any other command yields itself.
     #[inline]
     pub fn unbundle(&self) -> impl Iterator<Item = Command<'a>> + use<'a> {
         let mut rest = Some(*self);
@@ -586,8 +594,8 @@ pub struct BundleBuilder {
 }
 
 impl BundleBuilder {
-    /// Adds a transaction's effects, which must have no flushes. All transactions must have the
-    /// same guard, and the first must have the distance 0.
+    /// Adds a transaction's effects, which must not contain flushes. All transactions must have the
+    /// same guard, and the first must have a `distance` of 0.
     #[inline]
     pub fn add(&mut self, distance: usize, effects: &Effects<'_>) {
         self.guard = effects.guard;
@@ -596,12 +604,12 @@ impl BundleBuilder {
         put_bytes(effects.changes, &mut self.transactions);
     }
 
-    /// An upper bound on the encoded size of the action, in bytes.
+    /// Returns an upper bound on the encoded size of the action, in bytes.
     pub fn encoded_bytes(&self) -> usize {
         Effects::default().encoded_bytes() + self.transactions.len()
     }
 
-    /// The action of the entry. A single transaction needs no bundle.
+    /// Returns the action for the entry, which is plain `Effects` if there is only one transaction.
     pub fn action(&self) -> Action<'_> {
         let bundle = Bundle { guard: self.guard, transactions: &self.transactions };
         let mut rest = bundle;

@@ -1,7 +1,7 @@
-//! The replicated state machine. It knows no protocol, no file and no clock.
+//! The replicated state machine. This crate does not deal with protocols, files or clocks.
 //!
-//! A [`command`] is what an entry of the log contains. The [`keystore`] applies commands, with the
-//! same result on every server.
+//! A [`command`] is the payload of a log entry. The [`keystore`] applies commands, with the same
+//! result on every server.
 
 pub mod command;
 pub mod keystore;

@@ -1,4 +1,4 @@
-//! The whole state at one entry: frozen for a checkpoint, or loaded from one.
+//! The entire state as of one entry: freezing it for a checkpoint, and restoring it from one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,39 +20,40 @@ use crate::keystore::sessions::Sessions;
 
 pub use super::program::Program;
 
-/// The keystore at one instant. It is cheap to make, and can move to another thread.
+/// An immutable snapshot of the keystore. It is cheap to create and can be sent to another thread.
 ///
-/// It keeps its items alive, so an item that is overwritten meanwhile takes its memory twice. To
-/// pass over the items only once, consume the groups: each group is freed as soon as it is done.
+/// A snapshot keeps its items alive, so an item that is overwritten in the meantime takes memory
+/// twice. If one pass over the items is enough, use `into_groups`, which frees each group as soon
+/// as it is dropped.
 #[derive(Clone)]
 pub struct Frozen {
-    /// Those that may have items, with their numbers in the table, ascending.
+    /// The groups that may have items, with their numbers in the table, in ascending order.
     groups: Vec<(usize, Group)>,
     position: Position,
     tombstones: Arc<Tombstones>,
-    /// Whether the sums are exactly those of the visible items.
+    /// Whether the sums cover exactly the visible items.
     is_settled: bool,
     hidden_items: u64,
-    /// The state besides the items.
+    /// The state other than the items.
     pub sections: Sections,
     hasher: KeyHasher,
     kept: Kept,
 }
 
-/// What a checkpoint has besides its position and its items.
+/// The contents of a checkpoint other than its position and its items.
 #[derive(Clone, Default)]
 pub struct Sections {
-    /// The table of sessions.
+    /// The sessions, which are used to recognize retried writes.
     pub sessions: Sessions,
     /// The cluster's settings.
     pub settings: Arc<ClusterSettings>,
-    /// What swaps have done to the numbers of the databases.
+    /// The mapping from database numbers to ids, which swaps modify.
     pub databases: Databases,
-    /// The newest events, unless they were left out.
+    /// The most recent events for watches, or `None` if they were omitted.
     pub history: Option<History>,
-    /// The newest messages, unless they were left out.
+    /// The most recent Pub/Sub messages, or `None` if they were omitted.
     pub ring: Option<Ring>,
-    /// The encoded effects of an unfinished series. They must be valid.
+    /// The encoded parts of an unfinished series, which must be valid.
     pub parts: Vec<Bytes>,
     /// The state of a program that embeds this server.
     pub program: Bytes,
@@ -74,12 +75,13 @@ impl Frozen {
         }
     }
 
-    /// Index of the last applied entry.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.position.applied
     }
 
-    /// Corrects the sums if a prefix was deleted lately. That examines all items.
+    /// Subtracts the items removed by recent prefix deletes from the sums. If there were such
+    /// deletes, this examines every item.
     pub fn settled(mut self) -> Self {
         if !self.is_settled {
             self.is_settled = true;
@@ -92,27 +94,28 @@ impl Frozen {
         self
     }
 
-    /// Whether its sums count only items that are alive.
+    /// Returns whether the sums count only live items.
     pub fn is_settled(&self) -> bool {
         self.is_settled
     }
 
-    /// Number of items, including scripts and subscriptions.
+    /// Returns the number of items, including scripts and subscriptions.
     pub fn len(&self) -> u64 {
         self.position.sum.items
     }
 
-    /// How many of these are not the clients' items.
+    /// Returns the number of internal items, which clients cannot see.
     pub fn hidden_items(&self) -> u64 {
         self.hidden_items
     }
 
-    /// Whether there are no items.
+    /// Returns whether there are no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
+    /// Iterates over the items of all databases, including scripts, in no particular order.
+    /// Deadlines are converted to Unix time.
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
         let items = self.groups.iter().flat_map(|(_, group)| group.items());
@@ -124,7 +127,7 @@ impl Frozen {
         })
     }
 
-    /// The number of an item's database.
+    /// Returns the number of the database that holds `item`.
     pub(crate) fn db_of(&self, item: ItemRef<'_>) -> Db {
         self.sections.databases.number(item.database())
     }
@@ -134,19 +137,20 @@ impl Frozen {
         found.ok().map(|found| &self.groups[found].1)
     }
 
-    /// The item of any type under `key`.
+    /// Returns the visible item under `key`, whatever its type.
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         let item = self.group(group_of(hash))?.get(hash, key)?;
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
-    /// The same keystore with all items that no entry has removed.
+    /// Returns this snapshot with every item visible that no entry has removed, and without the
+    /// history.
     pub(crate) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = Hidden::default();
         self.without_history()
     }
 
-    /// The items of one of the table's shards.
+    /// Iterates over the visible items in shard `at` of the table.
     pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
         let (alive, tombstones) = (&self.position.alive, &self.tombstones);
         let group = self.group(at / SHARDS_PER_GROUP);
@@ -154,8 +158,8 @@ impl Frozen {
         items.filter(move |item| alive.shows(*item, tombstones))
     }
 
-    /// The non-empty groups with their numbers. Dropping a group frees the memory that only it kept
-    /// alive.
+    /// Consumes the snapshot and yields its non-empty groups with their numbers. Dropping a group
+    /// frees the memory that only the group kept alive.
     pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
         let (alive, tombstones) = (self.position.alive, self.tombstones);
         let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
@@ -167,7 +171,7 @@ impl Frozen {
         })
     }
 
-    /// The same state without its history and its messages.
+    /// Returns this snapshot without its event history and its messages.
     #[must_use]
     pub fn without_history(mut self) -> Self {
         self.sections.history = None;
@@ -175,30 +179,30 @@ impl Frozen {
         self
     }
 
-    /// The cluster's settings.
+    /// Returns the cluster's settings.
     pub fn settings(&self) -> &ClusterSettings {
         &self.sections.settings
     }
 
-    /// The same state as the first one of a new cluster.
+    /// Adapts this snapshot to be the initial state of a new cluster.
     pub fn for_restore(mut self) -> Self {
         self.sections.settings = Arc::new(self.settings().for_restore());
         self.sections.parts.clear();
         self.without_history()
     }
 
-    /// The index, the clock and the counters.
+    /// Returns the applied index, the clock and the counters.
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// The hasher that has placed the keys in their groups.
+    /// Returns the hasher that assigned the keys to their groups.
     pub fn hasher(&self) -> KeyHasher {
         self.hasher
     }
 
-    /// Counts the bytes of items that were overwritten or deleted since, but are kept alive by this
-    /// or another frozen keystore. The count only grows.
+    /// Returns a counter of the bytes of items that have been overwritten or deleted since the
+    /// freeze, but that this or another snapshot keeps alive. The count never decreases.
     pub fn kept(&self) -> Kept {
         self.kept.clone()
     }
@@ -223,7 +227,7 @@ impl LivingGroup {
     }
 }
 
-/// See [`Frozen::kept`].
+/// A counter of the memory that snapshots keep alive. See [`Frozen::kept`].
 #[derive(Clone)]
 pub struct Kept {
     counter: Arc<AtomicU64>,
@@ -231,17 +235,17 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// The size of these items.
+    /// Returns the total size of the items that have been kept alive since the freeze.
     pub fn bytes(&self) -> u64 {
         self.counter.load(Ordering::Relaxed) - self.before
     }
 }
 
-/// A group as [`Table::put_group`] takes it.
+/// A group and the set of databases in each of its shards, as expected by [`Table::put_group`].
 type RestoredGroup = (Group, [u64; SHARDS_PER_GROUP]);
 
-/// Collects the items of some groups. Several restorers can work in parallel, each on its own
-/// groups.
+/// Rebuilds some of the table's groups from a checkpoint. Several restorers can work in parallel on
+/// disjoint groups.
 pub struct Restorer {
     groups: Vec<Option<Box<RestoredGroup>>>,
     hasher: KeyHasher,
@@ -249,23 +253,24 @@ pub struct Restorer {
     sum: Sum,
     sums: Sums,
     indexes: Indexes,
-    /// An item whose tree is not complete yet.
+    /// An item whose tree has only been partly restored.
     growing: Option<(Item, Tree)>,
 }
 
 impl Restorer {
-    /// `expected` is the approximate number of items in the whole keystore. It determines the size
-    /// of the tables.
+    /// Creates a restorer. `expected` is the approximate number of items in the entire keystore,
+    /// and is used to size the tables.
     pub fn new(hasher: KeyHasher, expected: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
         let (sum, sums, indexes) = Default::default();
         Restorer { groups, hasher, expected, sum, sums, indexes, growing: None }
     }
 
-    /// Adds an item with its cas token, or the next [piece](Tree::pieces) of the last item's tree.
+    /// Adds an encoded item, or the next [piece](Tree::pieces) of the previous item's tree.
     ///
     /// # Errors
-    /// The bytes are invalid, the key exists already, or it does not belong to `group`.
+    /// Fails if the bytes are invalid, the key already exists, or the key does not belong to
+    /// `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
         let (item, tree) = match self.growing.take() {
             None => {
@@ -308,7 +313,8 @@ impl Restorer {
             return Err("the same key twice");
         }
         let sum = Sum::of(item);
-        // The indexes tell only internal databases by their numbers, and those never change.
+        // The indexes use the database number only to recognize internal databases, which are never
+        // swapped.
         let head = item.view_in(item.database().first_number());
         self.indexes.stored(hash, item, &head, Replaced::default());
         self.sum.add(sum);
@@ -317,7 +323,8 @@ impl Restorer {
         Ok(())
     }
 
-    /// Combines the parts. The sums of `position` are replaced by those of the items.
+    /// Combines the restorers into a dataset. The sums in `position` are replaced by those computed
+    /// from the items.
     pub(crate) fn finish(hasher: KeyHasher, position: Position, parts: Vec<Restorer>) -> Dataset {
         let position = Position { sum: Sum::default(), ..position };
         let mut keyspace = Keyspace::new(Table::new(hasher), position, Sums::default());
@@ -346,7 +353,7 @@ mod tests {
 
     use super::*;
 
-    /// The indexes of an item from each of several restorers.
+    /// Restores one item per restorer and returns the merged indexes.
     fn restored(are_stale: &[bool]) -> Indexes {
         let hasher = KeyHasher::with_seed(1);
         let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
@@ -369,7 +376,7 @@ mod tests {
         Restorer::finish(hasher, Position::default(), parts.collect()).indexes
     }
 
-    /// If there may be one, each `mg` looks up its item once more.
+    /// The flag matters because each `mg` needs an extra lookup if a stale item may exist.
     #[test]
     fn a_restored_keystore_knows_whether_it_has_a_stale_item() {
         assert!(!restored(&[]).may_be_stale);

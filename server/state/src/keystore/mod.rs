@@ -1,34 +1,36 @@
-//! The keystore: the replicated state machine, in memory.
+//! The keystore, which is the in-memory replicated state machine.
 //!
-//! The result of [`Keystore::apply`] depends only on the state and the entry. It does not depend on
-//! the local clock, on limits of this process, or on the order of a hash table. So all replicas
-//! stay equal.
+//! The result of [`Keystore::apply`] depends only on the state and the entry, and never on the
+//! local clock, this process's limits or the order of a hash table. All replicas therefore stay
+//! identical.
 //!
-//! - **Items** lie side by side in slabs, unless they are large (see `slabs`).
-//! - **The table** is copy-on-write in small parts (see `group`). [`Keystore::freeze`] takes
-//!   references to the parts, and thereby a snapshot of everything. A later write copies little
-//!   more than the item that it changes.
-//! - **Large collections** are copy-on-write trees beside their items (see [`collections`]).
-//! - **Hashing** has a random seed, so that clients cannot choose keys that collide.
-//! - **The contents hash** is a sum of the hashes of all items, which every change updates. With
-//!   it, replicas compare their data at any entry ([`Keystore::digest`]), and a checkpoint shows
-//!   whether the items are still those that were applied.
-//! - **cas tokens** come from one counter, which starts at 1. Each successful change takes the next
-//!   number.
-//! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
-//!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
-//! - **A swap** gives databases other numbers, and leaves their items alone (see `databases`).
+//! - **Items** are packed into slabs unless they are large (see `slabs`).
+//! - **The table** is copy-on-write in small parts (see `group`). [`Keystore::freeze`] takes a
+//!   snapshot by referencing those parts. A later write copies little more than the item that it
+//!   changes.
+//! - **Large collections** are copy-on-write trees attached to their items (see [`collections`]).
+//! - **Hashing** uses a random seed, so that clients cannot choose colliding keys.
+//! - **The contents hash** is the sum of all item hashes, and is updated by every change. Replicas
+//!   use it to compare their data at any entry ([`Keystore::digest`]), and a checkpoint uses it to
+//!   verify that the items have not been corrupted in memory.
+//! - **cas tokens** come from a single counter that starts at 1. Each successful change takes the
+//!   next number.
+//! - **Expiry, flushes and prefix deletes** take the same short time for any number of items (see
+//!   `expiry` and `position`). Only locks survive flushes and prefix deletes (see `locks`).
+//! - **A swap** renumbers databases without touching their items (see `databases`).
 //! - **Each change is an event** in the [`History`], which watches read.
-//! - **Messages** of channels go into the [`Ring`].
-//! - **Work for many items** comes in steps, within one budget per turn (see `budget`).
+//! - **Pub/Sub messages** go into the [`Ring`].
+//! - **Bulk work** is done in steps, within one budget per turn of the server's loop (see
+//!   `budget`).
 //!
-//! The rules for writes are in [`model::operation`]. A transaction runs at the leader, on a [`View`]
-//! with its [`Lookahead`], and only its effects are applied here.
+//! The rules for writes are in [`model::operation`]. A transaction runs on the leader, against a
+//! [`View`] that includes the [`Lookahead`], and only its effects are applied here.
 //!
-//! `apply` ignores the memory limit. The leader asks [`Keystore::excess_after`] before it proposes.
+//! `apply` ignores the memory limit. The leader checks [`Keystore::excess_after`] before it
+//! proposes an entry.
 //!
-//! Each module uses only those before it: `items`, `sessions`, `indexes`, `feeds`, `dataset`,
-//! `checkpoint`, `machine`, `read`. Only the last two know the [`Keystore`].
+//! Each module uses only those before it in this list: `items`, `sessions`, `indexes`, `feeds`,
+//! `dataset`, `checkpoint`, `machine`, `read`. Only the last two depend on [`Keystore`].
 
 mod checkpoint;
 mod dataset;

@@ -1,36 +1,37 @@
-//! The state machine of a program that embeds this server, see `embed/`.
+//! Support for the state machine of a program that embeds this server (see `embed/`).
 //!
-//! A command of the program is the value of a `set`. Each replica stores that item, and then gives
-//! the value to its state machine. So commands travel like all writes, and the digests of keystores
-//! also show whether two replicas had the same commands.
+//! Each of the program's commands is the value of a `set`. Every replica stores the item and then
+//! passes the value to its state machine. Commands are thus replicated like any other write, and
+//! the keystore digests also reveal whether two replicas received the same commands.
 //!
-//! A checkpoint has the state of the program beside the items.
+//! A checkpoint stores the program's state alongside the items.
 
 use bytes::Bytes;
 use model::operation::Operation;
 
-/// A program's state machine.
+/// The state machine of an embedding program.
 pub trait Program: Send + Sync {
     /// Applies a command, which was stored by the entry at `index`.
     fn apply(&mut self, index: u64, command: &[u8]);
 
-    /// The whole state as bytes.
+    /// Serializes the entire state.
     fn save(&self) -> Vec<u8>;
 
-    /// Replaces the whole state by a saved one.
+    /// Replaces the entire state with a saved one.
     ///
     /// # Errors
-    /// The reason why the bytes are no saved state.
+    /// Returns the reason why `state` is not a valid saved state.
     fn restore(&mut self, state: &[u8]) -> Result<(), String>;
 
-    /// A checkpoint is due after this many entries. As many older ones stay in the log, for slow
-    /// servers.
+    /// Returns the number of entries after which a checkpoint is due. The same number of older
+    /// entries stays in the log for slow servers.
     fn checkpoint_after(&self) -> u64;
 }
 
 /// The program's part of a keystore.
 pub(crate) enum ProgramState {
-    /// Its state in the checkpoint. Empty if there is no program, as in a store.
+    /// The program's state as read from a checkpoint. Empty if there is no program, as in a
+    /// standalone store.
     Saved(Bytes),
     Runs(Box<dyn Program>),
 }
@@ -42,7 +43,7 @@ impl Default for ProgramState {
 }
 
 impl ProgramState {
-    /// Takes a write that was just executed.
+    /// Passes a write that has just been executed to the running program, if it is a store.
     #[inline]
     pub(crate) fn executed(&mut self, index: u64, operation: &Operation<&[u8]>) {
         if let ProgramState::Runs(program) = self

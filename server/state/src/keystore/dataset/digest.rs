@@ -1,11 +1,11 @@
-//! The digest: one number for everything that must be equal on all replicas after the same entry.
-//! That is the index, the items, the cas counter, the clock, the skips, the sessions, the settings
-//! and the swaps.
+//! The digest, a single number that covers everything that must be equal on all replicas after the
+//! same entry: the index, the items, the cas counter, the clock, the skip count, the sessions, the
+//! settings and the database swaps.
 //!
-//! After the delete of a prefix, the deleted items still count in the sums until they are swept,
-//! and each replica sweeps at its own speed. So the digest of that entry is not known yet. The sums
-//! of that moment are kept aside, and each deleted item is subtracted when it leaves the table.
-//! After one round of the sweep, the digest is complete.
+//! After a prefix delete, the deleted items remain in the sums until they are swept, and each
+//! replica sweeps at its own pace, so the digest is not known immediately. A copy of the sums is
+//! therefore kept, and each deleted item is subtracted from the copy when it leaves the table. The
+//! digest is complete after one full round of the sweep.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::keystore::items::{ItemRef, Keyspace, Position, SHARDS, Sum, Tombstones, hash};
 use crate::keystore::sessions::Sessions;
 
-/// A digest that is not complete yet.
+/// A digest that may still be waiting for the sweep.
 #[derive(Debug)]
 pub(crate) struct Digest {
     pub(crate) position: Position,
-    /// The digests of the sessions, the settings and the swaps, added.
+    /// The sum of the digests of the sessions, the settings and the swaps.
     tables: u64,
     tombstones: Arc<Tombstones>,
-    /// The number of swept shards at which it is complete.
+    /// The count of swept shards at which the digest is complete.
     until: usize,
 }
 
 impl Digest {
-    /// Begins the digest of the current state, after `swept` shards.
+    /// Starts a digest of the current state. `swept` is the number of shards swept so far.
     pub(crate) fn new(
         keyspace: &Keyspace,
         sessions: &Sessions,
@@ -43,14 +43,15 @@ impl Digest {
         Digest { position: keyspace.position.clone(), tables, tombstones, until }
     }
 
-    /// Subtracts an item that has left the table or was changed.
+    /// Subtracts an item that is being removed or replaced, if a prefix delete had already hidden
+    /// it when the digest was started.
     pub(crate) fn leaves(&mut self, item: ItemRef<'_>, sum: Sum) {
         if self.position.alive.holds(item) && self.tombstones.hide(item) {
             self.position.sum.subtract(sum);
         }
     }
 
-    /// Whether more shards than `swept` must be swept.
+    /// Returns whether the digest is still incomplete after `swept` shards have been swept.
     pub(crate) fn waits(&self, swept: usize) -> bool {
         swept < self.until
     }
@@ -61,12 +62,12 @@ impl Digest {
         } = self.position;
         let Sum { items, contents, .. } = sum;
         let numbers = [applied, cas_counter, alive.clock_ms, flush_at_ms, items, contents];
-        // Without an offset, skips and settings, this is the digest of format 1.
+        // With no offset, skips or settings, the result equals the digest of format 1.
         hash::digest(numbers, self.tables.wrapping_add(offset_ms).wrapping_add(skips))
     }
 }
 
-/// The settings as a checkpoint has them. `None` if there are none.
+/// Encodes the settings for a checkpoint. Returns `None` if they have never been changed.
 pub fn encode_settings(settings: &ClusterSettings) -> Option<Vec<u8>> {
     (settings.version() > 0).then(|| serde_json::to_vec(settings).expect("they are plain data"))
 }

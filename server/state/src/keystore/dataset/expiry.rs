@@ -1,24 +1,23 @@
 //! Expiry and flushes.
 //!
-//! An item expires when the replicated clock reaches its deadline, or by a flush. All replicas see
-//! that at the same entry, whatever their own clocks say. Nothing is done to the item at that
-//! moment:
+//! An item expires when the replicated clock reaches its deadline or when its database is flushed.
+//! All replicas observe this at the same entry, regardless of their own clocks. The item itself is
+//! not touched at that moment:
 //!
-//! - For each step of half a second, the keystore knows the sums of the items that expire in it
-//!   (number, memory, hash of the contents). So any number of items can expire at once. Sums for
-//!   each millisecond would take more memory than small items do. Distant steps get their sums
-//!   later (see `items/sums.rs`).
-//! - Clients stop seeing an item at its deadline. It counts in the sums, and is in checkpoints,
-//!   until the end of its step.
-//! - Each item has the index of the entry that stored it. If that is lower than the index of the
-//!   last flush of its database, the item is flushed.
-//! - Only the history of changes does work for each item that expires (see `feeds/expiries.rs`).
-//! - Expired and flushed items stay in the table until another item takes their place, or until
-//!   the sweep removes them. Clients cannot see them, so each server may do that at its
-//!   own time.
+//! - For each half-second *step*, the keystore keeps the sums (count, memory and content hash) of
+//!   the items that expire in it, so any number of items can expire at once. Per-millisecond sums
+//!   would take more memory than small items do. The sums of distant steps are computed later (see
+//!   `items/sums.rs`).
+//! - An item becomes invisible to clients at its deadline, but remains in the sums and in
+//!   checkpoints until the end of its step.
+//! - Each item records the index of the entry that stored it. The item counts as flushed if that
+//!   index is lower than the index of its database's last flush.
+//! - Only the event history does work for each expiring item (see `feeds/expiries.rs`).
+//! - Expired and flushed items stay in the table until they are overwritten or the background sweep
+//!   removes them. Clients cannot see them, so each server can sweep at its own pace.
 //!
-//! Items that were deleted by their prefix are hidden by tombstones, and count in the sums until
-//! they are swept.
+//! Items removed by a prefix delete are hidden by tombstones, and remain in the sums until they are
+//! swept.
 
 use std::sync::Arc;
 
@@ -33,7 +32,8 @@ use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SHAR
 /// Storing a lock again takes about as long as examining this many slots.
 const SLOTS_PER_LOCK: usize = 8;
 
-/// The frontier of the sums advances by this many items at a time, each at the cost below.
+/// The number of items by which the frontier of the sums advances at a time. Each item costs
+/// `SLOTS_PER_SUMMED`.
 const SUMMED_AT_A_TIME: usize = if cfg!(test) { 2 } else { 32 };
 const SLOTS_PER_SUMMED: usize = 4;
 
@@ -59,8 +59,8 @@ impl Dataset {
         );
     }
 
-    /// Adds the next items from the frontier on to the sums of their steps. Returns the cost in
-    /// slots.
+    /// Adds the next few items at the frontier to the sums of their expiry steps. Returns the cost
+    /// in slots.
     #[cold]
     pub(crate) fn advance_frontier(&mut self, frontier: Due) -> usize {
         let (keyspace, mut cost) = (&mut self.keyspace, 1);
@@ -76,7 +76,7 @@ impl Dataset {
         cost
     }
 
-    /// Advances the clock. Items whose deadline has come expire.
+    /// Advances the clock, which expires the items whose deadline has been reached.
     pub(crate) fn advance_clock(&mut self, clock_ms: u64) {
         if clock_ms <= self.keyspace.position.alive.clock_ms {
             return;
@@ -92,7 +92,8 @@ impl Dataset {
             self.feeds.record_expiries(source, &mut self.sweeper.garbage, clock_ms);
             deadlines.pass(clock_ms);
         }
-        // Drop any prepared expiry events: the sweep may have removed all items that were due.
+        // Discard any prepared expiry events. They can be left over if the sweep has removed all
+        // items that were due.
         self.feeds.prepared = None;
         self.indexes.deadlines.skip_to(clock_ms);
         self.keyspace.position.alive.clock_ms = clock_ms;
@@ -101,8 +102,8 @@ impl Dataset {
             self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
         }
-        // Flush only now. It stores locks again, which may drop the sums of the last steps, and
-        // those must not be steps that have ended.
+        // A delayed flush must come last. It stores locks again, which may drop the sums of the
+        // last steps, so the steps that have ended must already have been expired.
         if (1..=clock_ms).contains(&self.keyspace.position.flush_at_ms) {
             self.flush(0);
         }
@@ -136,14 +137,14 @@ impl Dataset {
         let (index, swept) = (self.keyspace.position.applied, self.sweeper.swept);
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
-        // Each such delete sweeps a shard. So a tombstone is removed after at most two rounds of
-        // the sweep, and there are never more than 65,536.
+        // Each prefix delete sweeps one shard. A tombstone is removed after at most two rounds of
+        // the sweep, so there are never more than 65,536 tombstones.
         let cost = self.sweep_shard();
         self.budget.extend(cost);
     }
 
-    /// Stores the locks with this prefix again under the current entry's index, so that they
-    /// survive its flush or delete. Returns their deadlines, and their parts in the sums.
+    /// Stores the locks under `prefix` again with the current entry's index, so that they survive
+    /// its flush or prefix delete. Returns their deadlines and their contributions to the sums.
     fn keep_locks(&mut self, prefix: &[u8]) -> Vec<(Due, Sum)> {
         let mut kept = Vec::new();
         if !self.keyspace.position.keeps_locks() {
@@ -160,7 +161,7 @@ impl Dataset {
         kept
     }
 
-    /// The live locks with this prefix. Charges the budget for storing them again.
+    /// Returns the live locks under `prefix`, and charges the budget for storing them again.
     pub(super) fn locks_with_prefix(&mut self, prefix: &[u8]) -> Vec<Item> {
         let keys = self.indexes.locks.with_prefix(self.keyspace.table.databases.id(0), prefix);
         let keys = keys.inspect(|_| self.budget.extend(SLOTS_PER_LOCK));

@@ -1,11 +1,11 @@
-//! Writes from the log of format 0 keep the meaning that they had.
+//! Rules that preserve the original meaning of writes from a format 0 log.
 
-/// The index of every item that format 0 has stored. Its checkpoints do not have the real ones. It
-/// is lower than that of any flush.
+/// The index recorded for every item stored in format 0, whose checkpoints do not have the real
+/// indexes. It is lower than the index of any flush.
 pub const ITEM_INDEX: u64 = 0;
 
-/// Whether `incr` and `decr` took this value for a number, if it fits into 64 bits. Today they also
-/// take a sign, white space, and more leading zeros.
+/// Returns whether `incr` and `decr` accepted `value` as a number in format 0, provided that it
+/// fits into 64 bits. The current rules also accept a sign, whitespace and more leading zeros.
 pub(crate) fn is_number(value: &[u8]) -> bool {
     (1..=20).contains(&value.len()) && value.iter().all(u8::is_ascii_digit)
 }

@@ -1,4 +1,5 @@
-//! The items, with everything that must change when they do. It knows nothing of sessions.
+//! The dataset: the items, together with the indexes and feeds that must be updated when items
+//! change. Sessions are handled elsewhere.
 
 pub(super) mod digest;
 pub(super) mod eviction;
@@ -32,7 +33,8 @@ pub(crate) struct Dataset {
     pub(crate) feeds: Feeds,
     pub(crate) sweeper: Sweeper,
     pub(crate) budget: Budget,
-    /// They are replicated, but never decide what an entry does to the items.
+    /// The cluster's settings. They are replicated, but never affect what an entry does to the
+    /// items.
     pub(crate) settings: Arc<ClusterSettings>,
     scratch: Scratch,
 }
@@ -50,7 +52,7 @@ impl Dataset {
         }
     }
 
-    /// A copy with all that a transaction reads. It shares the items.
+    /// Returns a copy with everything that a transaction can read. The items are shared.
     pub(crate) fn fork(&self) -> Self {
         let Keyspace { table, position, tombstones, sums, .. } = &self.keyspace;
         let keyspace = Keyspace::new(table.clone(), position.clone(), sums.sizes_only());
@@ -65,7 +67,8 @@ impl Dataset {
         fork
     }
 
-    /// Applies the change in the current entry, which was checked when it was decoded.
+    /// Applies the current entry's change of settings, which was validated when the entry was
+    /// decoded.
     pub(crate) fn configure(&mut self, change: &[u8]) {
         if let Ok(change) = change_of(change) {
             Arc::make_mut(&mut self.settings).apply(self.keyspace.position.applied, change);
@@ -73,7 +76,7 @@ impl Dataset {
         }
     }
 
-    /// Updates what is derived from the settings.
+    /// Updates the state that is derived from the settings.
     pub(crate) fn apply_settings(&mut self) {
         self.feeds.keyspace_events = self.settings.keyspace_events();
         self.feeds.prepared = None;
@@ -82,10 +85,11 @@ impl Dataset {
     }
 }
 
-// The data about items in answers to clients.
+// Lookups for replies to clients.
 
 impl Dataset {
-    /// The item under `key`, if memcached's clients can see it, or if `also` says so.
+    /// Returns the plain item under `key` if it is visible to memcached clients or `also` accepts
+    /// it. Otherwise returns the reason for the miss.
     #[inline]
     pub(crate) fn seen(
         &self,
@@ -118,14 +122,15 @@ impl Items for Dataset {
     }
 }
 
-/// The answer's data for an item at the time `present`, with its deadline as Unix time. `reads` says
-/// whether a client reads it.
+/// Builds the reply data for `item` at the time `present`, with its deadline in Unix time. `reads`
+/// says whether the lookup counts as a read of the item.
 #[inline]
 pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_> {
     let (was_read, idle_s) = item.usage.use_at(present.clock_ms, reads);
     let (mut item, mut ttl_s) = (item.view(), None);
     if item.deadline_ms != 0 {
-        // A second that has begun counts, but not what `deadline_ms` has added for rounding.
+        // Round the TTL up to whole seconds, after subtracting what was added to the deadline by
+        // rounding.
         let added_ms = if present.version >= 2 { 1 } else { EXPIRY_STEP_MS };
         let left_ms = item.deadline_ms.saturating_sub(present.clock_ms);
         ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));
@@ -134,32 +139,33 @@ pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_>
     Found { item, was_read, idle_s, ttl_s }
 }
 
-/// Expired and flushed items whose memory was freed, or taken by a new item with the same key.
+/// Counts of expired and flushed items that have been freed or overwritten by a new item with the
+/// same key.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Reclaimed {
-    /// Number of items.
+    /// The number of reclaimed items.
     pub items: u64,
-    /// Number of those that the sweep has freed, and that were never read on this server.
+    /// The number of items that the sweep freed and that were never read on this server.
     pub unread: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Sweeper {
-    /// Number of expired and flushed items that are still in the table.
+    /// The number of expired and flushed items that are still in the table.
     pub(crate) dead: u64,
-    /// Number of items that have reached their deadline.
+    /// The number of items that have reached their deadline.
     pub(crate) expired: u64,
-    /// Number of shards swept so far, over all rounds.
+    /// The number of shards swept so far, across all rounds.
     pub(crate) swept: usize,
-    /// The sweep moves items until it has passed so many.
+    /// The sweep defragments items until `swept` reaches this value.
     pub(crate) defragments_until: usize,
-    /// How many items it has moved, and how many had to stay.
+    /// The number of items that defragmentation has moved, and the number that it could not move.
     pub(crate) moves: [u64; 2],
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
     /// Whether the table may have groups to merge.
     pub(crate) is_merging: bool,
-    /// Bytes of items that were still shared when the table dropped them.
+    /// The total bytes of items that were still shared when the table dropped them.
     pub(crate) kept: Arc<AtomicU64>,
     /// A requested digest, which may have to wait for the sweep.
     pub(crate) digest: Option<Digest>,

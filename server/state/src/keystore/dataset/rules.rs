@@ -1,4 +1,5 @@
-//! What a write does to the items. The keystore and the lookahead both run this code, so they agree.
+//! The rules for how a write changes items. The keystore and the lookahead (the leader's view of
+//! entries that are not yet applied) both run this code, so they always agree.
 
 use bytes::Bytes;
 use collections::types::Chunks;
@@ -15,13 +16,14 @@ use model::version::{COLLECTIONS, LARGE_VALUES};
 use super::Dataset;
 use crate::keystore::items::{HashedKey, ItemRef, detached};
 
-/// What the changes of one transaction share.
+/// State shared by all changes of one transaction.
 pub(crate) struct EditContext {
-    /// The last cas token before it.
+    /// The last cas token before the transaction.
     cas_counter: u64,
-    /// See [`Edit::Hold`].
+    /// The trees set aside by [`Edit::Hold`].
     held: Vec<Tree>,
-    /// The memory of the current change, if it has that to itself.
+    /// The buffer that holds the current change, if it holds nothing else and can therefore be
+    /// shared instead of copied.
     pub(super) owner: Option<Bytes>,
 }
 
@@ -32,21 +34,22 @@ impl EditContext {
     }
 }
 
-/// Where writes go. The required methods are the storage, and the provided ones are the rules.
+/// A destination for writes. The required methods provide the storage, and the provided methods
+/// implement the rules.
 pub(crate) trait WriteTarget {
-    /// The applied state.
+    /// Returns the applied state.
     fn dataset(&self) -> &Dataset;
 
-    /// The last cas token.
+    /// Returns the counter that holds the last cas token issued.
     fn last_token(&mut self) -> &mut u64;
 
-    /// The living item under a key.
+    /// Returns the live item under a key.
     fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
 
-    /// The item that was last stored under a key, even if the current entry has flushed it.
+    /// Returns the item last stored under a key, even if the current entry has flushed it.
     fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
 
-    /// Stores an item like `head` with this value.
+    /// Stores an item with the metadata of `head` and the given value.
     fn store(
         &mut self,
         event: Option<EventKind>,
@@ -57,35 +60,37 @@ pub(crate) trait WriteTarget {
 
     fn delete(&mut self, at: HashedKey<'_>);
 
-    /// Removes the items of database 0 with a prefix, or else all of them.
+    /// Removes the items of database 0 whose keys start with `prefix`, or all of them if it is
+    /// `None`.
     fn wipe(&mut self, prefix: Option<&[u8]>);
 
     fn flush_at(&mut self, at_ms: u64);
 
     fn swap(&mut self, swap: Swap<'_>);
 
-    /// Takes a message. It changes no item.
+    /// Publishes a message. No item is changed.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
 
-    /// Notes that splices make a collection an item like `head`, if it can apply them later.
+    /// Tries to record splices for later instead of applying them. `head` is the metadata of the
+    /// resulting item. Returns `false` if the splices must be applied now.
     fn defer(&mut self, _head: ItemView<'_>, _: Splices<'_>) -> bool {
         false
     }
 
-    /// The tree of the item that `splices` are about to change. If possible, the item gives it up, so
-    /// that it can change in place.
+    /// Returns the tree of the item that `splices` are about to change. If possible, the tree is
+    /// moved out of the item so that it can be modified in place.
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree>;
 
     /// Changes a setting of the cluster.
     fn set_by_client(&mut self, name: &[u8], value: &[u8]);
 
-    /// Takes what `splices` have cut out of a tree.
+    /// Disposes of the nodes that `splices` have removed from a tree.
     fn dispose(&mut self, remains: Remains, splices: Splices<'_>);
 
-    /// Counts a string of this length that was copied into a tree.
+    /// Accounts for the work of copying a string of `bytes` bytes into a tree.
     fn note_copy(&mut self, bytes: usize);
 
-    /// Executes an operation of memcached. `hash` is that of its only key.
+    /// Executes a memcached operation. `hash` is the hash of its key, if it has exactly one.
     #[inline(always)]
     fn operate(&mut self, operation: &Operation<&[u8]>, stamp: Stamp, hash: u64) -> Outcome {
         match operation.target() {
@@ -112,8 +117,8 @@ pub(crate) trait WriteTarget {
         operation.apply(None, stamp).1
     }
 
-    /// Changes one item by the rule of `operation`. It first reads the item, and writes only if
-    /// something changes, because a write may copy a frozen part of the table.
+    /// Applies `operation` to one item. The item is read first and written only if it changes,
+    /// because a write may have to copy a frozen part of the table.
     #[inline]
     fn change(&mut self, operation: &Operation<&[u8]>, stamp: Stamp, at: HashedKey<'_>) -> Outcome {
         // A `set` skips the lookup.
@@ -147,14 +152,15 @@ pub(crate) trait WriteTarget {
         outcome
     }
 
-    /// Stores a string like `head`, with the old value and `more`.
+    /// Appends `more` to the existing string and stores the result with the metadata of `head`.
     #[inline(never)]
     fn append(&mut self, at: HashedKey<'_>, head: ItemView<'_>, more: &[u8]) {
         let event = Some(EventKind::Set);
         let has_chosen_token = head.cas != *self.last_token();
         let old = self.item(at).map(ItemRef::view).unwrap_or_default();
         let length = old.string().len();
-        // The history finds versions of chunks by their tokens, and a chosen one may not be unique.
+        // Keep the value in one piece, because the history looks up versions of chunked strings by
+        // cas token, and a token chosen by the client may not be unique.
         if has_chosen_token && length <= MAX_ITEM_BYTES {
             let value = [&old.string().whole(), more].concat();
             return self.store(event, at.hash, head, NewValue::Whole(&value));
@@ -171,7 +177,7 @@ pub(crate) trait WriteTarget {
         self.store_tree(event, at.hash, head, &tree);
     }
 
-    /// Gives an item another deadline, and maybe other marks, if there is one.
+    /// Sets the deadline and optionally the marks of an item, if the item exists.
     fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
         let Some(item) = self.item(at) else { return };
         let old = item.view_in(at.db);
@@ -190,7 +196,7 @@ pub(crate) trait WriteTarget {
         self.store(event, at.hash, head, NewValue::Appended(b""));
     }
 
-    /// Applies one change of a transaction. `hash` is that of its key.
+    /// Applies one change of a transaction. `hash` is the hash of the change's key.
     #[inline(always)]
     fn edit(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, of: &mut EditContext) {
         let at = HashedKey { db, key, hash };
@@ -241,14 +247,14 @@ pub(crate) trait WriteTarget {
         self.dispose(remains, splices);
     }
 
-    /// Stores an item like `head` with this tree.
+    /// Stores an item with the metadata of `head` and the given tree.
     #[inline]
     fn store_tree(&mut self, event: Option<EventKind>, hash: u64, head: ItemView<'_>, tree: &Tree) {
         let totals = NewValue::Whole(&tree.totals().encode());
         self.store(event, hash, ItemView { tree: Some(tree), ..head }, totals);
     }
 
-    /// A clone of an item's tree. For a string in one piece, the tree of its chunks.
+    /// Returns a clone of an item's tree. A contiguous string is converted to a tree of chunks.
     #[inline(never)]
     fn shared_tree(&mut self, at: HashedKey<'_>) -> Tree {
         let old = self.last_stored(at).map(ItemRef::view).unwrap_or_default();
@@ -260,7 +266,7 @@ pub(crate) trait WriteTarget {
         tree
     }
 
-    /// Like [`WriteTarget::take_tree`], for a string in any form.
+    /// Like [`WriteTarget::take_tree`], but also converts a contiguous string to a tree.
     fn own_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Tree {
         match self.last_stored(at).and_then(|old| old.view().tree) {
             Some(_) => self.take_tree(at, splices).unwrap_or_default(),
@@ -276,7 +282,8 @@ pub(crate) trait WriteTarget {
     }
 }
 
-/// Each splice copies a leaf, and hashes what it inserts.
+/// Estimates the work of applying `splices`, in bytes. Each splice copies a leaf and hashes what it
+/// inserts.
 pub(crate) fn splice_work_bytes(splices: Splices<'_>) -> usize {
     splices.map(|splice| LEAF_BYTES + 2 * splice.inserted.len()).sum()
 }

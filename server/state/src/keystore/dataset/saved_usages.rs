@@ -1,12 +1,12 @@
-//! Carries the usage of items over a clean restart, so that eviction still knows which keys are
-//! hot.
+//! Preserves the usage statistics of items across a clean restart, so that eviction still knows
+//! which keys are hot.
 //!
 //! ```text
 //! usages  seed:u64 applied:u64 (hash:u64 usage:u32)*        little-endian
 //! ```
 //!
-//! The usages are restored in small steps, once the server has applied as many entries as before
-//! its stop. They only rank items for eviction, so wrong ones lose no data.
+//! The usages are restored in small steps once the server has caught up to the index at which they
+//! were saved. They only affect the order of eviction, so wrong values cause no data loss.
 
 use std::io::{self, Write};
 
@@ -16,7 +16,7 @@ use crate::keystore::items::{Keyspace, Usage};
 
 const RECORD_BYTES: usize = 12;
 
-/// A step restores this many usages, each at the cost below.
+/// The number of usages restored per step. Each costs `SLOTS_PER_RESTORED`.
 const RESTORED_AT_A_TIME: usize = 256;
 const SLOTS_PER_RESTORED: usize = 1;
 
@@ -35,7 +35,7 @@ pub(crate) fn save(keyspace: &Keyspace, out: &mut impl Write) -> io::Result<()> 
     Ok(())
 }
 
-/// The saved usages that are not restored yet.
+/// The saved usages that have not been restored yet.
 #[derive(Default)]
 pub(crate) struct SavedUsages {
     /// The applied index when the usages were saved.
@@ -44,8 +44,8 @@ pub(crate) struct SavedUsages {
 }
 
 impl SavedUsages {
-    /// Decodes saved usages. `None` if the bytes are invalid, or belong to a table with another
-    /// seed.
+    /// Decodes saved usages. Returns `None` if the bytes are invalid or belong to a table with a
+    /// different hash seed.
     pub(crate) fn decode(mut bytes: Bytes, keyspace: &Keyspace) -> Option<Self> {
         let (seed, applied) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
         let fits =
@@ -58,8 +58,8 @@ impl SavedUsages {
         !self.records.is_empty() && keyspace.position.applied >= self.applied
     }
 
-    /// Restores the next usages, except for items that were stored since the start. Returns the
-    /// cost in slots.
+    /// Restores the next few usages, skipping items that were stored after the usages were saved.
+    /// Returns the cost in slots.
     pub(crate) fn restore_some(&mut self, keyspace: &Keyspace) -> usize {
         for _ in 0..RESTORED_AT_A_TIME.min(self.records.len() / RECORD_BYTES) {
             let (hash, usage) = (self.records.get_u64_le(), Usage(self.records.get_u32_le()));

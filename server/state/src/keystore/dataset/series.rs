@@ -1,4 +1,5 @@
-//! Effects that are too large for one entry take a *series* of them.
+//! Applies a *series*, which is a sequence of entries that carries effects too large for a single
+//! entry.
 //!
 //! ```text
 //! entry 7  part 0          kept aside
@@ -6,16 +7,17 @@
 //! entry 9  part 2, last    all three take effect, with the revision 9
 //! ```
 //!
-//! A large element or message is one change, and takes several parts as *fragments*. These are
-//! collected a part at a time. The tree or the ring then keeps that memory, so no turn copies all of it.
+//! A large element or message is a single change that is split across several parts as *fragments*.
+//! The fragments are collected one part at a time, and the tree or message ring then takes over
+//! that buffer, so no turn of the server's loop has to copy the entire change.
 //!
 //! **Invariants.**
 //!
-//! - A series takes effect with its last part, or not at all. Any other command drops the parts so
-//!   far, so a new leader has nothing to do about those of an old one.
-//! - The parts so far belong to the replicated state, and so to checkpoints.
-//! - The last entry is applied a part at a time. Until that is done, the keystore
-//!   is *half applied*, and nobody may read or freeze it.
+//! - A series takes effect with its last part, or not at all. Any other command discards the parts
+//!   received so far, so a new leader does not have to clean up after an old one.
+//! - The parts received so far are replicated state, and are included in checkpoints.
+//! - The last entry is applied one part at a time. Until that is finished, the keystore is *half
+//!   applied* and must not be read or frozen.
 
 use std::collections::VecDeque;
 
@@ -26,12 +28,13 @@ use super::Dataset;
 use super::rules::EditContext;
 use crate::command::{Action, Command, Fragment, RequestId};
 
-/// The head of a message in the ring is at most so much longer than that of its change.
+/// The maximum amount by which a message's header in the ring is longer than the header of its
+/// change.
 const HEADROOM_BYTES: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Series {
-    /// The encoded effects of the parts that are not applied yet.
+    /// The encoded parts that have not been applied yet.
     pub(crate) parts: VecDeque<Bytes>,
     applying: Option<Applying>,
 }
@@ -40,7 +43,8 @@ pub(crate) struct Applying {
     pub(crate) id: Option<RequestId>,
     context: EditContext,
     pub(crate) reply: Vec<u8>,
-    /// Room for the head of a message, then the fragments so far of a change.
+    /// `HEADROOM_BYTES` of space for a message header, followed by the fragments of the current
+    /// change.
     collected: Vec<u8>,
 }
 
@@ -52,7 +56,7 @@ impl Applying {
         }
     }
 
-    /// Takes a fragment, and applies its change if that is complete.
+    /// Appends a fragment, and applies the change once it is complete.
     fn collect(&mut self, fragment: Fragment<'_>, data: &mut Dataset) {
         if self.collected.is_empty() {
             self.collected.reserve_exact(HEADROOM_BYTES + fragment.left);
@@ -85,7 +89,7 @@ fn effects_in(collected: &[u8]) -> Effects<'_> {
 }
 
 impl Series {
-    /// Drops an unfinished series, unless this command continues it.
+    /// Discards an unfinished series, unless `command` continues it.
     #[inline]
     pub(crate) fn interrupt(&mut self, command: &Command<'_>) {
         let count = self.parts.len();
@@ -94,7 +98,7 @@ impl Series {
         }
     }
 
-    /// Begins to apply the parts, after the last one has come.
+    /// Starts applying the series. Called once its last part has arrived.
     pub(crate) fn commit(&mut self, id: Option<RequestId>, context: EditContext) {
         self.applying = Some(Applying { id, context, reply: Vec::new(), collected: Vec::new() });
     }
@@ -104,7 +108,7 @@ impl Series {
         self.applying.is_some()
     }
 
-    /// Applies the next part. After the last one, returns the id and the whole reply.
+    /// Applies the next part. After the last part, returns the request id and the complete reply.
     pub(crate) fn apply_next(&mut self, data: &mut Dataset) -> Option<Applying> {
         let applying = self.applying.as_mut().expect("an entry is unfinished");
         let encoded = self.parts.pop_front().expect("the last part finishes it");
@@ -115,7 +119,8 @@ impl Series {
         let effects = Effects::decode(&encoded).expect("they were checked");
         applying.apply(&effects, data);
         if applying.reply.is_empty() {
-            // The reply comes last, in pieces of one length.
+            // The reply comes after all changes, in pieces of equal length, so its size can be
+            // estimated.
             applying.reply.reserve_exact(effects.reply.len() * (self.parts.len() + 1));
         }
         applying.reply.extend_from_slice(effects.reply);

@@ -1,4 +1,4 @@
-//! Changes single items in the table, and keeps the sums and indexes in step.
+//! Changes individual items in the table and keeps the sums and indexes consistent with them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::keystore::items::{
     whole,
 };
 
-/// What a change costs a turn's budget.
+/// The cost of one change to the turn's work budget.
 const SLOTS_PER_CHANGE: usize = 2;
 
 impl WriteTarget for Dataset {
@@ -155,22 +155,24 @@ impl WriteTarget for Dataset {
     }
 }
 
-/// What a write must know of the item that it replaces. The default stands for no item.
+/// What a write needs to know about the item that it replaces. The default value means that there
+/// was no item.
 #[derive(Default)]
 struct Previous {
     indexed: Replaced,
-    /// The old item's part in the sums, if it was alive.
+    /// The old item's contribution to the sums, if it was alive.
     sum: Option<Sum>,
     usage: Usage,
-    /// Whether clients could see the old item. This matters only if the new item has expired
-    /// already.
+    /// Whether clients could see the old item. This matters only if the new item has already
+    /// expired.
     was_shown: bool,
     /// Whether the history must keep the old item's version.
     is_needed: bool,
 }
 
 impl Dataset {
-    /// Examines an item that is about to be replaced by one with this deadline.
+    /// Gathers information about the item at `place` before it is replaced by an item with the
+    /// deadline `deadline_ms`.
     #[inline(always)]
     fn before_replacing(&mut self, place: Place, deadline_ms: u64) -> Previous {
         let (item, alive) = (self.keyspace.table.at(place), &self.keyspace.position.alive);
@@ -228,7 +230,7 @@ impl Dataset {
         outcome
     }
 
-    /// Removes an item. If clients could see it, the history gets the event `why`.
+    /// Removes an item. If clients could see it, records the event `why` in the history.
     pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
         self.indexes.miss_reasons.note(hash, Missing::Absent);
         if let Some((place, item)) = self.keyspace.table.find(hash, |item| item.key() == key) {
@@ -277,8 +279,8 @@ impl Dataset {
         self.keyspace.sums.add(db, due, sum);
     }
 
-    /// Subtracts an item that leaves the table or changes from the sums. `sum` is `None` for a dead
-    /// item.
+    /// Subtracts an item that is being removed or replaced from the sums. `sum` is `None` for a
+    /// dead item.
     #[inline(always)]
     fn subtract_from_sums(&mut self, db: DatabaseId, due: Due, sum: Option<Sum>) {
         let Some(sum) = sum else {
@@ -291,12 +293,11 @@ impl Dataset {
     }
 }
 
-// Applies a swap of databases: see `items/databases.rs`. Its cost grows only with the number of
-// locks.
+// Swapping databases (see `items/databases.rs`). The cost grows only with the number of locks.
 
 impl Dataset {
-    /// Swaps databases. Locks stay in database 0, with their tokens. The leader has made sure that
-    /// they replace no item.
+    /// Swaps databases. Locks stay in database 0 and keep their cas tokens. The leader has verified
+    /// that they do not overwrite any item.
     #[cold]
     fn swap_databases(&mut self, swap: Swap<'_>) {
         let locks = if swap.origin(0) == 0 { Vec::new() } else { self.locks_with_prefix(b"") };

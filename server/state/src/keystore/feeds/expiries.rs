@@ -1,12 +1,13 @@
-//! Turns expiries into events, over several turns if there are many.
+//! Turns expiries into events, spreading the work over several turns if there are many.
 //!
-//! For example, a million items have the same deadline. The entry whose time passes it has a million
-//! events, in an order that must not depend on this server's hashes. So the entry waits while
-//! `Keystore::prepare` sorts them, and appends them to a copy of the history. Applying the entry
-//! then only swaps the two histories. The same goes for their notifications, and the ring.
+//! For example, if a million items share a deadline, the entry whose time passes that deadline
+//! produces a million events, in an order that must not depend on this server's hash seed. The
+//! entry therefore waits while `Keystore::prepare` sorts the events and appends them to a copy of
+//! the history. Applying the entry then only swaps in the copy. Keyspace notifications and the
+//! message ring are handled in the same way.
 //!
-//! **Invariant.** Preparing changes nothing that a client or a checkpoint sees, and the events are the
-//! same as without it.
+//! **Invariant.** Preparing changes nothing that a client or a checkpoint can observe, and produces
+//! the same events as applying the entry directly.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,37 +21,39 @@ use super::ring::Ring;
 use crate::keystore::indexes::deadlines::Deadlines;
 use crate::keystore::items::{Budget, Due, Keyspace, Position};
 
-/// Each expiry takes two steps of this cost: one finds its item, and one records its event.
+/// The cost of one step. Each expiry takes two steps: one to find its item and one to record its
+/// event.
 pub(super) const SLOTS_PER_STEP: usize = 4;
 
-/// Where expiries are found, and the budget that pays for them.
+/// The structures in which expiries are found, and the budget that the work is charged to.
 pub(crate) struct ExpirySource<'a> {
     pub(crate) keyspace: &'a Keyspace,
     pub(crate) deadlines: &'a Deadlines,
     pub(crate) budget: &'a mut Budget,
 }
 
-/// Copies of the feeds with some of the expiries of the next entry.
+/// Copies of the feeds that already contain some of the next entry's expiries.
 pub(crate) struct Prepared {
     pub(super) history: History,
-    /// Empty unless notifications are on.
+    /// The copy of the message ring. Empty unless keyspace notifications are enabled.
     pub(super) ring: Ring,
     pub(super) expiries: Expiries,
 }
 
-/// An item in the order of events: by the entry that has stored it, its database and its key.
+/// The sort key for expiry events: the index of the entry that stored the item, its database and
+/// its key.
 type Expired = (u64, Db, Box<[u8]>);
 
-/// The expiries of an entry that are not recorded yet.
+/// The expiries of an entry that have not been recorded yet.
 pub(super) struct Expiries {
-    /// The index of the entry, and the notifications that it publishes.
+    /// The index of the entry. `events` selects the notifications that it publishes.
     pub(super) index: u64,
     pub(super) events: KeyspaceEvents,
     /// The time of the entry.
     pub(super) clock_ms: u64,
-    /// The first deadline whose item is not found yet.
+    /// The first deadline whose item has not been looked up yet.
     next: Due,
-    /// Items with one deadline.
+    /// The items found so far with the deadline `found_ms`, waiting to be recorded in order.
     found: BinaryHeap<Reverse<Expired>>,
     found_ms: u64,
 }
@@ -68,7 +71,7 @@ impl Expiries {
         Expiries { index, events, clock_ms, next, found: BinaryHeap::new(), found_ms: 0 }
     }
 
-    /// Takes up to so many `steps`.
+    /// Records expiries for at most `steps` steps.
     pub(super) fn record(
         &mut self,
         source: ExpirySource<'_>,

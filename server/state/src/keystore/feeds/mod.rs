@@ -1,4 +1,5 @@
-//! What clients can follow: the [`History`] for watches, and the [`Ring`] for subscribers.
+//! The streams that clients can follow: the [`History`] of events for watches, and the [`Ring`] of
+//! messages for subscribers.
 
 pub(super) mod expiries;
 pub(super) mod history;
@@ -14,27 +15,27 @@ use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
 pub use history::{Excerpt, Gap, History};
 pub use ring::Ring;
 
-/// While nobody watches, an entry with more expiries than these records none of them.
+/// While nobody watches, an entry with more expiries than this records none of them.
 const MOST_UNWATCHED_EXPIRIES: usize = 1024;
 
 pub(crate) struct Feeds {
     pub(crate) history: History,
     pub(crate) ring: Ring,
-    /// The notifications that the settings ask for. Cached, because each write checks them.
+    /// The keyspace notifications enabled in the settings. Cached because every write checks them.
     pub(crate) keyspace_events: KeyspaceEvents,
-    /// The expiries of the next entry, if they take several turns.
+    /// The next entry's expiries, if recording them takes several turns.
     pub(crate) prepared: Option<Box<Prepared>>,
 }
 
 impl Feeds {
-    /// Empty feeds that begin after the entry at `index`.
+    /// Creates empty feeds that start after the entry at `index`.
     pub(crate) fn after(index: u64) -> Self {
         let history = History::after(EventId::end_of(index));
         let ring = Ring::after(EventId::end_of(index));
         Feeds { history, ring, keyspace_events: KeyspaceEvents::default(), prepared: None }
     }
 
-    /// Publishes a notification of the current entry, if the settings ask for its class.
+    /// Publishes a keyspace notification for the current entry, if its class is enabled.
     #[inline]
     pub(crate) fn notify(&mut self, keyspace: &Keyspace, event: (Class, &str), key: (Db, &[u8])) {
         if self.keyspace_events.is_on() {
@@ -45,13 +46,14 @@ impl Feeds {
         }
     }
 
-    /// Whether watches or subscribers may learn of expiries.
+    /// Returns whether expiries may be reported to watches or subscribers.
     #[inline]
     pub(crate) fn has_expiry_events(&self) -> bool {
         self.history.limit_bytes() > 0 || self.keyspace_events.is_on()
     }
 
-    /// Whether the expiries up to `clock_ms` become events. Sorting many would delay writes.
+    /// Returns whether the expiries up to `clock_ms` should be recorded as events. While nobody
+    /// watches, large numbers are skipped because sorting them would delay writes.
     fn records_expiries(&self, source: &ExpirySource<'_>, clock_ms: u64) -> bool {
         let dues = source.deadlines.after(source.keyspace.clock_ms());
         match self.history.is_unwatched() && !self.keyspace_events.is_on() {
@@ -94,7 +96,7 @@ impl Feeds {
             .filter(|it| it.expiries.index == index && it.expiries.clock_ms == clock_ms)
     }
 
-    /// Records the expiries of the current entry, which moves the clock to `clock_ms`.
+    /// Records the expiries of the current entry, which advances the clock to `clock_ms`.
     #[cold]
     pub(crate) fn record_expiries(
         &mut self,

@@ -1,8 +1,9 @@
-//! The keyspace notifications that no transaction has: those of expiries, of evictions, and of
-//! memcached's writes.
+//! The keyspace notifications that do not come from transactions: those for expiries, evictions and
+//! memcached writes.
 //!
-//! **Invariant.** They depend only on the state and the entry, so all servers have the same
-//! messages under the same ids. This is a rule of applying entries: a change needs a new format.
+//! **Invariant.** These notifications depend only on the state and the entry, so all servers have
+//! the same messages with the same ids. They are part of the rules for applying entries, so
+//! changing them requires a new format version.
 
 use model::operation::{Audience, Meta, Operation, Plain, StoreVerb};
 use model::settings::{Class, KeyspaceEvents};
@@ -10,8 +11,8 @@ use model::settings::{Class, KeyspaceEvents};
 use super::ring::Ring;
 use crate::keystore::items::{ItemRef, Keyspace};
 
-/// Passes the notifications for one changed key to `notify`. `deadlines` are those of the old and
-/// the new item, where there is one.
+/// Calls `notify` with the notifications for one changed key. `deadlines` holds the deadlines of
+/// the old and the new item, with `None` where there is no item.
 pub(crate) fn notify_change(
     deadlines: [Option<u64>; 2],
     stored_as: Option<&str>,
@@ -35,7 +36,7 @@ pub(crate) fn notify_change(
     }
 }
 
-/// The event of an operation that has stored a value.
+/// Returns the name of the event for an operation that has stored a value.
 pub(crate) fn event_of(operation: &Operation<&[u8]>) -> &'static str {
     match operation {
         Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. })
@@ -57,7 +58,8 @@ pub(crate) fn event_of(operation: &Operation<&[u8]>) -> &'static str {
     }
 }
 
-/// Publishes that the entry with this index has passed the deadline of an item.
+/// Publishes the notifications for the expiry of `item`. `entry` holds the keyspace and the index
+/// of the entry that passed the deadline.
 pub(crate) fn notify_expired(
     events: KeyspaceEvents,
     item: ItemRef<'_>,
@@ -70,7 +72,7 @@ pub(crate) fn notify_expired(
             ring.add(entry, Audience::Channel, channel, payload);
         });
     };
-    // A hash may have the deadline of its last field.
+    // The deadline may be that of the hash's last field instead of the key's own.
     if item.field_deadlines().is_some_and(|fields| fields.item_ms() != item.deadline_ms()) {
         notify(Class::Hash, "hexpired");
         notify(Class::Generic, "del");

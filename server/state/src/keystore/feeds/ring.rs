@@ -1,16 +1,17 @@
-//! The ring: the newest messages of all channels, which the ports follow.
+//! The ring buffer with the most recent Pub/Sub messages of all channels. Each *port* (a node's
+//! listener for clients) polls it on behalf of its subscribers.
 //!
-//! **Invariant.** It has every message after `oldest`, under the same id on all servers, or an omission
-//! in its place. Checkpoints include it. So a port can go on at any new leader, also at
-//! one that has just started.
+//! **Invariant.** The ring holds every message after `oldest`, with the same id on all servers, or
+//! an omission marker in its place. Checkpoints include the ring, so a port can resume at any new
+//! leader, even one that has just started.
 //!
-//! Beyond [`IDLE_BYTES`], it keeps only what a port may still fetch:
+//! Beyond [`IDLE_BYTES`], the ring keeps only what a port may still fetch:
 //!
-//! | the registry has | the ring keeps |
+//! | the subscription registry has | the ring keeps |
 //! | --- | --- |
 //! | no port | nothing more |
-//! | ports, which all poll | the messages of the last minute with a leader |
-//! | the note that a port with subscribers went silent | all that fits |
+//! | only ports that are polling | the last minute of messages, counting only time with a leader |
+//! | a note that a port with subscribers went silent | everything that fits |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,75 +28,77 @@ use model::version::{OMISSIONS, UNWATCHED_FEEDS};
 
 use crate::keystore::items::Keyspace;
 
-/// A chunk is complete with so many bytes. A read searches one chunk for its position.
+/// The size at which a chunk is completed. A read scans one chunk to find its position.
 const CHUNK_BYTES: usize = 8 * 1024;
 
-/// The ring keeps its room for large messages until none has come for so long.
+/// How long the ring keeps its extra capacity after the last large message.
 const LARGE_ROOM_MS: u64 = 60_000;
 
-/// The ring keeps so many bytes, however old they are.
+/// The number of bytes that the ring keeps regardless of their age.
 const IDLE_BYTES: usize = 1024 * 1024;
 
-/// A port that polls has so long to fetch a message. Redis drops a subscriber that is behind for as long.
+/// How long a polling port has to fetch a message. Redis disconnects a subscriber that lags for the
+/// same time.
 const FETCHED_WITHIN_MS: u64 = 60_000;
 
-/// Encoded messages.
+/// A completed, immutable run of encoded messages.
 #[derive(Clone, Debug)]
 struct Chunk {
     messages: Bytes,
     last: EventId,
-    /// The [age](Ring::age) of the ring when the chunk was complete.
+    /// The [age](Ring::age) of the ring when the chunk was completed.
     ended_ms: u64,
 }
 
-/// See the top of this file. A clone shares the complete chunks.
+/// A bounded buffer of the most recent Pub/Sub messages. A clone shares the completed chunks.
 #[derive(Clone, Default, Debug)]
 pub struct Ring {
     chunks: VecDeque<Chunk>,
     chunk_bytes: usize,
-    /// For how long its server has had a leader.
+    /// The total time for which this server has had a leader.
     age_ms: u64,
-    /// The messages behind the chunks.
+    /// The messages after the completed chunks.
     tail: Vec<u8>,
     oldest: EventId,
     newest: EventId,
     burst: Burst,
-    /// Where the last message begins in the tail, if it is an omission that names no topic.
+    /// The offset in `tail` of the last message, if that is an omission that names no topic.
     omission_at: Option<usize>,
-    /// The further room that large messages have made.
+    /// The extra capacity granted because of large messages.
     large_bytes: usize,
-    /// The time of the first [tick](Ring::tick) after the last of them.
+    /// The time of the first [tick](Ring::tick) after the last large message.
     large_at_ms: Option<u64>,
 }
 
 impl Ring {
-    /// The size of its messages.
+    /// Returns the total size of the messages.
     pub fn bytes(&self) -> u64 {
         (self.chunk_bytes + self.tail.len()) as u64
     }
 
-    /// An empty ring that will have all messages after this position.
+    /// Creates an empty ring that starts after `oldest`.
     pub fn after(oldest: EventId) -> Ring {
         Ring { oldest, newest: oldest, ..Ring::default() }
     }
 
-    /// The position after which it has all messages.
+    /// Returns the position after which the ring has all messages.
     pub fn oldest(&self) -> EventId {
         self.oldest
     }
 
-    /// No message is after this position.
+    /// Returns a position after which there are no messages.
     #[inline]
     pub fn newest(&self) -> EventId {
         self.newest
     }
 
-    /// All encoded messages, in pieces.
+    /// Iterates over all encoded messages, in pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         self.pieces_from(0)
     }
 
-    /// Appends one of the [pieces](Ring::pieces) of a checkpoint. Returns whether it is valid.
+    /// Appends one of the [pieces](Ring::pieces) stored in a checkpoint. Returns whether the piece
+    /// is valid.
     pub fn restore(&mut self, piece: &[u8]) -> bool {
         let mut messages = Messages(piece);
         while let Some(message) = messages.next_if(|message| message.id > self.newest) {
@@ -104,7 +107,8 @@ impl Ring {
         messages.0.is_empty()
     }
 
-    /// The next messages after a position, until they have `enough_bytes`. `None` if some are gone.
+    /// Returns the encoded messages after `after`, stopping once they reach `enough_bytes`. Returns
+    /// `None` if some of them have already been dropped.
     pub fn read(&self, after: EventId, enough_bytes: usize) -> Option<Bytes> {
         if after < self.oldest {
             return None;
@@ -114,7 +118,7 @@ impl Ring {
         for piece in self.pieces_from(first) {
             let mut messages = Messages(piece);
             while messages.next_if(|message| message.id <= after).is_some() {}
-            // A long chunk is shared, and so comes alone.
+            // A large chunk is returned by itself, so that it can be shared instead of copied.
             if piece.len() > enough_bytes.max(CHUNK_BYTES) {
                 if encoded.is_empty() {
                     return Some(self.chunks[first].messages.slice_ref(messages.0));
@@ -134,7 +138,7 @@ impl Ring {
         chunks.chain(Some(&self.tail[..]).filter(|tail| !tail.is_empty()))
     }
 
-    /// Adds a message of the entry at `index`.
+    /// Adds a message published by the entry at `index`.
     #[inline(never)]
     pub(crate) fn add(
         &mut self,
@@ -149,8 +153,8 @@ impl Ring {
         }
     }
 
-    /// Like [`Ring::add`], for a payload that is the end of `buffer`, from `at` on. It is not copied:
-    /// the head of its message overwrites the bytes before it.
+    /// Like [`Ring::add`], but without copying the payload, which is `buffer[at..]`. The message
+    /// header overwrites the bytes just before the payload.
     pub(crate) fn add_in_place(
         &mut self,
         keyspace: &Keyspace,
@@ -170,7 +174,7 @@ impl Ring {
         }
     }
 
-    /// Gives up the room for large messages once all ports have had their time to fetch them.
+    /// Releases the extra capacity for large messages once all ports have had time to fetch them.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         if self.large_bytes > 0 && now_ms > *self.large_at_ms.get_or_insert(now_ms) + LARGE_ROOM_MS
         {
@@ -179,13 +183,13 @@ impl Ring {
         }
     }
 
-    /// Whether a message is to be kept. If not, it adds the omission.
+    /// Returns whether `message` should be kept. If not, adds an omission marker in its place.
     fn admits(&mut self, keyspace: &Keyspace, message: Message<'_>) -> bool {
         let omission = Message { audience: Audience::Port, channel: b"", payload: b"", ..message };
         match self.burst.judge(keyspace, &message) {
             BurstDecision::Keep => return true,
             BurstDecision::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
-            // Consecutive omissions become one, under the last id.
+            // Merge consecutive omissions into one that has the last id.
             BurstDecision::Omit => {
                 let at = self.omission_at.unwrap_or(self.tail.len());
                 self.tail.truncate(at);
@@ -233,7 +237,8 @@ impl Ring {
         self.drop_oldest(MESSAGE_RING_BYTES + self.large_bytes, u64::MAX);
     }
 
-    /// Drops chunks that have ended by `ended_ms`, while there are more than `most_bytes`.
+    /// Drops the oldest chunks completed no later than `ended_ms`, until at most `most_bytes`
+    /// remain.
     fn drop_oldest(&mut self, most_bytes: usize, ended_ms: u64) {
         while self.chunk_bytes > most_bytes
             && self.chunks.front().is_some_and(|chunk| chunk.ended_ms <= ended_ms)
@@ -244,7 +249,8 @@ impl Ring {
         }
     }
 
-    /// Counts time in which ports could fetch messages, and drops those that no port needs.
+    /// Advances the ring's age by a period in which ports could fetch messages, and drops the
+    /// messages that no port needs any more.
     pub(crate) fn age(&mut self, keyspace: &Keyspace, elapsed_ms: u64) {
         self.age_ms += elapsed_ms;
         let has = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
@@ -261,7 +267,8 @@ impl Ring {
     }
 }
 
-// Keeps a burst of messages from pushing those of other channels out of the ring.
+// Burst control, which keeps a flood of messages from pushing those of other channels out of the
+// ring.
 //
 // | messages | the ring keeps |
 // | --- | --- |
@@ -269,41 +276,45 @@ impl Ring {
 // | further ones | those that have a subscriber in the registry |
 // | those of one entry beyond `MAX_ENTRY_MESSAGE_BYTES` | `TOPIC_BYTES` for each subscribed topic |
 //
-// **Invariant.** A port that may want an omitted message finds an `Omission` before it has passed
-// that message's id. Omitted messages use up their ids, so servers need not agree on what they omit.
+// **Invariant.** A port that may want an omitted message encounters an `Omission` before it passes
+// that message's id. Omitted messages still consume their ids, so servers need not agree on what
+// they omit.
 
-/// Up to this rate, applying a message needs no look at the registry.
+/// The number of bytes per second up to which messages are kept without consulting the subscription
+/// registry.
 const CALM_BYTES: usize = 4 * 1024 * 1024;
 
 const TOPIC_BYTES: usize = 64 * 1024;
 
-/// About what the encoding adds to a message.
+/// The approximate encoding overhead of a message.
 const HEAD_BYTES: usize = 12;
 
-/// A message is kept if matching it against the patterns would take longer than copying so many bytes.
+/// The limit on the work of matching a message against patterns, expressed as bytes copied. A
+/// message that would exceed it is simply kept.
 const MATCHING_BYTES: usize = 256 * 1024;
 
-/// A kind and a field of the registry.
+/// A subscribed channel or pattern, identified by its kind and its field in the registry.
 type Topic = (TopicKind, Vec<u8>);
 
 /// What the ring does with a message.
 pub(super) enum BurstDecision {
     Keep,
-    /// No further subscriber misses something if it is omitted.
+    /// Omit the message. No subscriber misses it, apart from those already told of an omission.
     Omit,
-    /// It is omitted. This is the payload of the omission that takes its place.
+    /// Omit the message, and add an omission marker with this payload in its place.
     Replace(Vec<u8>),
 }
 
-/// The amounts of the latest messages.
+/// Tracks the volume of recent messages, per second and per entry.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Burst {
     second: u64,
     second_bytes: usize,
     index: u64,
-    /// What the ring has kept of that entry.
+    /// The number of bytes that the ring has kept from the entry at `index`.
     entry_bytes: usize,
-    /// What each topic has got beyond the bound of that entry. `None` once it is flooded.
+    /// The number of bytes that each topic has received beyond the limit for the current entry, or
+    /// `None` once the topic is flooded.
     topics: BTreeMap<Topic, Option<usize>>,
 }
 
@@ -318,7 +329,7 @@ impl Burst {
             self.second = keyspace.clock_ms() / 1000;
             self.second_bytes = 0;
         }
-        // A longer one makes its own room in the ring.
+        // Cap the payload size, because the ring grows to accommodate a larger message.
         let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
         let is_calm =
@@ -356,7 +367,8 @@ impl Burst {
     }
 }
 
-/// The subscribed topics that get a message. `None` if it takes too long to find them.
+/// Returns the subscribed topics that match `message`, or `None` if finding them would take too
+/// long.
 fn topics_of(keyspace: &Keyspace, message: &Message<'_>) -> Option<Vec<Topic>> {
     let Message { audience, channel, payload, .. } = *message;
     let hash =

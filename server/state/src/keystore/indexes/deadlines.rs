@@ -1,16 +1,16 @@
-//! An index of items by deadline, so that the event of each expiry is emitted on time.
+//! An index of items by deadline, which allows each expiry event to be emitted on time.
 //!
-//! **Invariant.** The index has exactly the items of the table that have a deadline, dead ones
-//! included.
+//! **Invariant.** The index contains exactly the items in the table that have a deadline, including
+//! dead items.
 //!
-//! The deadlines are packed into sorted leaves, so each takes about 14 bytes, whatever their
-//! spread.
+//! Deadlines are packed into sorted leaves, so each takes about 14 bytes regardless of their
+//! distribution.
 
 use std::collections::BTreeMap;
 
 use crate::keystore::items::Due;
 
-/// A full leaf has 1.5 KiB.
+/// The number of deadlines at which a leaf is split. A full leaf takes 1.5 KiB.
 const LEAF_LEN: usize = if cfg!(test) { 8 } else { 128 };
 
 /// A leaf grows by this many deadlines at a time.
@@ -23,24 +23,25 @@ fn pack(Due { ms, hash }: Due) -> Packed {
     [ms as u32, (hash >> 32) as u32, hash as u32]
 }
 
-/// Restores a packed deadline. `bound`, the lower bound of its leaf, gives the upper 32 bits of the
-/// time.
+/// Unpacks a deadline, taking the upper 32 bits of the time from `bound`, the lower bound of its
+/// leaf.
 fn unpack(bound: Due, [ms, high, low]: Packed) -> Due {
     Due { ms: era_of(bound).ms | u64::from(ms), hash: u64::from(high) << 32 | u64::from(low) }
 }
 
-/// The start of the *era* of `due`: the times with the same upper 32 bits. An era lasts 49 days.
+/// Returns the start of the *era* that contains `due`. An era consists of the times with the same
+/// upper 32 bits, and lasts 49 days.
 fn era_of(due: Due) -> Due {
     Due { ms: due.ms >> 32 << 32, hash: 0 }
 }
 
 pub(crate) struct Deadlines {
-    /// The leaves by their lower bound. Each has the deadlines up to the next bound, within one
-    /// era. No leaf is empty.
+    /// The leaves, keyed by lower bound. Each leaf holds the deadlines up to the next bound, all
+    /// within one era, and is never empty.
     leaves: BTreeMap<Due, Vec<Packed>>,
-    /// The clock has passed the deadlines up to this one.
+    /// The time up to which the clock has passed all deadlines.
     passed_ms: u64,
-    /// The first deadline after `passed_ms`; `u64::MAX` for none.
+    /// The first deadline after `passed_ms`, or `u64::MAX` if there is none.
     next_ms: u64,
 }
 
@@ -51,18 +52,18 @@ impl Default for Deadlines {
 }
 
 impl Deadlines {
-    /// The first deadline that the clock has not passed.
+    /// Returns the first deadline that the clock has not passed.
     #[inline]
     pub(crate) fn next_ms(&self) -> Option<u64> {
         Some(self.next_ms).filter(|ms| *ms != u64::MAX)
     }
 
-    /// The deadlines after `ms`, in their order.
+    /// Iterates over the deadlines after `ms`, in order.
     pub(crate) fn after(&self, ms: u64) -> impl Iterator<Item = Due> {
         self.starting_at(Due::first_after(ms))
     }
 
-    /// The deadlines from `due` on. `due` itself need not be in the index any more.
+    /// Iterates over the deadlines starting at `due`, which need not be in the index.
     pub(crate) fn starting_at(&self, due: Due) -> impl Iterator<Item = Due> {
         self.leaves_from(due)
             .flat_map(|(bound, leaf)| leaf.iter().map(move |packed| unpack(bound, *packed)))
@@ -79,7 +80,7 @@ impl Deadlines {
         None
     }
 
-    /// The leaves with their bounds, without the deadlines before `due`.
+    /// Iterates over the leaves and their bounds, omitting the deadlines before `due`.
     fn leaves_from(&self, due: Due) -> impl Iterator<Item = (Due, &[Packed])> {
         let first = self.leaves.range(..=due).next_back().map_or(due, |(bound, _)| *bound);
         self.leaves.range(first..).map(move |(&bound, leaf)| {
@@ -101,7 +102,7 @@ impl Deadlines {
         self.passed_ms = clock_ms;
     }
 
-    /// Changes the deadline of the item with this hash. 0 stands for no deadline, and for no item.
+    /// Changes the deadline of the item with this hash. A value of 0 means no deadline or no item.
     #[inline]
     pub(crate) fn change(&mut self, hash: u64, old_ms: u64, new_ms: u64) {
         if old_ms != new_ms && old_ms != 0 {
@@ -112,7 +113,7 @@ impl Deadlines {
         }
     }
 
-    /// The leaf where a deadline belongs, with its bound.
+    /// Returns the leaf in which `due` belongs, with its lower bound.
     fn leaf_of(&mut self, due: Due) -> Option<(Due, &mut Vec<Packed>)> {
         let (bound, leaf) = self.leaves.range_mut(..=due).next_back()?;
         (era_of(*bound) == era_of(due)).then_some((*bound, leaf))
@@ -168,7 +169,7 @@ impl Deadlines {
         }
     }
 
-    /// Adds the deadlines of other items. Call [`Deadlines::pass`] afterwards.
+    /// Merges in the index of a disjoint set of items. Call [`Deadlines::pass`] afterwards.
     pub(crate) fn merge(&mut self, other: Deadlines) {
         if self.leaves.is_empty() {
             self.leaves = other.leaves;
@@ -194,7 +195,7 @@ mod tests {
         fn it_equals_an_ordered_set(changes in vec((0..3_u64, 0..12_u64, 0..6_u64), 0..400)) {
             let (mut halves, mut twin) = (<[Deadlines; 2]>::default(), BTreeSet::new());
             for (era, ms, key) in changes {
-                // The times lie on both sides of the ends of eras.
+                // Generate times on both sides of era boundaries.
                 let due = Due { ms: ((era + 1) << 32) + ms - 6, hash: key << 61 | key };
                 let half = &mut halves[key as usize % 2];
                 match twin.insert(due) {

@@ -1,10 +1,10 @@
-//! The hashes that have fields with deadlines, in the order of their first deadline.
+//! An index of the hashes that have expiring fields, ordered by their earliest deadline.
 //!
-//! Commands hide a field once the replicated clock has reached its deadline. The keystore only
-//! tells which reads must wait for that clock, and which hashes the leader has to prune.
+//! Commands hide a field once the replicated clock reaches its deadline. The keystore only
+//! determines which reads must wait for that clock and which hashes the leader must prune.
 //!
-//! **Invariant.** The index has all such hashes that are alive. It may have dead ones, too, so it
-//! is not part of the replicated state.
+//! **Invariant.** The index contains all live hashes with expiring fields. It may also contain dead
+//! ones, so it is not part of the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use crate::keystore::items::{DatabaseId, ItemRef, Keyspace};
 #[derive(Default)]
 pub(crate) struct ExpiringFields {
     by_deadline: BTreeSet<(u64, u64)>,
-    /// The first deadline and the database of each item. An item gives up its tree before a change,
-    /// so its old deadline cannot be read from the item.
+    /// The earliest deadline and the database of each item. An item's tree is moved out before a
+    /// change, so its old deadline cannot be read from the item.
     by_item: BTreeMap<u64, (u64, DatabaseId)>,
     /// The number of indexed items in each database.
     counts: BTreeMap<DatabaseId, u64>,

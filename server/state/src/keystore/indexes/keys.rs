@@ -1,16 +1,18 @@
-//! The keys of the table in byte order, for listings. The index exists only while clients list.
+//! An index of the table's keys in byte order, for listings. It exists only while clients are
+//! listing keys.
 //!
 //! ```text
 //! ""       -> apple cherry banana        a new key is appended to its leaf
 //! "damson" -> fig damson elder           a leaf is sorted when it is read, or full and split
 //! ```
 //!
-//! A leaf has copies of its keys, so it keeps no value alive. Keys and prefixes here begin with their
-//! database: see [`index_key`].
+//! Leaves hold copies of their keys, so they keep no values alive. All keys and prefixes in this
+//! module start with their database number: see [`index_key`].
 //!
-//! **Invariant.** A [complete](KeyIndex::covers) index has the key of every item of a client that
-//! begins with its prefix. That includes expired items, because a write may reuse their place. It
-//! may have more keys: removals do not tell it, and a listing drops those that it meets.
+//! **Invariant.** A [complete](KeyIndex::covers) index contains the key of every client item under
+//! its prefix. This includes expired items, because a write may reuse their slot. The index may
+//! also contain stale keys, because removals do not update it. A listing drops the stale keys that
+//! it encounters.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -20,13 +22,15 @@ use model::operation::Db;
 
 use crate::keystore::items::{Keyspace, SHARDS};
 
-/// A leaf is split at this many keys, so sorting it takes some microseconds.
+/// The number of keys at which a leaf is split. Sorting a leaf of this size takes a few
+/// microseconds.
 const LEAF_KEYS: usize = 256;
 
-/// The index of a small keystore may grow by this many keys before it is given up.
+/// The minimum number of keys by which an index may grow before it is abandoned. This applies to
+/// small keystores.
 const LEAST_GROWTH: usize = 64 * 1024;
 
-/// What a step costs, in the time that examining a slot of the table takes.
+/// The costs of the index's operations, in units of the time needed to examine one table slot.
 const SLOTS_PER_ADDED: usize = 2;
 const SLOTS_PER_SORTED: usize = 1;
 const SLOTS_PER_FREED_LEAF: usize = 8;
@@ -36,13 +40,15 @@ const _: () = assert!(MAX_LONG_KEY_BYTES < 1 << 24, "a leaf has three bytes for 
 #[derive(Default)]
 pub(crate) struct KeyIndex {
     state: IndexState,
-    /// Only keys that begin with this are in the index.
+    /// The prefix shared by all keys in the index.
     prefix: Box<[u8]>,
-    /// Each leaf has the keys from its bound up to the next one. The first bound is empty.
+    /// The leaves, keyed by lower bound. Each holds the keys up to the next bound. The first bound
+    /// is empty.
     leaves: BTreeMap<Box<[u8]>, Leaf>,
-    /// Number of keys in the leaves.
+    /// The number of keys in all leaves.
     keys: usize,
-    /// The leaves of earlier indexes. Freeing them at once would take long.
+    /// The leaves of discarded indexes, which are freed gradually because freeing them at once
+    /// would be slow.
     discarded: Vec<btree_map::IntoIter<Box<[u8]>, Leaf>>,
 }
 
@@ -50,26 +56,28 @@ pub(crate) struct KeyIndex {
 enum IndexState {
     #[default]
     Absent,
-    /// It has the keys of the shards before this one, and all new keys.
+    /// The index has the keys of the shards before `next_shard`, and receives all new keys.
     Building { next_shard: usize },
-    /// It takes new keys up to this number. Keys that come and go would let it grow for ever.
+    /// The index accepts new keys until it holds `most_keys`. Without a limit, short-lived keys
+    /// would make it grow forever.
     Complete { most_keys: usize },
-    /// It lacks new keys, so it serves only the page that is under way.
+    /// The index lacks new keys, so it only serves the page that is in progress.
     Outdated,
 }
 
 impl KeyIndex {
-    /// The prefix of its keys, if there is an index.
+    /// Returns the prefix that the index covers, or `None` if there is no index.
     pub(crate) fn prefix(&self) -> Option<&[u8]> {
         (self.state != IndexState::Absent).then_some(&self.prefix)
     }
 
-    /// Whether it has all keys that begin with `prefix`.
+    /// Returns whether the index contains all keys that start with `prefix`.
     pub(crate) fn covers(&self, prefix: &[u8]) -> bool {
         matches!(self.state, IndexState::Complete { .. }) && prefix.starts_with(&self.prefix)
     }
 
-    /// Begins an index that will cover `prefix` and what this one covers, unless this is one.
+    /// Starts building an index that covers both `prefix` and the current prefix, unless the
+    /// current index already does.
     pub(crate) fn extend_to(&mut self, prefix: &[u8]) {
         let prefix = match self.state {
             IndexState::Absent | IndexState::Outdated => prefix,
@@ -81,7 +89,7 @@ impl KeyIndex {
         (self.prefix, self.state) = (prefix.into(), IndexState::Building { next_shard: 0 });
     }
 
-    /// Gives the index up. [`KeyIndex::free`] returns its memory.
+    /// Discards the index. Its memory is released by later calls to [`KeyIndex::free`].
     pub(crate) fn discard(&mut self) {
         if !self.leaves.is_empty() {
             self.discarded.push(std::mem::take(&mut self.leaves).into_iter());
@@ -89,7 +97,7 @@ impl KeyIndex {
         (self.keys, self.state) = (0, IndexState::Absent);
     }
 
-    /// Frees a discarded leaf. Returns the cost in slots, or `None` if all are freed.
+    /// Frees one discarded leaf. Returns the cost in slots, or `None` if none is left.
     pub(crate) fn free(&mut self) -> Option<usize> {
         if self.discarded.last_mut()?.next().is_none() {
             self.discarded.pop();
@@ -104,7 +112,7 @@ impl KeyIndex {
         let (passed, found) = keyspace.table.next_items(next_shard);
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
-        // So building it anew costs no more than a few slots for each key that was added.
+        // This limit amortizes the cost of a rebuild to a few slots per added key.
         let most_keys = self.keys + LEAST_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {
             SHARDS => IndexState::Complete { most_keys },
@@ -113,7 +121,7 @@ impl KeyIndex {
         Some(cost.max(1))
     }
 
-    /// Adds a key of the table, if it belongs here. Returns the cost in slots.
+    /// Adds a key if it falls under the index's prefix. Returns the cost in slots.
     #[inline]
     pub(crate) fn add(&mut self, db: Db, key: &[u8]) -> usize {
         match self.state {
@@ -124,7 +132,7 @@ impl KeyIndex {
 
     #[inline(never)]
     fn insert(&mut self, db: Db, key: &[u8]) -> usize {
-        // Nobody lists the internal databases.
+        // The internal databases are never listed.
         let Ok(db) = u8::try_from(db) else { return 0 };
         if self.prefix.split_first().is_some_and(|(of, rest)| *of != db || !key.starts_with(rest)) {
             return 0;
@@ -143,7 +151,7 @@ impl KeyIndex {
         let full = std::mem::take(leaf);
         let sorted = full.sorted();
         self.keys -= full.keys - sorted.len();
-        // A leaf that was full of repeated keys stays whole.
+        // A leaf that consisted mostly of duplicates is not split.
         let (lower, upper) = sorted.split_at(sorted.len().min(LEAF_KEYS / 2));
         *leaf = Leaf::of_sorted(lower);
         if let Some(bound) = upper.first() {
@@ -152,8 +160,8 @@ impl KeyIndex {
         SLOTS_PER_ADDED + LEAF_KEYS * SLOTS_PER_SORTED
     }
 
-    /// Passes the keys from `from` to the end of its leaf to `stays`, in order, and drops those for
-    /// which that returns false. Returns the cost in slots, and the bound of the next leaf.
+    /// Calls `stays` for each key from `from` to the end of its leaf, in order, and drops the keys
+    /// for which it returns `false`. Returns the cost in slots and the bound of the next leaf.
     pub(crate) fn visit(
         &mut self,
         from: &[u8],
@@ -177,7 +185,7 @@ impl KeyIndex {
         (cost, next)
     }
 
-    /// Number of keys, with those that are gone or repeated.
+    /// Returns the number of keys, including stale keys and duplicates.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         assert_eq!(self.keys, self.leaves.values().map(|leaf| leaf.iter().count()).sum::<usize>());
@@ -185,7 +193,7 @@ impl KeyIndex {
     }
 }
 
-/// The leaf where `key` belongs, with its bound.
+/// Returns the leaf in which `key` belongs, with its lower bound.
 fn leaf_of<'a>(
     leaves: &'a mut BTreeMap<Box<[u8]>, Leaf>,
     key: &[u8],
@@ -194,22 +202,22 @@ fn leaf_of<'a>(
     Some((bound, leaf))
 }
 
-/// A key or a prefix as the index has it.
+/// Prepends the database number to a key or prefix, giving the form used in the index.
 pub fn index_key(db: u8, key: &[u8]) -> Vec<u8> {
     [&[db], key].concat()
 }
 
-/// The bytes with which both begin.
+/// Returns the longest common prefix of two byte strings.
 pub fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
     &one[..one.iter().zip(other).take_while(|(one, other)| one == other).count()]
 }
 
 #[derive(Default)]
 struct Leaf {
-    /// The keys, each after two bytes with its length.
+    /// The keys, each preceded by its length in three bytes.
     bytes: Vec<u8>,
     keys: usize,
-    /// Whether the keys are in order, and none is repeated.
+    /// Whether the keys are sorted and free of duplicates.
     is_sorted: bool,
 }
 
@@ -223,7 +231,7 @@ impl Leaf {
 
     fn push(&mut self, key: &[u8]) {
         if self.bytes.capacity() - self.bytes.len() < 3 + key.len() {
-            // Doubling would leave a third of the index's memory unused.
+            // Grow by a quarter, because doubling would leave a third of the index's memory unused.
             self.bytes.reserve_exact(3 + key.len() + self.bytes.len() / 4);
         }
         self.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes()[..3]);
@@ -240,11 +248,11 @@ impl Leaf {
         })
     }
 
-    /// The keys in order, each once.
+    /// Returns the keys sorted and without duplicates.
     fn sorted(&self) -> Vec<&[u8]> {
         let mut keys = Vec::with_capacity(self.keys);
         keys.extend(self.iter());
-        // This sort makes use of the part that is in order already.
+        // The stable sort takes advantage of the part that is already sorted.
         keys.sort();
         keys.dedup();
         keys

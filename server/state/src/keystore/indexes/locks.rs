@@ -1,12 +1,12 @@
-//! Locks stay when other items are flushed or deleted by their prefix, or two clients could hold
-//! one. `ItemView::is_lock` says which items are locks.
+//! The index of locks. Locks survive flushes and prefix deletes, because otherwise two clients
+//! could hold the same lock. `ItemView::is_lock` defines which items are locks.
 //!
-//! A flush, like the delete of a prefix, removes the items that earlier entries have stored. So its
-//! entry first stores the locks again, with the same value, token and deadline. To everything else
-//! they are ordinary items. This takes time for each lock, but none for other items.
+//! A flush or prefix delete removes the items stored by earlier entries. Its entry therefore first
+//! stores the locks again, with the same value, token and deadline, and everything else can treat
+//! them as ordinary items. This costs time for each lock, but none for other items.
 //!
-//! In format 1, these entries remove locks, too. An entry keeps that meaning, in an old log as in a
-//! cluster in which a server of that format is left.
+//! In format 1, flushes and prefix deletes also remove locks. A format 1 entry keeps that meaning,
+//! both in an old log and in a cluster that still has a format 1 server.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
@@ -16,10 +16,12 @@ use model::operation::LOCK_SUFFIX;
 
 use crate::keystore::items::{DatabaseId, ItemRef};
 
-/// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
-/// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.
+/// The keys of all locks in the table. A key remains until its item leaves the table, even if the
+/// item has expired or is no longer a lock. The set may therefore differ between replicas, but its
+/// live locks do not.
 ///
-/// Each key follows the id of its database, because a swap can make any of them database 0.
+/// Each key is prefixed with the id of its database, because a swap can turn any database into
+/// database 0.
 #[derive(Clone, Default)]
 pub(crate) struct Locks(Arc<BTreeSet<Vec<u8>>>);
 
@@ -28,7 +30,7 @@ fn with_id(database: DatabaseId, key: &[u8]) -> Vec<u8> {
 }
 
 impl Locks {
-    /// Notes an item that was put into the table.
+    /// Updates the index for an item that was stored in the table.
     #[inline(always)]
     pub(crate) fn stored(&mut self, item: ItemRef<'_>) {
         if has_key_of_lock(item) && item.view().is_lock() {
@@ -36,7 +38,7 @@ impl Locks {
         }
     }
 
-    /// Notes an item that has left the table.
+    /// Updates the index for an item that was removed from the table.
     #[inline]
     pub(crate) fn removed(&mut self, item: ItemRef<'_>) {
         if !self.0.is_empty() && has_key_of_lock(item) {

@@ -1,14 +1,16 @@
-//! Finds the longest queues, in constant memory and without a pass over all items. A *queue* is any
-//! list, stream or sorted set.
+//! Finds the longest queues in constant memory, without scanning all items. A *queue* is any list,
+//! stream or sorted set.
 //!
-//! Each type has a small table of *candidates*, and a larger one for the keys of `public-queues`, so
-//! that other keys never displace those. A queue that is stored takes the place of the lightest
-//! candidate in its bucket, if it is heavier. Twice a second, a *round* measures the candidates.
+//! Each type has a small table of *candidates*, and a larger table for the keys that match
+//! `public-queues`, so that other keys never displace those. When a queue is stored, it replaces
+//! the lightest candidate in its bucket if it is heavier (see `Weight`). Twice a second, a *round*
+//! measures all candidates.
 //!
-//! A queue that has lost its place may become one of the longest without a write, because others
-//! shrink. So while any has lost its place, a slow walk over the items offers them again.
+//! A displaced queue can become one of the longest without being written, because other queues
+//! shrink. Whenever a queue has been displaced, a slow *walk* over the items therefore offers all
+//! queues again.
 //!
-//! Nothing here is replicated.
+//! None of this state is replicated.
 
 use std::cmp::Reverse;
 
@@ -24,31 +26,34 @@ use crate::keystore::items::{ItemRef, Keyspace, SHARDS};
 
 const TYPES: [ItemType; 3] = [ItemType::List, ItemType::Stream, ItemType::SortedSet];
 
-/// So many public queues of each type are reported, however short they are.
+/// The number of public queues of each type that are reported, however short they are.
 const REPORTED_PUBLIC: usize = 100;
 
 const BUCKETS_PER_TABLE: usize = 16;
 const BUCKETS: usize = 2 * TYPES.len() * BUCKETS_PER_TABLE;
 const CANDIDATES_PER_BUCKET: usize = 8;
 
-/// With [`REPORTED_PUBLIC`] keys, fewer than one table in ten million has a bucket that overflows.
+/// The bucket capacity for public queues. With [`REPORTED_PUBLIC`] keys, a bucket overflows in
+/// fewer than one in ten million tables.
 const PUBLIC_CANDIDATES_PER_BUCKET: usize = 26;
 
 const MEASURE_EVERY_MS: u64 = 500;
 
-/// A step of the walk or of a round ends after so many items and groups.
+/// The number of items and consumer groups after which a step of the walk or of a round ends.
 const WORK_PER_STEP: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct Longest {
-    /// The setting `public-queues`.
+    /// The value of the `public-queues` setting.
     pattern: String,
-    /// Those of all tables. Empty until the first queue is stored.
+    /// The buckets of all tables. Empty until the first queue is stored.
     buckets: Vec<Vec<Candidate>>,
-    /// The shards that the walk has to pass until it has offered all that have lost their place.
+    /// The number of shards that the walk must still visit before it has offered every displaced
+    /// queue again.
     shards_to_walk: usize,
     next_shard: usize,
-    /// The buckets that this round has yet to measure, and what it has found in the others.
+    /// The number of buckets that the current round has yet to measure. `found` holds its results
+    /// so far.
     buckets_to_measure: usize,
     found: Vec<Measured>,
     round_began_ms: u64,
@@ -62,11 +67,12 @@ struct Candidate {
     marks: Vec<Mark>,
 }
 
-/// A stream whose groups are behind outweighs a longer one.
+/// The ordering of candidates. A stream whose consumer groups lag outweighs a longer stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Weight {
     behind: u64,
-    /// Until a stream is measured, this includes the entries of its groups.
+    /// The queue's length. Until a stream has been measured, this includes the entries of its
+    /// groups.
     length: usize,
 }
 
@@ -78,7 +84,7 @@ impl Weight {
 }
 
 impl Longest {
-    /// Notes an item of any type.
+    /// Offers a stored item as a candidate, if it is a queue.
     #[inline(always)]
     pub(crate) fn stored(&mut self, item_type: ItemType, hash: u64, item: ItemRef<'_>) {
         if matches!(item_type, ItemType::List | ItemType::Stream | ItemType::SortedSet) {
@@ -91,7 +97,8 @@ impl Longest {
         let Some(place) = self.place(hash, item) else { return };
         let per_element = if item.item_type() == ItemType::SortedSet { 2 } else { 1 };
         let of_tree = item.tree().map(|tree| tree.len() / per_element);
-        // Packed entries must be counted, and a busy queue is a candidate already.
+        // Check for an existing candidate first, to avoid counting the packed entries of a busy
+        // queue on every write.
         if let Some(known) = self.bucket(place).iter_mut().find(|it| it.hash == hash) {
             known.weight.length = of_tree.unwrap_or(known.weight.length);
             return;
@@ -103,7 +110,8 @@ impl Longest {
         );
     }
 
-    /// Adds the candidates among other items. Neither has had a survey.
+    /// Merges in the candidates from a disjoint set of items. `survey` must not have been called on
+    /// either side.
     pub(crate) fn merge(&mut self, other: Longest) {
         self.shards_to_walk = self.shards_to_walk.max(other.shards_to_walk);
         for (place, bucket) in other.buckets.into_iter().enumerate() {
@@ -115,11 +123,11 @@ impl Longest {
         !self.pattern.is_empty() && glob::matches(self.pattern.as_bytes(), key)
     }
 
-    /// The number of a queue's bucket. Public ones are in the upper half.
+    /// Returns the index of a queue's bucket. The buckets of public queues are in the upper half.
     fn place(&self, hash: u64, item: ItemRef<'_>) -> Option<usize> {
         let of_type = TYPES.iter().position(|it| *it == item.item_type())?;
         let table = usize::from(self.is_public(item.key())) * TYPES.len() + of_type;
-        // These bits of a hash tell the databases apart, too.
+        // Use hash bits that also depend on the database.
         let place = table * BUCKETS_PER_TABLE + (hash >> 47) as usize % BUCKETS_PER_TABLE;
         (!item.database().is_internal()).then_some(place)
     }
@@ -148,7 +156,7 @@ impl Longest {
         }
     }
 
-    /// Does a step of the walk, and one of the round.
+    /// Performs one step of the walk and one step of the current round.
     pub(crate) fn survey(&mut self, keyspace: &Keyspace, pattern: &str) {
         if pattern != self.pattern {
             self.change_pattern(keyspace, pattern);
@@ -169,7 +177,8 @@ impl Longest {
         }
     }
 
-    /// Moves the candidates to their new tables. A walk that is under way finds all other queues.
+    /// Moves the candidates to the tables that the new pattern assigns them to. Any other queue is
+    /// found by the walk that is already in progress.
     fn change_pattern(&mut self, keyspace: &Keyspace, pattern: &str) {
         pattern.clone_into(&mut self.pattern);
         self.buckets_to_measure = 0;
@@ -208,7 +217,8 @@ impl Longest {
         }
     }
 
-    /// Also drops the candidates that are gone. Returns its work.
+    /// Measures the candidates in a bucket and drops those that no longer exist. Returns the amount
+    /// of work done.
     fn measure_bucket(&mut self, keyspace: &Keyspace, place: usize) -> usize {
         let item_type = TYPES[place / BUCKETS_PER_TABLE % TYPES.len()];
         let mut work = 0;
@@ -230,7 +240,8 @@ impl Longest {
         work
     }
 
-    /// Of each type, reports the longest queues, the heaviest ones, and the heaviest public ones.
+    /// Publishes the round's results: for each type, the longest queues, the heaviest queues and
+    /// the heaviest public queues.
     fn finish_round(&mut self) {
         let mut found = std::mem::take(&mut self.found);
         found.sort_by(|a, b| (b.length, a.db, &a.key).cmp(&(a.length, b.db, &b.key)));
@@ -249,38 +260,42 @@ impl Longest {
     }
 }
 
-// Measures a queue, and tells from two measurements whether anybody has drained it in between. So
-// a pop costs nothing.
+// Measuring queues. Comparing two measurements shows whether a consumer has drained the queue in
+// between, so a pop needs no bookkeeping.
 //
-// | type | waits | was drained if |
+// | type | what is waiting | counts as drained if |
 // | --- | --- | --- |
-// | list | every element | it is shorter, or both ends have changed: pushes change only one |
-// | sorted set | every member; if the scores are times, those that are due | it is smaller, or has another first member |
-// | group of a stream | its lag and its pending entries | it has fewer pending entries, or has read on |
+// | list | every element | it is shorter, or both ends have changed (pushes change only one) |
+// | sorted set | every member, or only the due ones if the scores are times | it is smaller, or its first member has changed |
+// | consumer group | its lag and its pending entries | it has fewer pending entries, or has read further |
 
-/// Only so many groups of a stream are measured.
+/// The maximum number of consumer groups measured per stream.
 const MAX_GROUPS: usize = 100;
 
-/// Only so many bytes at each end of an element are compared. A group's name is cut there, too.
+/// The number of bytes compared at each end of an element. Group names are also truncated to this
+/// length.
 const COMPARED_BYTES: usize = 200;
 
-/// A millisecond in the units of scores: seconds, milliseconds, microseconds, BullMQ's, nanoseconds.
+/// One millisecond in each unit that scores may use: seconds, milliseconds, microseconds, BullMQ's
+/// unit and nanoseconds.
 const TIME_SCALES: [f64; 5] = [1e-3, 1.0, 1e3, 4096.0, 1e6];
 
-/// Where the consumers of a list, a sorted set or a group stood while something waited for them.
+/// The position of the consumers of a list, sorted set or group at a time when work was waiting for
+/// them.
 #[derive(Clone, Copy, Default)]
 struct Mark {
     /// The fingerprint of the group's name.
     group: u64,
-    /// A number that only consumers lower.
+    /// A count that only consumers can decrease.
     count: usize,
-    /// Fingerprints, of which only consumers change both.
+    /// The fingerprints of the queue's ends. Only consumers change both.
     ends: [u64; 2],
-    /// When the consumers were first seen to stand here, in Unix milliseconds.
+    /// When the consumers were first seen at this position, in Unix milliseconds.
     since_ms: u64,
 }
 
-/// Measures a queue. `marks` are those of its last measurement, and are replaced.
+/// Measures a queue. `marks` holds the marks of the previous measurement, and is replaced with the
+/// new ones.
 fn measure(db: Db, item: ItemRef<'_>, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
     let old = std::mem::take(marks);
     let mut undrained_secs = |new: Mark| {
@@ -299,7 +314,7 @@ fn measure(db: Db, item: ItemRef<'_>, marks: &mut Vec<Mark>, now_ms: u64) -> Mea
         _ => of_list(&List::of(entries), &mut undrained_secs),
     };
     let key = Bytes::copy_from_slice(item.key());
-    // The internal databases have no queues.
+    // The cast is safe because the internal databases have no queues.
     Measured { item_type: item.item_type(), db: db as u8, key, length, backlog }
 }
 
@@ -326,7 +341,8 @@ fn of_sorted_set(
     (count, Backlog { waiting, undrained_secs, ..Backlog::default() })
 }
 
-/// The figures are those of the slowest group: the one that has stood longest, or is furthest behind.
+/// Measures a stream by its slowest group, which is the one that has been stalled longest or, on a
+/// tie, lags the most.
 fn of_stream(stream: &Stream, mut undrained_secs: impl FnMut(Mark) -> u64) -> (usize, Backlog) {
     let groups = stream.groups().len() as u64;
     let each = stream.groups().take(MAX_GROUPS).map(|(name, group)| {

@@ -1,31 +1,32 @@
-//! Remembers why items have left the table, so that `stats` can say why a `get` found nothing.
+//! Remembers why items left the table, so that `stats` can report why a `get` missed.
 //!
-//! For example, `user/7` expires, and the sweep frees its memory a few milliseconds later (see
-//! `expiry`). When a client asks for `user/7` after a minute, the table knows nothing of it, but
-//! `get_expired` should count that request.
+//! For example, `user/7` expires, and the sweep frees it a few milliseconds later (see `expiry`).
+//! When a client asks for `user/7` a minute later, the table has no trace of it, but the request
+//! should still count toward `get_expired`.
 //!
-//! There is one place for many keys, and the last one has it. So this takes little memory, and
-//! knows the latest [`PLACES`] or so. It is not part of the replicated state.
+//! This is a direct-mapped cache in which the latest key wins its slot, so it takes little memory
+//! and remembers roughly the last [`PLACES`] removals. It is not part of the replicated state.
 
 use model::response::Missing;
 
 const PLACES: usize = 1 << 16;
 
-/// The places are in so many parts.
+/// The number of separately allocated parts that the slots are divided into.
 const PARTS: usize = 1 << 7;
 
-/// The lowest bits of an entry are the reason, the others are from the hash of the key.
+/// The mask for an entry's low bits, which hold the reason. The other bits come from the key's
+/// hash.
 const REASON: u64 = 3;
 const EXPIRED: u64 = 1;
 const FLUSHED: u64 = 2;
 
-/// An entry for each place; 0 for none. A part has no memory before it has an entry, so a few expired
-/// items cost little.
+/// One entry per slot, where 0 means empty. Each part is allocated on first use, so a few expired
+/// items cost little memory.
 #[derive(Default)]
 pub(crate) struct MissReasons(Vec<Vec<u64>>);
 
 impl MissReasons {
-    /// Notes that the item with this hash has left the table.
+    /// Records why the item with this hash left the table.
     pub(crate) fn note(&mut self, hash: u64, why: Missing) {
         let reason = match why {
             Missing::Absent if self.why(hash) == Missing::Absent => return,
@@ -39,7 +40,7 @@ impl MissReasons {
         self.0[part][at] = hash & !REASON | reason;
     }
 
-    /// Why there is no item with this hash.
+    /// Returns the reason why there is no item with this hash.
     #[inline]
     pub(crate) fn why(&self, hash: u64) -> Missing {
         let (part, at) = locate(hash);
@@ -52,7 +53,7 @@ impl MissReasons {
     }
 }
 
-/// The part of an entry, and its place there.
+/// Returns the part that holds the entry for `hash`, and the index within that part.
 fn locate(hash: u64) -> (usize, usize) {
     let place = (hash >> 32) as usize % PLACES;
     (place % PARTS, place / PARTS)

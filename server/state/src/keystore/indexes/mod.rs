@@ -1,4 +1,4 @@
-//! Secondary indexes, which find items without a pass over the table. None is replicated.
+//! Secondary indexes for finding items without scanning the table. None of them is replicated.
 
 pub(super) mod deadlines;
 mod expiring_fields;
@@ -26,7 +26,7 @@ pub use keys::{common_prefix, index_key};
 
 #[derive(Default)]
 pub(crate) struct Indexes {
-    /// Whoever inserts an item under a new key must add it here.
+    /// The ordered index of keys. Code that inserts an item under a new key must add the key here.
     pub(crate) keys: KeyIndex,
     pub(crate) deadlines: Deadlines,
     pub(crate) expiring_fields: ExpiringFields,
@@ -40,7 +40,8 @@ pub(crate) struct Indexes {
     pub(crate) may_be_stale: bool,
 }
 
-/// What the indexes need to know of an overwritten item. The default stands for no item.
+/// What the indexes need to know about an overwritten item. The default value means that there was
+/// no item.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Replaced {
     pub(crate) deadline_ms: u64,
@@ -48,7 +49,8 @@ pub(crate) struct Replaced {
 }
 
 impl Indexes {
-    /// Notes an item that was put into the table. `head` has its fields, already decoded.
+    /// Updates the indexes for an item that was stored in the table. `head` holds its decoded
+    /// fields.
     #[inline(always)]
     pub(crate) fn stored(
         &mut self,
@@ -69,7 +71,7 @@ impl Indexes {
         }
     }
 
-    /// Notes an item that was removed from the table.
+    /// Updates the indexes for an item that was removed from the table.
     #[inline]
     pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
         self.removals.note(hash, item.index());
@@ -81,7 +83,7 @@ impl Indexes {
         }
     }
 
-    /// Adds the indexes of other items of the same checkpoint.
+    /// Merges in the indexes built from another part of the same checkpoint.
     pub(crate) fn merge(&mut self, other: Indexes) {
         self.may_be_stale |= other.may_be_stale;
         self.locks.merge(other.locks);

@@ -1,23 +1,25 @@
-//! Remembers when the items that have left the table were stored. So `WATCH` notices a key that was
-//! made and deleted again.
+//! Remembers when removed items were last stored, so that `WATCH` notices a key that was created
+//! and deleted again.
 //!
-//! The keys are spread over buckets, and each bucket has those of its keys that were stored last. Of
-//! the others, it keeps only the highest index. So the answer errs only in one direction: a key may
-//! count as stored although it was not, if more than about 250,000 other keys were made *and* removed
-//! in the same time, or if this server has started from a checkpoint since.
+//! Keys are spread over buckets. Each bucket remembers its most recently stored keys, and only the
+//! highest index of all others. The only possible error is therefore a false positive. A key may
+//! wrongly count as stored if more than about 250,000 other keys were both created and removed in
+//! the same period, or if this server has started from a checkpoint since.
 //!
-//! It takes 7 MiB at most. Under a memory limit below 384 MiB, it takes less, and remembers fewer keys. It
-//! is not part of the replicated state: only a leader's answer enters the log.
+//! The index takes at most 7 MiB. With a memory limit below 384 MiB, it takes less and remembers
+//! fewer keys. It is not part of the replicated state, because only the leader's result enters the
+//! log.
 
 use triomphe::Arc;
 
 const BUCKETS: usize = 1 << 13;
 const KEYS_PER_BUCKET: usize = 64;
 
-/// A bucket has room for one key per so many bytes of the memory limit, and for at least four.
+/// A bucket holds one key for every this many bytes of the memory limit, and at least four keys.
 const LIMIT_BYTES_PER_KEY: u64 = 6 << 20;
 
-/// The buckets are in so many parts, which clones share. A part has no memory before it has a key.
+/// The number of parts that the buckets are divided into. Parts are allocated on first use and
+/// shared between clones.
 const PARTS: usize = 1 << 8;
 
 #[derive(Clone)]
@@ -30,11 +32,11 @@ pub(crate) struct Removals {
 
 #[derive(Clone, Default)]
 struct Bucket {
-    /// The low bits of the hashes of its keys.
+    /// The low 32 bits of each key's hash.
     keys: Vec<u32>,
-    /// For each of them, the last entry that has stored it.
+    /// The index of the last entry that stored each key in `keys`.
     indexes: Vec<u64>,
-    /// The same for all keys that have lost their place.
+    /// The highest index at which any key that no longer fits in the bucket was stored.
     others: u64,
 }
 
@@ -66,18 +68,18 @@ impl Default for Removals {
 }
 
 impl Removals {
-    /// Those of a keystore that begins at the checkpoint with this index.
+    /// Creates the index for a keystore that starts from a checkpoint at `index`.
     pub(crate) fn after(index: u64) -> Self {
         Removals { unknown_until: index, keys_per_bucket: KEYS_PER_BUCKET, parts: Vec::new() }
     }
 
-    /// Limits its further growth by the server's memory limit.
+    /// Limits the further growth of the index according to the server's memory limit.
     pub(crate) fn fit(&mut self, limit_bytes: Option<u64>) {
         let keys = limit_bytes.unwrap_or(u64::MAX) / LIMIT_BYTES_PER_KEY;
         self.keys_per_bucket = 1 << keys.clamp(4, KEYS_PER_BUCKET as u64).ilog2();
     }
 
-    /// Notes that an item has left which the entry at `index` had stored.
+    /// Records the removal of an item that was stored by the entry at `index`.
     pub(crate) fn note(&mut self, hash: u64, index: u64) {
         let (part, at) = locate(hash);
         self.parts.resize(PARTS, None);
@@ -87,7 +89,8 @@ impl Removals {
         }
     }
 
-    /// Whether an item with this hash may have been stored after the entry at `index`, and has left.
+    /// Returns whether an item with this hash may have been stored after the entry at `index` and
+    /// then removed.
     pub(crate) fn may_have_had(&self, hash: u64, index: u64) -> bool {
         let (part, at) = locate(hash);
         let bucket = self.parts.get(part).and_then(Option::as_ref).map(|part| &part[at]);
@@ -98,8 +101,8 @@ impl Removals {
     }
 }
 
-/// The part of a bucket, and its position there. These bits of a hash tell the databases apart, and
-/// the sweep passes them in order.
+/// Returns the part that holds the bucket for `hash`, and the index within that part. The chosen
+/// hash bits depend on the database, and the sweep visits them in order.
 fn locate(hash: u64) -> (usize, usize) {
     let bucket = (hash >> 44) as usize % BUCKETS;
     (bucket / (BUCKETS / PARTS), bucket % (BUCKETS / PARTS))
@@ -120,7 +123,7 @@ mod tests {
         let mut removals = Removals::default();
         for key in 0..250_000 {
             removals.note(hash(key), 1000 + key);
-            // Neither one busy key nor old items take the places.
+            // Neither a single busy key nor old items may displace the recent keys.
             removals.note(hash(0), 1000 + key);
             removals.note(hash(1 << 40 | key), 1 + key % 999);
         }

@@ -1,8 +1,10 @@
-//! The scripts that only `EVAL` has stored, in the order of their use. The leader evicts the oldest
-//! ones like other [victims](crate::keystore::Victims). Scripts of `SCRIPT LOAD` stay.
+//! Tracks the scripts that were stored only by `EVAL`, in order of use. The leader evicts the least
+//! recently used ones like other [victims](crate::keystore::Victims). Scripts from `SCRIPT LOAD`
+//! are never evicted.
 //!
-//! The order counts entries, not seconds: `EVALSHA` must find a script right after its `EVAL`. It is
-//! not replicated, so a new leader begins with the order in which the scripts were stored.
+//! Recency is measured in entries instead of seconds, because `EVALSHA` must find a script right
+//! after its `EVAL`. The order is not replicated, so a new leader starts with the order in which
+//! the scripts were stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,26 +13,28 @@ use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
 
 use crate::keystore::items::{Garbage, ItemRef};
 
-/// The size of the cache. Valkey keeps as many scripts. The newest one stays, however large it is.
+/// The maximum number of cached scripts, which is the same as in Valkey. The newest script is kept
+/// even if it exceeds the size limit.
 const MOST_SCRIPTS: usize = 500;
 const MOST_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Most scripts that one entry evicts.
+/// The maximum number of scripts that one entry evicts.
 const MOST_AT_A_TIME: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct ScriptCache {
-    /// A transaction only reads the keystore, but changes this order.
+    /// Behind a mutex because a transaction updates the order while it only has shared access to
+    /// the keystore.
     order: Mutex<Order>,
     scripts: usize,
     pub(crate) bytes: u64,
-    /// Whether an eviction is proposed and not yet applied.
+    /// Whether an eviction has been proposed but not yet applied.
     pub(crate) is_evicting: bool,
 }
 
 #[derive(Default)]
 struct Order {
-    /// The entry of the last use, and the memory.
+    /// The index of each script's last use, and its memory.
     by_sha: BTreeMap<Arc<[u8]>, (u64, u64)>,
     by_use: BTreeSet<(u64, Arc<[u8]>)>,
 }
@@ -52,7 +56,7 @@ impl ScriptCache {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a script that was put into the table.
+    /// Updates the cache for a script that was stored in the table.
     #[cold]
     pub(crate) fn stored(&mut self, script: ItemRef<'_>) {
         self.removed(script);
@@ -63,7 +67,7 @@ impl ScriptCache {
         }
     }
 
-    /// Notes a script that has left the table.
+    /// Updates the cache for a script that was removed from the table.
     #[cold]
     pub(crate) fn removed(&mut self, script: ItemRef<'_>) {
         let Some((_, bytes)) = self.order().remove(script.key()) else { return };
@@ -84,7 +88,7 @@ impl ScriptCache {
         self.bytes += other.bytes;
     }
 
-    /// Notes that the entry at `index` runs a script.
+    /// Marks a script as used by the entry at `index`.
     pub(crate) fn touch(&self, sha: &[u8], index: u64) {
         let mut order = self.order();
         if let Some((sha, bytes)) = order.remove(sha) {
@@ -97,7 +101,7 @@ impl ScriptCache {
         is_too_much(self.scripts, self.bytes) && !self.is_evicting
     }
 
-    /// Packs the keys of the scripts to evict into `keys`, and returns their memory.
+    /// Packs the keys of the scripts to evict into `keys`, and returns their total memory.
     pub(crate) fn choose_victims(&mut self, keys: &mut Vec<u8>) -> u64 {
         let mut bytes = 0;
         self.is_evicting = true;

@@ -1,7 +1,9 @@
-//! The work that one turn of a server may spend on expiry, eviction, freeing and listings.
+//! The budget for the work that one turn (one pass of the server's loop) may spend on expiry,
+//! eviction, freeing memory and listings.
 //!
-//! Work counts in *slots*: the time that examining one slot of the table takes. All such work comes
-//! in small steps, and a step begins only while its [`Share`] of the budget lasts:
+//! Work is measured in *slots*, where one slot is the time needed to examine one slot of the table.
+//! All such work is done in small steps, and a step starts only while its [`Share`] of the budget
+//! lasts:
 //!
 //! ```text
 //! choosing victims       |-----|
@@ -9,7 +11,7 @@
 //! applying entries       |-----------------------|      so the others cannot starve it
 //! ```
 //!
-//! **Invariant.** No step begins once the budget is spent. [`Work::overdraft`] counts violations.
+//! **Invariant.** No step starts once the budget is spent. [`Work::overdraft`] counts violations.
 
 use collections::{LEAF_BYTES, Remains};
 
@@ -18,24 +20,24 @@ use super::item::Item;
 /// Hashing this many bytes takes about as long as examining an item.
 pub(crate) const BYTES_PER_SLOT: usize = 1024;
 
-/// The kinds of work. The value is a number of quarters: a step of that kind begins only while less
-/// of the budget is spent.
+/// A kind of work. The discriminant is a number of quarters: a step of this kind may start only
+/// while less than that fraction of the budget has been spent.
 #[derive(Clone, Copy, Debug)]
 pub enum Share {
     /// Choosing the items to evict.
     Choosing = 1,
-    /// Freeing memory, and listings.
+    /// Freeing memory and serving listings.
     Background = 3,
-    /// Expiries and evictions of committed entries.
+    /// Applying the expiries and evictions of committed entries.
     Applying = 4,
 }
 
-/// The work of one turn, in slots.
+/// The work done in one turn, in slots.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Work {
-    /// The slots that all steps have taken.
+    /// The total cost of all steps.
     pub spent: usize,
-    /// The slots of the steps that began although the budget was spent.
+    /// The cost of the steps that started after the budget was spent.
     pub overdraft: usize,
 }
 
@@ -65,25 +67,26 @@ impl Budget {
         self.extend(slots);
     }
 
-    /// Charges more work of a step that has already begun.
+    /// Charges additional work to a step that has already started.
     pub(crate) fn extend(&mut self, slots: usize) {
         self.work.spent += slots;
     }
 }
 
-// Large structures that are no longer needed. The sweep frees them part by part.
+// Deferred freeing of large structures, which the sweep releases a part at a time.
 
-/// A tree of at most this many leaves is freed at once, not by the sweep.
+/// The maximum number of leaves in a tree that is freed immediately instead of by the sweep.
 const FEW_LEAVES: usize = 4;
 
-/// About this many nodes of any tree are freed at once, before the sweep gets the rest.
+/// The approximate number of nodes that are freed immediately from any tree before the sweep gets
+/// the rest.
 const FEW_NODES: usize = 128;
 
-/// A structure of at most this many parts is freed at once, not by the sweep.
+/// The maximum number of parts in a structure that is freed immediately instead of by the sweep.
 const FEW_PARTS: usize = 256;
 
-/// The structures that the sweep has yet to free. Each step of an iterator frees a part, and yields
-/// the cost in slots.
+/// The structures that the sweep has yet to free. Each step of an iterator frees one part and
+/// yields its cost in slots.
 #[derive(Default)]
 pub(crate) struct Garbage(Vec<Box<dyn Iterator<Item = usize> + Send + Sync>>);
 
@@ -99,15 +102,15 @@ impl Garbage {
     }
 
     pub(crate) fn add_remains(&mut self, mut remains: Remains) {
-        // An earlier version of a tree owns only one path of nodes. Free that at once: writes would
-        // leave such paths faster than the sweep frees them.
+        // An earlier version of a tree exclusively owns only one path of nodes. Free that path
+        // immediately, because writes would produce such paths faster than the sweep frees them.
         remains.nth(FEW_NODES);
         if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
             self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));
         }
     }
 
-    /// Takes over the tree of an item that has left the table, if it has one.
+    /// Takes ownership of a removed item's tree, if it has one.
     #[inline]
     pub(crate) fn add_item(&mut self, item: Option<Item>) {
         if let Some(tree) = item.and_then(|mut item| item.take_tree()) {
@@ -120,7 +123,7 @@ impl Garbage {
         self.0.is_empty()
     }
 
-    /// Frees a part. Returns the cost in slots, or `None` if there was nothing to free.
+    /// Frees one part. Returns the cost in slots, or `None` if there was nothing to free.
     pub(crate) fn free(&mut self) -> Option<usize> {
         self.0.last_mut()?.next().or_else(|| self.0.pop().map(|_| 1))
     }

@@ -1,49 +1,53 @@
-//! Which number each database has. `SWAPDB` changes only that, so it takes no time for each item.
+//! The mapping between database numbers and ids. `SWAPDB` changes only this mapping, so its cost
+//! does not depend on the number of items.
 //!
-//! Clients, the log and events name a database by its *number*. Its items, their hashes and their sums
-//! have its *id*, which never changes. Until the first swap, that is the [slot](slot_of) of its number:
+//! Clients, the log and events refer to a database by its *number*. Items, their hashes and their
+//! sums use its *id*, which never changes. Until the first swap, the id is the [slot](slot_of) of
+//! the number:
 //!
 //! ```text
 //! number   0 1 2        SWAPDB 0 2        0 1 2
 //! id       0 1 2                          2 1 0
 //! ```
 //!
-//! A checkpoint has `first_number:u8 swapped_at:u64` for each of the clients' numbers, little-endian:
-//! for the first 16, and from format 6 on up to the last one that was ever swapped.
+//! A checkpoint stores `first_number:u8 swapped_at:u64` in little-endian order for each of the
+//! first 16 database numbers, and from format 6 on for all numbers up to the highest one ever
+//! swapped.
 
 use bytes::BufMut;
 use model::operation::{DATABASES, Db, FIRST_HIGH_DB, db_in_slot, slot_of};
 use model::transaction::Swap;
 
-/// See the top of this file.
+/// The permanent id of a database. Unlike the database's number, it is not changed by `SWAPDB`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct DatabaseId(pub(crate) u16);
 
 impl DatabaseId {
-    /// The id that goes with a number until that is swapped.
+    /// Returns the id that the number `db` maps to before any swap.
     #[inline(always)]
     pub(crate) const fn first_of(db: Db) -> Self {
         DatabaseId(slot_of(db))
     }
 
-    /// The number that it has until it is swapped.
+    /// Returns the number that this database has before any swap.
     #[inline(always)]
     pub(crate) fn first_number(self) -> Db {
         db_in_slot(self.0)
     }
 
-    /// Its bit in a set. All ids from 63 on share the highest one.
+    /// Returns this id's bit in a set of databases. All ids from 63 on share the highest bit.
     pub(crate) fn bit(self) -> u64 {
         1 << self.0.min(63)
     }
 
-    /// Whether it holds scripts or subscriptions. Such a database is never swapped.
+    /// Returns whether this database holds scripts or subscriptions. Such a database is never
+    /// swapped.
     pub(crate) fn is_internal(self) -> bool {
         self.first_number() >= DATABASES
     }
 }
 
-/// A value for each database, up to the last one that has needed one.
+/// A value for each database id, allocated up to the highest id used so far.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct PerDatabase<T>(Vec<T>);
 
@@ -75,7 +79,7 @@ impl<T: Default> PerDatabase<T> {
     }
 }
 
-/// The ids of the databases by their numbers. It is part of the replicated state.
+/// The mapping from database numbers to ids, which is part of the replicated state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Databases(Vec<Numbered>);
 
@@ -91,7 +95,7 @@ impl Databases {
         self.0.get(usize::from(db)).map_or(DatabaseId::first_of(db), |it| it.id)
     }
 
-    /// Follows the cycle of swaps that the database is part of.
+    /// Returns the current number of the database `id`, by following its cycle in the permutation.
     pub(crate) fn number(&self, id: DatabaseId) -> Db {
         let mut db = id.first_number();
         while self.id(db) != id {
@@ -100,13 +104,14 @@ impl Databases {
         db
     }
 
-    /// The index of the last entry that gave this number to another database; 0 for none.
+    /// Returns the index of the last entry that assigned the number `db` to a different database,
+    /// or 0 if none has.
     #[inline(always)]
     pub(crate) fn swapped_at(&self, db: Db) -> u64 {
         self.0.get(usize::from(db)).map_or(0, |it| it.swapped_at)
     }
 
-    /// The numbers that were swapped after the entry at `index`.
+    /// Iterates over the database numbers that were swapped after the entry at `index`.
     pub(crate) fn swapped_after(&self, index: u64) -> impl Iterator<Item = u8> {
         (0..=u8::MAX).zip(&self.0).filter(move |(_, it)| it.swapped_at > index).map(|(db, _)| db)
     }
@@ -122,7 +127,7 @@ impl Databases {
         }
     }
 
-    /// The form for a checkpoint. `None` if there was no swap.
+    /// Encodes the mapping for a checkpoint. Returns `None` if there has been no swap.
     pub fn encode(&self) -> Option<Vec<u8>> {
         (!self.0.is_empty()).then(|| {
             let mut out = Vec::new();
@@ -134,7 +139,7 @@ impl Databases {
         })
     }
 
-    /// Decodes that form. `None` if the bytes are invalid.
+    /// Decodes the output of `encode`. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (rows, []) = bytes.as_chunks::<9>() else { return None };
         Swap::decode(&Vec::from_iter(rows.iter().map(|row| row[0])))?;

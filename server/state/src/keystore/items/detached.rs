@@ -1,34 +1,34 @@
-//! A *detached* string is in one piece, but outside of its item.
+//! *Detached* strings, which are contiguous but stored outside of their item.
 //!
-//! An item is copied and hashed whenever it gets another deadline. So from format 5 on, a long value
-//! then moves into a tree, which the next versions of the item share. That tree has one entry, with an
-//! empty key; a string in chunks always has more. Only items and checkpoints know this form:
-//! `ItemRef::view` shows the value, and no tree.
+//! An item is copied and hashed whenever its deadline changes. From format 5 on, a long value is
+//! therefore moved into a tree at that point, which later versions of the item share. The tree has
+//! a single entry with an empty key, whereas a chunked string always has more entries. Only items
+//! and checkpoints know about this form: `ItemRef::view` exposes the value and no tree.
 
 use collections::types::Chunks;
 use collections::{Entry, Totals, Tree};
 
-/// A shorter value stays in its item.
+/// The minimum length of a value that is detached. Shorter values stay in their item.
 pub(crate) const DETACHED_FROM_BYTES: usize = 16 * 1024;
 
-/// The tree that holds this value.
+/// Builds the single-entry tree that holds `value`.
 pub(crate) fn detach(value: &[u8]) -> Tree {
     let mut packed = Vec::new();
     Entry::new(b"", value).pack(&mut packed);
     Tree::of(&packed)
 }
 
-/// The value in the tree of a string, unless that has chunks.
+/// Returns the value in a string's tree, or `None` if the string is chunked.
 pub(super) fn detached_value(tree: &Tree) -> Option<&[u8]> {
     (tree.len() == 1).then(|| tree.range(0..1).next())?.map(|entry| entry.value)
 }
 
-/// The length of a string whose tree has these totals, detached or in chunks.
+/// Returns the length of a detached or chunked string, given the totals of its tree.
 pub(super) fn detached_bytes(totals: Totals) -> usize {
     if totals.len != 1 {
         return Chunks::string_bytes(totals.bytes);
     }
-    // The length of the key takes one byte. That of the value takes three, or four from 2 MiB on.
+    // The key's length takes one byte. The value's length takes three, or four from 2 MiB on.
     let bytes = totals.bytes.saturating_sub(4);
     bytes - usize::from(bytes > 1 << 21)
 }

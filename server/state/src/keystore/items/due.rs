@@ -1,4 +1,4 @@
-//! The place of an item in the order of deadlines.
+//! The sort key that orders items by deadline.
 
 use super::item_ref::ItemRef;
 use super::table::Table;
@@ -11,7 +11,7 @@ pub(crate) struct Due {
 }
 
 impl Due {
-    /// The place before all deadlines after `ms`.
+    /// Returns a lower bound for all deadlines after `ms`.
     pub(crate) fn first_after(ms: u64) -> Due {
         Due { ms: ms.saturating_add(1), hash: 0 }
     }

@@ -1,9 +1,9 @@
-//! One group of the table: [slabs](super::slabs) that hold its items, and 32 *shards*, small hash
-//! tables that map keys to slots of the slabs.
+//! One group of the table. It consists of [slabs](super::slabs) that hold the items, and 32
+//! *shards*, which are small hash tables that map keys to slots in the slabs.
 //!
-//! A frozen keystore (a copy-on-write snapshot) shares the group. Writes then leave its *base*
-//! slabs alone: a new item goes into the *fresh* slabs, and the slot of the old item is only marked
-//! as *dead*. Once the frozen keystore is gone, the fresh slabs are *merged* into the base, a few
+//! A frozen keystore (a copy-on-write snapshot) shares the group. Writes then leave the *base*
+//! slabs untouched: a new item goes into the *fresh* slabs, and the old item's slot is only marked
+//! as *dead*. Once the frozen keystore is dropped, the fresh slabs are *merged* into the base a few
 //! slots at a time.
 //!
 //! ```text
@@ -12,8 +12,8 @@
 //!                       base: a=1 c=3 b=7 <---- table      merged
 //! ```
 //!
-//! So a checkpoint costs the memory of the overwritten items, and a copy of each shard that
-//! changes.
+//! A checkpoint therefore costs only the memory of the overwritten items and a copy of each shard
+//! that changes.
 
 use std::hint::black_box;
 
@@ -30,8 +30,8 @@ pub(super) const GROUP_BITS: u32 = 10;
 const SHARD_BITS: u32 = 5;
 pub(crate) const SHARDS_PER_GROUP: usize = 1 << SHARD_BITS;
 
-/// A shard's hash table uses the lowest bits of a hash and the highest seven. So the group number
-/// and the shard number come from the bits in between.
+/// The position of the group number within a hash. A shard's hash table uses the lowest bits and
+/// the top seven bits, so the group and shard numbers are taken from the bits in between.
 pub(super) const GROUP_SHIFT: u32 = 57 - GROUP_BITS;
 
 #[inline]
@@ -39,7 +39,8 @@ pub(crate) fn shard_of(hash: u64) -> usize {
     (hash >> (GROUP_SHIFT - SHARD_BITS)) as usize & (SHARDS_PER_GROUP - 1)
 }
 
-/// One group of the table. A clone shares all its memory, and sees no later write.
+/// One group of the table. A clone shares all memory with the original and does not see later
+/// writes.
 #[derive(Clone, Default)]
 pub(crate) struct Group(Arc<Parts>);
 
@@ -47,8 +48,8 @@ pub(crate) struct Group(Arc<Parts>);
 struct Parts {
     shards: [Arc<HashTable<Handle>>; SHARDS_PER_GROUP],
     base: Arc<Slabs>,
-    /// Lists every slot of the base that no shard points to. Slots move and disappear, so the list
-    /// may also name slots that are in use again or no longer exist.
+    /// Every slot of the base that no shard points to. Because slots move and disappear, the list
+    /// may also include slots that are in use again or no longer exist.
     dead: Vec<Handle>,
     fresh: Slabs,
 }
@@ -61,7 +62,7 @@ impl Default for Parts {
 }
 
 impl Group {
-    /// An empty group with capacity for this number of `items`.
+    /// Creates an empty group with capacity for `items` items.
     pub(crate) fn with_capacity(items: usize) -> Self {
         let shard = |_| Arc::new(HashTable::with_capacity(items / SHARDS_PER_GROUP));
         Group(Arc::new(Parts { shards: std::array::from_fn(shard), ..Parts::default() }))
@@ -72,8 +73,8 @@ impl Group {
         filled.flat_map(|shard| self.shard(shard))
     }
 
-    /// The items of a shard. They are prefetched into the CPU cache together, so that the caller
-    /// does not wait for one cache miss after another.
+    /// Iterates over the items of a shard. They are first prefetched together, so that the caller
+    /// does not incur one cache miss after another.
     pub(crate) fn shard(&self, shard: usize) -> impl Iterator<Item = ItemRef<'_>> {
         let handles = || self.0.shards[shard].iter().copied();
         black_box(handles().fold(0, |all, handle| all ^ self.touch(handle)));
@@ -94,7 +95,7 @@ impl Group {
         self.find(hash, |item| item.key() == key).map(|(_, item)| item)
     }
 
-    /// An item that `matches`, among those whose keys may have this hash.
+    /// Returns the first item that satisfies `matches` among those whose keys may have this hash.
     #[inline(always)]
     pub(super) fn find(
         &self,
@@ -105,7 +106,7 @@ impl Group {
         handles.map(|handle| (*handle, self.at(*handle))).find(|(_, item)| matches(*item))
     }
 
-    /// The slot that probably has a key with this hash.
+    /// Returns the slot that probably holds the key with this hash, without comparing keys.
     #[inline]
     pub(super) fn guess(&self, hash: u64) -> Option<Handle> {
         self.0.shards[shard_of(hash)].find(hash, |_| true).copied()
@@ -116,7 +117,7 @@ impl Group {
         self.0.slabs(handle).get(handle)
     }
 
-    /// Prefetches the headers of this hash's shard and of the base into the CPU cache.
+    /// Prefetches the headers of the base and of the shard for `hash` into the CPU cache.
     #[inline]
     pub(super) fn touch_heads(&self, hash: u64) -> usize {
         self.shard_len(shard_of(hash)) ^ self.0.base.len()
@@ -134,13 +135,13 @@ impl Group {
         self.0.slabs(handle).touch(handle)
     }
 
-    /// Whether a frozen keystore shares the base.
+    /// Returns whether a frozen keystore shares the base.
     #[inline]
     pub(super) fn is_frozen(&self) -> bool {
         !self.0.is_unique() || !self.0.base.is_unique()
     }
 
-    /// Whether a frozen keystore or a reply shares the memory of this item.
+    /// Returns whether a frozen keystore or a reply shares the memory of the item at `handle`.
     #[inline]
     pub(super) fn is_shared(&self, handle: Handle) -> bool {
         !self.0.is_unique()
@@ -203,14 +204,14 @@ impl Group {
         parts.release(old, hasher, garbage);
     }
 
-    /// Whether the group has fresh or dead slots.
+    /// Returns whether the group has fresh or dead slots.
     #[inline]
     pub(super) fn has_unmerged(&self) -> bool {
         self.0.unmerged() > 0
     }
 
     /// Frees dead slots and moves fresh items into the base, unless the base is frozen. Returns the
-    /// number of slots merged, up to `most`.
+    /// number of slots merged, which is at most `most`.
     #[inline(never)]
     pub(super) fn merge(&mut self, most: usize, hasher: KeyHasher, garbage: &mut Garbage) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0).filter(|it| it.base.is_unique()) else {
@@ -219,9 +220,10 @@ impl Group {
         (0..most).take_while(|_| parts.merge_one(hasher, garbage)).count()
     }
 
-    /// Moves a shard, its boxed items and its share of the pages into new memory, unless they are
-    /// shared. `moves` counts the items that moved, and those that stayed. Returns the work done,
-    /// in the unit of the budget: one per item, plus one per `BYTES_PER_SLOT` bytes.
+    /// Reallocates a shard, its boxed items and its share of the pages, unless they are shared.
+    ///
+    /// `moves` counts the items that were moved and those that could not be. Returns the cost in
+    /// budget slots: one per item, plus one per `BYTES_PER_SLOT` bytes.
     pub(super) fn defragment(&mut self, shard: usize, moves: &mut [u64; 2]) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0) else { return 0 };
         let Some(base) = Arc::get_mut(&mut parts.base) else { return 0 };
@@ -241,7 +243,7 @@ impl Group {
         work
     }
 
-    /// The group's parts, for writing. They are copied first if a frozen keystore shares them.
+    /// Returns the group's parts for writing, copying them first if a frozen keystore shares them.
     #[inline(always)]
     fn open(&mut self) -> &mut Parts {
         if !self.0.is_unique() {
@@ -253,8 +255,8 @@ impl Group {
     #[cold]
     fn copy(&mut self) {
         let parts = Arc::make_mut(&mut self.0);
-        // Copy a base with many unmerged slots. It would never be merged if one frozen keystore
-        // followed another without a pause.
+        // Copy the base too if many slots are unmerged. Otherwise they would never be merged while
+        // one frozen keystore follows another without a pause.
         if parts.unmerged() >= parts.base.len().div_ceil(2) {
             Arc::make_mut(&mut parts.base);
         }
@@ -267,7 +269,7 @@ impl Parts {
         if handle.is_fresh() { &self.fresh } else { &self.base }
     }
 
-    /// The slabs that contain this slot, or `None` if they are shared.
+    /// Returns the slabs that contain `handle`, or `None` if they are shared.
     #[inline(always)]
     fn slabs_mut(&mut self, handle: Handle) -> Option<&mut Slabs> {
         if handle.is_fresh() { Some(&mut self.fresh) } else { Arc::get_mut(&mut self.base) }
@@ -286,14 +288,15 @@ impl Parts {
         }
     }
 
-    /// Points the shard's entry for `old` to the slot `new`. Returns false if there is no entry.
+    /// Points the shard's entry for `old` to the slot `new`. Returns `false` if there is no such
+    /// entry.
     #[inline]
     fn rename(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
         let shard = Arc::make_mut(&mut self.shards[shard_of(hash)]);
         shard.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
     }
 
-    /// Frees a slot that no shard points to any more, or marks it as dead.
+    /// Frees a slot that no shard points to any more, or marks it as dead if its slabs are shared.
     fn release(&mut self, slot: Handle, hasher: KeyHasher, garbage: &mut Garbage) {
         let Some(last) = self.slabs_mut(slot).and_then(|slabs| slabs.last_beside(slot)) else {
             return self.dead.push(slot);
@@ -301,14 +304,14 @@ impl Parts {
         let mut freed = slot;
         if last != slot && !self.rename(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
         {
-            // The slab's last slot is dead, too. Free that one now, and `slot` later.
+            // The slab's last slot is dead as well, so free it now and leave `slot` for later.
             self.dead.push(slot);
             freed = last;
         }
         garbage.add_item(self.slabs_mut(freed).and_then(|slabs| slabs.swap_remove(freed)));
     }
 
-    /// Merges one slot. Returns false if none is left to merge. The base must not be shared.
+    /// Merges one slot. Returns `false` if none is left. The base must not be shared.
     fn merge_one(&mut self, hasher: KeyHasher, garbage: &mut Garbage) -> bool {
         if let Some(slot) = self.dead.pop() {
             let is_named = || {
@@ -333,7 +336,7 @@ impl Parts {
     }
 }
 
-/// The hash by which a shard finds this slot.
+/// Returns the hash under which a shard stores the slot `handle`.
 #[inline]
 fn hash_at(handle: Handle, base: &Slabs, fresh: &Slabs, hasher: KeyHasher) -> u64 {
     hasher.hash(if handle.is_fresh() { fresh } else { base }.get(handle).key())
@@ -341,7 +344,7 @@ fn hash_at(handle: Handle, base: &Slabs, fresh: &Slabs, hasher: KeyHasher) -> u6
 
 #[cfg(test)]
 impl Group {
-    /// The number of the group's slots, dead ones included.
+    /// Returns the number of slots in the group, including dead ones.
     pub(crate) fn slots(&self) -> usize {
         self.0.base.len() + self.0.fresh.len()
     }

@@ -1,10 +1,11 @@
-//! The hashes of the keystore: of keys, and of contents.
+//! The hash functions for keys and for the keystore's contents.
 
 use xxhash_rust::xxh3;
 
-/// A fast hash (XXH3-64) with a secret seed, so that clients cannot choose keys that collide. Each
-/// data set has one seed, which is also in its checkpoints. So a checkpoint can be loaded group by
-/// group.
+/// Hashes keys with XXH3-64 and a secret seed, so that clients cannot choose colliding keys.
+///
+/// Each dataset has one seed, which its checkpoints record. This allows a checkpoint to be loaded
+/// group by group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyHasher {
     seed: u64,
@@ -15,12 +16,12 @@ impl KeyHasher {
         KeyHasher { seed: rand::random() }
     }
 
-    /// A hasher that places keys as any other one with this seed.
+    /// Creates a hasher with the given seed. Hashers with equal seeds place keys identically.
     pub const fn with_seed(seed: u64) -> Self {
         KeyHasher { seed }
     }
 
-    /// Its seed, which a checkpoint records.
+    /// Returns the seed, which checkpoints record.
     pub fn seed(self) -> u64 {
         self.seed
     }
@@ -31,12 +32,13 @@ impl KeyHasher {
     }
 }
 
-/// The part of one item in the hash of the contents: XXH3-64 of its bytes in the format of
-/// [`header`](super::header), hashed again with its deadline. The hash of the contents is the wrapping
-/// sum of these, so the order does not matter.
+/// Returns one item's contribution to the contents hash: the XXH3-64 of its bytes in the format of
+/// [`header`](super::header), hashed again with its deadline as the seed. The contents hash is the
+/// wrapping sum of these values, so it does not depend on the order of the items.
 #[inline]
 pub(crate) fn contents_of(deadline: u32, item: &[u8]) -> u64 {
-    // The seed of a long input costs more than all of its bytes, that of eight bytes is free.
+    // Hash twice, because seeding the hash of a long input costs more than hashing its bytes,
+    // whereas seeding an eight-byte hash is free.
     xxh3::xxh3_64_with_seed(&xxh3::xxh3_64(item).to_le_bytes(), deadline.into())
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn digest(numbers: [u64; 6], sessions: u64) -> u64 {
     xxh3::xxh3_64_with_seed(&bytes, sessions)
 }
 
-/// A hash of a sequence of byte strings. `before` is the hash of the previous ones.
+/// Extends the hash of a sequence of byte strings. `before` is the hash of the preceding strings.
 pub(crate) fn chained(bytes: &[u8], before: u64) -> u64 {
     xxh3::xxh3_64_with_seed(bytes, before)
 }

@@ -1,37 +1,38 @@
-//! The bytes of an item, and how its header is written.
+//! The binary layout of an item, and the encoding of its header.
 //!
 //! ```text
 //! deadline:u32
 //! layout:u8 klen:u8 index cas [flags:u32 marks:u8] [early_ms:u16 | deadline_ms:u64]
 //! [db:u8 type:u8 klen:u16] key value
 //! ```
-//! Integers are little-endian. The keystore-file has items in the same format.
+//!
+//! Integers are little-endian. The keystore-file stores items in the same format.
 //!
 //! - `layout` describes the rest of the header, which lets most headers fit into 12 bytes. Bits 0
-//!   to 2 are the length of `index` minus one, bits 3 to 5 the length of `cas` minus one. Bit 6 is
-//!   set if there are flags or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a
-//!   `deadline_ms`.
+//!   to 2 are the length of `index` minus one, and bits 3 to 5 are the length of `cas` minus one.
+//!   Bit 6 is set if there are flags or marks. Bit 7 is set if there is an `early_ms` or, when
+//!   `deadline` is 0, a `deadline_ms`.
 //! - From format 3 on, the first `klen` is 0 if the item has a tree or is not
-//!   [plain](ItemView::is_plain). The header then ends with the database, the type, and the length
-//!   of the key. Both `db` and the test for a plain item use the database's [id](DatabaseId), not
-//!   its number. From format 6 on, bit 6 of `type` is the ninth bit of that id. From format 7 on,
-//!   bit 5 is the 17th bit of the key's length.
-//! - From format 4 on, the highest bit of `type` says that the item has a
+//!   [plain](ItemView::is_plain). The header then ends with the database, the type and the key
+//!   length. Both `db` and the test for a plain item use the database's [id](DatabaseId), not its
+//!   number. From format 6 on, bit 6 of `type` is the ninth bit of that id. From format 7 on, bit 5
+//!   is the 17th bit of the key length.
+//! - From format 4 on, the highest bit of `type` is set if the item has a
 //!   [tree](collections::Tree). The item's value is then the [totals](collections::Totals) of that
-//!   tree, so the hash of these bytes covers all entries. From format 5 on, a string may have a
-//!   tree, which holds either its chunks or its [detached](super::detached) value.
-//! - `index` is the index of the log entry that stored the item. A flush removes items with a lower
-//!   index (see `expiry`).
+//!   tree, so hashing the item's bytes covers all of the tree's entries. From format 5 on, a string
+//!   may have a tree, which holds either its chunks or its [detached](super::detached) value.
+//! - `index` is the index of the log entry that stored the item. A flush removes the items with a
+//!   lower index than its own (see `expiry`).
 //! - Bit 0 of `marks` means stale, and bit 1 means claimed.
-//! - `deadline` counts steps of half a second since 2020; 0 means never. The item expires
-//!   `early_ms` before that step; `early_ms` exists from format 2 on. `deadline_ms` holds the
-//!   deadlines that steps cannot express, such as those after 2088.
+//! - `deadline` counts half-second steps since the start of 2020, and 0 means no expiry. The item
+//!   expires `early_ms` before that step (from format 2 on). `deadline_ms` holds deadlines that
+//!   steps cannot express, such as those after 2088.
 
 use model::operation::{EXPIRY_STEP_MS, ItemView, Marks};
 
 use super::databases::DatabaseId;
 
-/// The beginning of 2020 as Unix time.
+/// The start of 2020 in Unix seconds.
 pub(super) const ORIGIN_S: u64 = 1_577_836_800;
 
 pub(super) const STALE: u8 = 1;
@@ -40,7 +41,7 @@ pub(super) const CLAIMED: u8 = 2;
 /// The bit of `type` that is set if the item has a tree.
 pub(super) const TREE: u8 = 0x80;
 
-/// The bit of `type` that belongs to the id of the database.
+/// The bit of `type` that holds the ninth bit of the database id.
 const NINTH_ID_BIT: u8 = 0x40;
 const TOP_LENGTH_BIT: u8 = 0x20;
 pub(super) const TYPE_BITS: u8 = TOP_LENGTH_BIT - 1;
@@ -50,8 +51,8 @@ pub(super) fn id_of(db: u8, code: u8) -> DatabaseId {
     DatabaseId(u16::from_le_bytes([db, u8::from(code & NINTH_ID_BIT != 0)]))
 }
 
-/// An item's `layout` byte and its `deadline`. Together they give the offsets of the header's
-/// parts.
+/// An item's `layout` byte and `deadline`, which together determine the offsets of the header's
+/// fields.
 #[derive(Clone, Copy)]
 pub(super) struct Layout(pub(super) u8, pub(super) u32);
 
@@ -62,7 +63,7 @@ impl Layout {
     pub(super) const INDEX_AT: usize = 2;
     /// The longest header, plus the extra bytes that [`Header::number`] may write after it.
     const MAX_HEADER_BYTES: usize = 36;
-    /// The length of the last part of the header, which most plain items lack.
+    /// The length of the header's extension (`db`, `type` and `klen`), which most plain items omit.
     pub(super) const EXTENSION_BYTES: usize = 4;
 
     #[inline]
@@ -109,7 +110,7 @@ pub(crate) struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// A copy of this head, with `value` as the first part of the value.
+    /// Returns a copy with `value` as the first part of the value.
     #[inline(always)]
     pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
     where
@@ -119,7 +120,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// The header of a new item, up to its key.
+/// The encoded header of a new item, which precedes the key.
 pub(super) struct Header {
     pub(super) deadline: u32,
     bytes: [u8; Layout::MAX_HEADER_BYTES],
@@ -169,11 +170,11 @@ impl Header {
         self.length += bytes.len();
     }
 
-    /// Appends `number` in as few bytes as it needs, at least one. Returns the number of bytes.
+    /// Appends `number` in as few bytes as possible, but at least one. Returns the number of bytes.
     fn number(&mut self, number: u64) -> u8 {
         let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
-        // Copying all eight bytes is faster than a variable length. The next part overwrites the
-        // excess.
+        // Copying all eight bytes is faster than a variable-length copy. The next field overwrites
+        // the excess.
         self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
         self.length += usize::from(needed);
         needed
@@ -184,9 +185,9 @@ impl Header {
     }
 }
 
-/// Rounds a deadline up to a step, counted from the beginning of 2020. Returns the step, and the
-/// milliseconds by which the deadline precedes it. Step 0 means never. `None` if steps cannot
-/// express the deadline.
+/// Rounds a deadline up to a step, counted from the start of 2020. Returns the step and the number
+/// of milliseconds by which the deadline precedes it, or `None` if steps cannot express the
+/// deadline. Step 0 means no expiry.
 fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
     if deadline_ms == 0 {
         return Some((0, 0));
@@ -201,7 +202,7 @@ fn bits(marks: Marks) -> u8 {
     (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
 }
 
-/// The length of the key in the last part of a header.
+/// Reads the key length from a header's extension.
 #[inline]
 pub(super) fn long_key_bytes(extension: &[u8]) -> usize {
     u32::from_le_bytes([extension[2], extension[3], (extension[1] & TOP_LENGTH_BIT != 0).into(), 0])

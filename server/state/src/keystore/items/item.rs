@@ -1,6 +1,7 @@
-//! An item in a shared allocation of its own, and how new items are made.
+//! Items with their own reference-counted allocation, and the construction of new items.
 //!
-//! The table keeps only large items and those with a tree in this form. The others lie in `slabs`.
+//! The table stores only large items and items with a tree in this form. All others are stored in
+//! `slabs`.
 
 use collections::Tree;
 use model::operation::{ItemView, NewValue};
@@ -14,7 +15,8 @@ use super::usage::{Usage, UsageCell};
 /// buffer.
 const SCRATCH_BYTES: usize = 64 * 1024;
 
-/// The bytes that a write supplies: the whole value, or the part to append or prepend.
+/// Returns the bytes that a write supplies: either the entire value, or the part to append or
+/// prepend.
 pub(crate) fn whole<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'a [u8] {
     match value {
         NewValue::Whole(bytes) | NewValue::Appended(bytes) | NewValue::Prepended(bytes) => bytes,
@@ -61,8 +63,8 @@ impl Item {
         ItemRef { deadline: *deadline, bytes: &self.0.slice, usage, owner: Some(self) }
     }
 
-    /// Copies the item into new memory, for defragmentation. `None` if that would free nothing: the
-    /// item is shared, or is large enough to have pages of its own.
+    /// Copies the item into a new allocation for defragmentation. Returns `None` if that would free
+    /// nothing, because the item is shared or is large enough to have pages of its own.
     pub(super) fn moved(&self) -> Option<Self> {
         let is_movable = !self.is_shared() && self.0.slice.len() <= SCRATCH_BYTES;
         is_movable.then(|| Item::copy_of(self.borrowed(), self.tree()))
@@ -80,8 +82,9 @@ impl Item {
         taken.map(|tree| *tree).or_else(|| self.tree().cloned())
     }
 
-    /// Overwrites the item in place with `new`, which has the same key. Returns false, and changes
-    /// nothing, if the size would change, the item is shared, or it holds a tree.
+    /// Overwrites the item in place with `new`, which must have the same key. Returns `false`
+    /// without changing anything if the size would change, or if the item is shared or holds a
+    /// tree.
     #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>, usage: Usage) -> bool {
         let (header, item) = (Header::of(new), &new.item);
@@ -98,7 +101,7 @@ impl Item {
             if let Some(tree) = item.tree {
                 local.set_tree(tree);
             }
-            // The key may have moved, as the parts of the header may have other lengths now.
+            // Rewrite the key too, because the header may have a different length now.
             let (start, rest) = old.slice_mut().split_at_mut(header.length);
             let (key, value) = rest.split_at_mut(item.key.len());
             start.copy_from_slice(header.bytes());
@@ -108,22 +111,21 @@ impl Item {
         })
     }
 
-    /// Whether something else, such as a reply, shares the item.
+    /// Returns whether something else, such as a reply, shares the item.
     pub(crate) fn is_shared(&self) -> bool {
         self.0.with_arc(|item| !item.is_unique())
     }
 }
 
-/// An item on its way into the table.
+/// An item that is about to be inserted into the table.
 pub(crate) enum NewItem<'a> {
-    /// An item that has no tree, and is short enough for a slab.
+    /// An item that has no tree and is small enough for a slab.
     Small(ItemRef<'a>),
     Boxed(Item),
 }
 
 impl<'a> NewItem<'a> {
-    /// Wraps an existing item unchanged. It is copied into an allocation if it needs one and has
-    /// none.
+    /// Wraps an existing item, copying it into its own allocation if it needs one and has none.
     #[inline]
     pub(crate) fn of(item: ItemRef<'a>) -> Self {
         match item.owner.is_none() && super::slabs::fits(item) {
@@ -149,7 +151,7 @@ impl<'a> NewItem<'a> {
     }
 }
 
-/// The reusable memory in which a new item is put together.
+/// A reusable buffer in which new items are assembled.
 #[derive(Default)]
 pub(crate) struct Scratch {
     bytes: Vec<u8>,
@@ -157,7 +159,8 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// Creates the item that replaces `old`. If the write keeps the value, it keeps the tree, too.
+    /// Creates the item that replaces `old`. A write that leaves the value unchanged also keeps the
+    /// tree.
     #[inline]
     pub(crate) fn following(
         &mut self,

@@ -1,5 +1,5 @@
-//! Reads an item wherever it lies: in a slab, in an allocation of its own, or in a checkpoint.
-//! The module `header` describes the format.
+//! Read access to an item, whether it is stored in a slab, in its own allocation or in a
+//! checkpoint. The `header` module describes the format.
 
 use bytes::{BufMut, Bytes};
 use collections::types::FieldDeadlines;
@@ -20,16 +20,16 @@ use super::usage::UsageCell;
 #[derive(Clone, Copy)]
 pub struct ItemRef<'a> {
     pub(super) deadline: u32,
-    /// The bytes from `layout` on.
+    /// The item's bytes, starting at the `layout` byte.
     pub(super) bytes: &'a [u8],
     pub(crate) usage: &'a UsageCell,
-    /// Set if the item has an allocation of its own. Only such an item can have a tree.
+    /// The item's own allocation, if it has one. Only such an item can have a tree.
     pub(super) owner: Option<&'a Item>,
 }
 
 impl<'a> ItemRef<'a> {
-    /// Reads an item that [`encode`](Self::encode) wrote, without its tree. `None` if the bytes are
-    /// invalid.
+    /// Decodes an item written by [`encode`](Self::encode), without its tree. Returns `None` if the
+    /// bytes are invalid.
     pub(crate) fn decode(bytes: &'a [u8], usage: &'a UsageCell) -> Option<Self> {
         let (deadline, bytes) = bytes.split_first_chunk()?;
         let deadline = u32::from_le_bytes(*deadline);
@@ -49,13 +49,13 @@ impl<'a> ItemRef<'a> {
         whole.then_some(ItemRef { deadline, bytes, usage, owner: None })
     }
 
-    /// Appends the item in the format of a checkpoint.
+    /// Appends the item to `out` in the checkpoint format.
     pub fn encode(self, out: &mut Vec<u8>) {
         out.put_u32_le(self.deadline);
         out.put_slice(self.bytes);
     }
 
-    /// Number of bytes that [`encode`](Self::encode) appends.
+    /// Returns the number of bytes that [`encode`](Self::encode) appends.
     pub fn encoded_bytes(self) -> usize {
         size_of::<u32>() + self.bytes.len()
     }
@@ -65,18 +65,19 @@ impl<'a> ItemRef<'a> {
         self.owner.cloned().unwrap_or_else(|| Item::copy_of(self, None))
     }
 
-    /// The entries of a large collection or a long string.
+    /// Returns the tree that holds the entries of a large collection or a long string, if the item
+    /// has one.
     #[inline(always)]
     pub fn tree(self) -> Option<&'a Tree> {
         self.owner?.tree()
     }
 
-    /// The deadlines of the item's fields, if it is a hash with fields that expire.
+    /// Returns the deadlines of the item's fields, if it is a hash with expiring fields.
     pub(crate) fn field_deadlines(self) -> Option<FieldDeadlines<'a>> {
         FieldDeadlines::of(self.tree().filter(|_| self.item_type() == ItemType::Hash)?)
     }
 
-    /// The totals of the item's tree, as stored in its bytes. `None` if it has no tree.
+    /// Returns the totals of the item's tree as stored in its bytes, or `None` if it has no tree.
     #[inline(always)]
     pub fn totals(self) -> Option<Totals> {
         if self.has_short_header() || self.bytes[self.layout().extension_at() + 1] & TREE == 0 {
@@ -85,8 +86,8 @@ impl<'a> ItemRef<'a> {
         Totals::decode(self.bytes.last_chunk::<{ Totals::BYTES }>()?)
     }
 
-    /// The item's memory, as [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes)
-    /// counts it.
+    /// Returns the item's memory as counted by
+    /// [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes).
     #[inline(always)]
     pub(crate) fn memory_bytes(self) -> u64 {
         match self.totals() {
@@ -95,8 +96,8 @@ impl<'a> ItemRef<'a> {
         }
     }
 
-    /// The memory of an item with a tree. A string counts the same whether it is inline, chunked or
-    /// detached.
+    /// Returns the memory of an item with a tree. A string counts the same whether it is inline,
+    /// chunked or detached.
     #[inline(never)]
     fn memory_bytes_with(self, totals: Totals) -> u64 {
         if self.item_type() != ItemType::String {
@@ -105,13 +106,13 @@ impl<'a> ItemRef<'a> {
         item_bytes(self.key().len() + detached_bytes(totals), self.step_ms() != 0)
     }
 
-    /// The memory of an allocation with this item, without its tree.
+    /// Returns the memory of the item's allocation, excluding its tree.
     #[inline(always)]
     pub(crate) fn head_bytes(self) -> u64 {
         ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.key_place().0) as u64
     }
 
-    /// The item's contribution to the hash of the keystore's contents.
+    /// Returns the item's contribution to the keystore's contents hash.
     #[inline]
     pub fn contents(self) -> u64 {
         contents_of(self.deadline, self.bytes)
@@ -122,7 +123,7 @@ impl<'a> ItemRef<'a> {
         Layout(self.bytes[0], self.deadline)
     }
 
-    /// Where the key begins, and its length.
+    /// Returns the offset and length of the key.
     #[inline(always)]
     fn key_place(self) -> (usize, usize) {
         let at = self.layout().extension_at();
@@ -138,15 +139,15 @@ impl<'a> ItemRef<'a> {
         &self.bytes[at..][..length]
     }
 
-    /// Whether the item would be [plain](ItemView::is_plain) if its database had the number 0.
+    /// Returns whether the item would be [plain](ItemView::is_plain) if it were in database 0.
     #[inline]
     pub(crate) fn is_plain(self) -> bool {
         self.has_short_header()
             || (self.item_type() == ItemType::String && is_plain_key(0, self.key()))
     }
 
-    /// Whether the header lacks the part with the database and the type. Such an item is plain, and
-    /// has no tree.
+    /// Returns whether the header omits the extension with the database and type. Such an item is
+    /// plain and has no tree.
     #[inline]
     pub(crate) fn has_short_header(self) -> bool {
         self.bytes[1] != 0
@@ -170,13 +171,13 @@ impl<'a> ItemRef<'a> {
             .unwrap_or_default()
     }
 
-    /// The index of the log entry that stored the item.
+    /// Returns the index of the log entry that stored the item.
     #[inline(always)]
     pub(crate) fn index(self) -> u64 {
         number(self.bytes, Layout::INDEX_AT, self.layout().index_bytes())
     }
 
-    /// The item's deadline on the replicated clock; 0 means never.
+    /// Returns the item's deadline on the replicated clock, or 0 if it never expires.
     #[inline]
     pub(crate) fn deadline_ms(self) -> u64 {
         let layout @ Layout(bits, steps) = self.layout();
@@ -189,7 +190,7 @@ impl<'a> ItemRef<'a> {
         }
     }
 
-    /// The [step](step_of) of the item's deadline; 0 means never.
+    /// Returns the [step](step_of) of the item's deadline, or 0 if it never expires.
     #[inline(always)]
     pub(crate) fn step_ms(self) -> u64 {
         match self.layout() {
@@ -199,14 +200,14 @@ impl<'a> ItemRef<'a> {
         }
     }
 
-    /// The bytes after the item's key.
+    /// Returns the bytes that follow the item's key.
     #[inline]
     pub(super) fn inline_value(self) -> &'a [u8] {
         let (at, length) = self.key_place();
         &self.bytes[at + length..]
     }
 
-    /// The item's value, if it is [detached](super::detached).
+    /// Returns the item's value if it is [detached](super::detached).
     #[inline(always)]
     pub(crate) fn detached_value(self) -> Option<&'a [u8]> {
         detached_value(self.tree().filter(|_| self.item_type() == ItemType::String)?)
@@ -231,13 +232,14 @@ impl<'a> ItemRef<'a> {
         }
     }
 
-    /// The item's fields, with `db` as the number of its database.
+    /// Decodes the item's fields, using `db` as its database number.
     #[inline]
     pub(crate) fn view_in(self, db: Db) -> ItemView<'a> {
         ItemView { db, ..self.view() }
     }
 
-    /// The item's fields, with `db` set to 0, because an item does not know its database's number.
+    /// Decodes the item's fields. `db` is set to 0, because an item does not know its database's
+    /// number.
     #[inline]
     pub(crate) fn view(self) -> ItemView<'a> {
         let bytes = self.bytes;
@@ -269,7 +271,8 @@ impl<'a> ItemRef<'a> {
 /// Reads a little-endian number of `length` bytes, at most 8, at the offset `at`.
 #[inline]
 fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
-    // Reading eight bytes is faster than a variable length, and most items are long enough for it.
+    // Reading eight bytes is faster than a variable-length read, and most items are long enough for
+    // it.
     if let Some(eight) = bytes.get(at..at + 8) {
         return u64::from_le_bytes(fixed(eight)) & (u64::MAX >> (64 - 8 * length));
     }

@@ -1,4 +1,4 @@
-//! The table, with all that decides which of its items are alive.
+//! The table together with the state that determines which of its items are alive.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use super::sums::Sums;
 use super::table::Table;
 
 pub(crate) struct Keyspace {
-    /// Includes dead items until they are swept.
+    /// All items, including dead ones that have not been swept yet.
     pub(crate) table: Table,
     pub(crate) position: Position,
-    /// Shared with frozen keystores.
+    /// The deleted prefixes, which frozen keystores share.
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) sums: Sums,
-    /// This server's last estimate of the cluster's time.
+    /// This server's latest estimate of the cluster's time.
     pub(crate) seen_ms: u64,
 }
 
@@ -36,12 +36,13 @@ impl Keyspace {
         self.position.alive.shows(item, &self.tombstones)
     }
 
-    /// Whether an item is alive by the replicated clock, even if reads no longer see it.
+    /// Returns whether `item` is alive according to the replicated clock, even if it is already
+    /// hidden from reads.
     pub(crate) fn is_alive(&self, item: ItemRef<'_>) -> bool {
         self.keeps(item) && !(1..=self.clock_ms()).contains(&item.deadline_ms())
     }
 
-    /// The item under `key`, if clients can see it.
+    /// Returns the item under `key` if clients can see it.
     #[inline]
     pub(crate) fn find_item(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         self.table.get(hash, key).filter(|item| self.shows(*item))
@@ -57,7 +58,7 @@ impl Keyspace {
         self.sums.size(self.table.databases.id(db))
     }
 
-    /// The number of the clients' items.
+    /// Returns the number of items, excluding scripts and subscriptions.
     pub(crate) fn len(&self) -> u64 {
         let internal = self.size(SCRIPTS_DB).items + self.size(CHANNELS_DB).items;
         self.position.sum.items.wrapping_sub(internal)

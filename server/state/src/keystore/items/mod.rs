@@ -1,4 +1,5 @@
-//! Items in memory, the table that finds them, and the budget for work on many of them.
+//! The in-memory representation of items, the hash table that holds them, and the budget for bulk
+//! work on them.
 
 mod budget;
 mod databases;

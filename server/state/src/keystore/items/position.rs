@@ -1,7 +1,8 @@
 //! The replicated clock and counters, and the rules that decide whether an item is alive.
 //!
-//! The replicated clock never goes back. Deadlines and sessions count on it. It shows Unix time,
-//! plus an offset if an operator has reset the cluster's time: so a reset changes no item.
+//! The replicated clock never goes backward, and both deadlines and sessions are measured on it. It
+//! shows Unix time plus an offset, which is nonzero if an operator has reset the cluster's time. A
+//! reset therefore does not have to modify any item.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -14,30 +15,30 @@ use super::databases::{DatabaseId, PerDatabase};
 use super::item_ref::ItemRef;
 use super::sums::Sum;
 
-/// The replicated state besides the items and the sessions.
+/// The replicated state other than the items and the sessions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// Index of the last entry applied.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// The last cas token.
+    /// The last cas token issued.
     pub cas_counter: u64,
-    /// The replicated clock and the last flush.
+    /// The replicated clock and the last flush of each database.
     pub alive: Alive,
     /// The replicated clock minus Unix time.
     pub offset_ms: u64,
-    /// The newest format of any entry so far.
+    /// The highest format version of any entry applied so far.
     pub version: u32,
-    /// The time of a later flush on the replicated clock; 0 for none.
+    /// The time of a pending delayed flush on the replicated clock, or 0 if there is none.
     pub flush_at_ms: u64,
-    /// A hash of the entries of format 3 whose writes were skipped: see `machine/apply.rs`.
+    /// A hash of the entries (from format 3 on) whose writes were skipped. See `machine/apply.rs`.
     pub skips: u64,
-    /// How many writes of clients have changed a key or a setting, in entries since format 7.
+    /// The number of client writes that have changed a key or a setting, counted from format 7 on.
     pub writes: u64,
     /// The sums of the live items.
     pub sum: Sum,
 }
 
-/// The first format in which locks outlast flushes and deletes of a prefix.
+/// The first format in which locks survive flushes and prefix deletes.
 const LOCKS_STAY_SINCE: u32 = 2;
 
 impl Default for Position {
@@ -59,20 +60,21 @@ impl Default for Position {
 }
 
 impl Position {
-    /// Counts a client's write if it `has_changed` something. Older checkpoints could not keep the count.
+    /// Counts a client's write if `has_changed` is set. Nothing is counted before format 7, whose
+    /// checkpoints are the first to store the count.
     #[inline]
     pub(crate) fn count_write(&mut self, has_changed: bool) {
         self.writes = self.writes.wrapping_add(u64::from(has_changed && self.version >= RIVALS));
     }
 
-    /// The time and the format of the last entry.
+    /// Returns the time and format version as of the last entry.
     #[inline]
     pub fn stamp(&self) -> Stamp {
         let Position { ref alive, offset_ms, version, .. } = *self;
         Stamp { clock_ms: alive.clock_ms, offset_ms, version }
     }
 
-    /// The time of a delayed flush, if one is pending.
+    /// Returns the time of the pending delayed flush, if there is one.
     #[inline]
     pub(crate) fn delayed_flush_ms(&self) -> Option<u64> {
         Some(self.flush_at_ms).filter(|at_ms| *at_ms != 0)
@@ -82,7 +84,8 @@ impl Position {
         self.version >= LOCKS_STAY_SINCE
     }
 
-    /// `first` is the id of database 0.
+    /// Hides the items that expire or are flushed by `until_ms` from reads. `first` is the id of
+    /// database 0.
     pub(crate) fn hide_until(&mut self, until_ms: u64, first: DatabaseId) {
         let flushed = (1..=until_ms).contains(&self.flush_at_ms).then_some(first);
         let keeps_locks = self.keeps_locks();
@@ -93,26 +96,28 @@ impl Position {
 /// The state that decides whether an item is alive.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Alive {
-    /// The replicated clock: the highest time of any entry so far.
+    /// The replicated clock, which is the highest time of any entry so far.
     pub clock_ms: u64,
-    /// For the id of each database: items that were stored before this index are flushed.
+    /// The index of each database's last flush, by database id. Items stored before that index are
+    /// flushed.
     pub flushed: PerDatabase<u64>,
-    /// This is not replicated, and ends with the next entry.
+    /// The items that are additionally hidden from reads. This is not replicated, and is reset by
+    /// the next entry.
     pub hidden: Hidden,
 }
 
-/// What reads do not see, although no entry has removed it yet.
+/// Describes items that reads must not see although no entry has removed them yet.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Hidden {
-    /// The items that expire up to this time.
+    /// Items that expire up to this time are hidden.
     until_ms: u64,
-    /// The database for which a later flush is due by then.
+    /// The database whose delayed flush is due by `until_ms`, if any.
     flushed: Option<DatabaseId>,
     keeps_locks: bool,
 }
 
 impl Alive {
-    /// Whether the item counts in the sums.
+    /// Returns whether the item is counted in the sums.
     #[inline(always)]
     pub(crate) fn holds(&self, item: ItemRef<'_>) -> bool {
         let step_ms = item.step_ms();
@@ -124,13 +129,13 @@ impl Alive {
         self.flushed.get(item.database()).is_some_and(|index| item.index() < *index)
     }
 
-    /// Whether the item must stay in the table, and belongs in a checkpoint.
+    /// Returns whether the item must stay in the table and belongs in a checkpoint.
     #[inline]
     pub(crate) fn keeps(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
         self.holds(item) && !tombstones.hide(item)
     }
 
-    /// Whether clients can see the item.
+    /// Returns whether clients can see the item.
     #[inline]
     pub(crate) fn shows(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
         self.keeps(item, tombstones) && !self.has_expired(item)
@@ -143,48 +148,49 @@ impl Alive {
             || (1..=self.passed_ms()).contains(&item.deadline_ms())
     }
 
-    /// For clients, the deadlines up to this one have passed.
+    /// Returns the time up to which deadlines have passed from the clients' point of view.
     #[inline]
     pub(crate) fn passed_ms(&self) -> u64 {
         self.clock_ms.max(self.hidden.until_ms)
     }
 
-    /// Why clients cannot see an item that is still in the table.
+    /// Returns the reason why clients cannot see an item that is still in the table.
     pub(crate) fn why_gone(&self, item: ItemRef<'_>) -> Missing {
         if self.is_flushed(item) {
             Missing::Flushed
         } else if self.has_expired(item) {
             Missing::Expired
         } else {
-            // It was deleted by its prefix.
+            // The item was removed by a prefix delete.
             Missing::Absent
         }
     }
 }
 
-// Deleted prefixes whose items may still be in the table.
+// Tombstones, which mark deleted prefixes whose items may still be in the table.
 //
-// `mx user/7/` may delete a million items. Applying it only records a *tombstone*: the prefix and
-// the index of the entry. From then on, an item is hidden if its key begins with the prefix and an
-// older entry stored it. So clients never see a part of the items gone, and items stored later
-// stay.
+// `mx user/7/` may delete a million items. Applying it only records a *tombstone*, which holds the
+// prefix and the entry's index. From then on, an item is hidden if its key starts with the prefix
+// and it was stored by an earlier entry. The delete is thus atomic for clients, and items stored
+// later are unaffected.
 //
-// `Keystore::sweep` removes hidden items from the table in small steps.
-// The tombstone is removed once the sweep has passed the whole table. Until then, the hidden items
-// still count in the sums of the keystore, because their number is not known.
+// `Keystore::sweep` removes the hidden items in small steps, and the tombstone is dropped once the
+// sweep has covered the entire table. Until then, the hidden items remain in the keystore's sums,
+// because their number is unknown.
 //
-// Each replica sweeps at its own time. So tombstones are not part of the replicated state, and
-// checkpoints contain neither tombstones nor hidden items.
+// Each replica sweeps at its own pace, so tombstones are not part of the replicated state.
+// Checkpoints contain neither tombstones nor hidden items.
 
-/// Prefixes are deleted only in database 0, but a swap may give that another number.
+/// The tombstones of each database. Prefixes can only be deleted in database 0, but a swap may
+/// later give that database another number.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Tombstones(BTreeMap<DatabaseId, BTreeMap<Box<[u8]>, Tombstone>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Tombstone {
-    /// Items that earlier entries have stored are deleted.
+    /// The index of the deleting entry. Items stored by earlier entries are deleted.
     index: u64,
-    /// The number of swept shards when it was recorded.
+    /// The number of shards that had been swept when the tombstone was recorded.
     swept: usize,
 }
 
@@ -204,7 +210,7 @@ impl Tombstones {
         self.0.entry(database).or_default().insert(prefix.into(), Tombstone { index, swept });
     }
 
-    /// Removes the tombstones since which the sweep has passed all `shards`.
+    /// Removes the tombstones for which the sweep has since covered all `shards` shards.
     pub(crate) fn forget(&mut self, swept: usize, shards: usize) {
         self.0.retain(|_, prefixes| {
             prefixes.retain(|_, tombstone| swept < tombstone.swept + shards);
@@ -217,15 +223,17 @@ impl Tombstones {
         self.0.remove(&database);
     }
 
-    /// Whether the item is deleted, although it is still in the table.
+    /// Returns whether a tombstone marks `item` as deleted.
     #[inline]
     pub(crate) fn hide(&self, item: ItemRef<'_>) -> bool {
         !self.0.is_empty() && self.search(item.database(), item.key(), item.index())
     }
 
-    /// In sorted order, a prefix comes right before everything that begins with it. So the last
-    /// tombstone up to the key is either a prefix of the key, or shares with it every shorter one
-    /// that is.
+    /// Returns whether a tombstone newer than `index` covers `key`.
+    ///
+    /// In sorted order, a prefix comes directly before everything that starts with it. The last
+    /// tombstone up to the key is therefore either a prefix of the key, or starts with every other
+    /// tombstone that is.
     fn search(&self, database: DatabaseId, key: &[u8], index: u64) -> bool {
         let Some(prefixes) = self.0.get(&database) else { return false };
         let mut key = key;

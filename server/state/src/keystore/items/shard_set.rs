@@ -1,8 +1,8 @@
-//! A set of the numbers of shards or groups.
+//! A bit set of shard or group numbers.
 
 use std::ops::Range;
 
-/// An empty set takes no memory.
+/// A bit set that grows on demand. An empty set allocates no memory.
 #[derive(Clone, Default)]
 pub(super) struct ShardSet(Vec<u64>);
 
@@ -30,7 +30,7 @@ impl ShardSet {
         self.0.get(shard / 64).is_some_and(|bits| bits & 1 << (shard % 64) != 0)
     }
 
-    /// Its first shard from `at` on.
+    /// Returns the smallest member that is at least `at`.
     pub(super) fn first_from(&self, at: usize) -> Option<usize> {
         let (first, rest) = self.0.get(at / 64..)?.split_first()?;
         let words = std::iter::once(first & (u64::MAX << (at % 64))).chain(rest.iter().copied());
@@ -38,8 +38,8 @@ impl ShardSet {
         Some((at / 64 + word) * 64 + bits.trailing_zeros() as usize)
     }
 
-    /// The first number in `range` for which the set contains `number ^ mask`. `mask` must be a
-    /// multiple of 32, and `range` must end at a multiple of 64.
+    /// Returns the first number in `range` for which the set contains `number ^ mask`. `mask` must
+    /// be a multiple of 32, and `range` must end at a multiple of 64.
     pub(super) fn first_masked(&self, range: Range<usize>, mask: usize) -> Option<usize> {
         debug_assert!(mask.is_multiple_of(32) && range.end.is_multiple_of(64));
         (range.start / 64..range.end / 64).find_map(|word| {

@@ -1,4 +1,4 @@
-//! The memory of the items of one group. Small items lie side by side in *slabs*, one for each size
+//! Storage for the items of one group. Small items are packed into *slabs*, with one slab per size
 //! class.
 //!
 //! ```text
@@ -8,11 +8,11 @@
 //! slot   spare:7 bits has_deadline:1 bit  [deadline:u32]  item  spare bytes
 //! ```
 //!
-//! **Invariant.** A slab has no holes. So removals free memory at once, and nothing needs
-//! compacting.
+//! **Invariant.** A slab has no holes, so removals free memory immediately and no compaction is
+//! needed.
 //!
-//! Large items and those with a tree are *boxed*: one more slab holds references to their
-//! allocations.
+//! Large items and items with a tree are *boxed*: they have their own allocations, which one
+//! additional slab references.
 
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
@@ -23,7 +23,7 @@ const MOST_SLOT_BYTES: usize = 4096;
 
 const CLASSES: usize = class_of(MOST_SLOT_BYTES).0 + 1;
 
-/// The number of the slab of boxed items.
+/// The slab number that denotes boxed items.
 const BOXED: usize = 127;
 
 const _: () = assert!(CLASSES < BOXED);
@@ -42,7 +42,7 @@ impl Handle {
         Handle((slab << Handle::POSITION_BITS | position) as u32)
     }
 
-    /// The same slot among the fresh slabs of a group.
+    /// Returns the handle for the same slot in a group's fresh slabs.
     pub(super) fn fresh(self) -> Self {
         Handle(self.0 | Handle::FRESH)
     }
@@ -67,13 +67,13 @@ impl Handle {
         (self.0 % (1 << Handle::POSITION_BITS)) as usize
     }
 
-    /// The handle of the slot at `position` in the same slab.
+    /// Returns the handle of the slot at `position` in the same slab.
     fn moved_to(self, position: usize) -> Self {
         Handle(self.0 - self.position() as u32 + position as u32)
     }
 }
 
-/// Whether an item without a tree is short enough for a slab.
+/// Returns whether an item without a tree is small enough for a slab.
 #[inline]
 pub(super) fn fits(item: ItemRef<'_>) -> bool {
     needed_bytes(item) <= MOST_SLOT_BYTES
@@ -84,8 +84,8 @@ fn needed_bytes(item: ItemRef<'_>) -> usize {
     1 + if item.deadline == 0 { 0 } else { size_of::<u32>() } + item.bytes.len()
 }
 
-/// The size class for an item of `bytes` bytes, and the slot size of that class. The sizes rise in
-/// steps of 4 up to 128, and then in 16 steps for each power of two.
+/// Returns the size class for an item of `bytes` bytes, and the slot size of that class. Slot sizes
+/// rise in steps of 4 up to 128, and then in 16 steps per power of two.
 #[inline]
 const fn class_of(bytes: usize) -> (usize, usize) {
     let doublings = ((bytes - 1) | 127).ilog2() as usize - 6;
@@ -93,8 +93,8 @@ const fn class_of(bytes: usize) -> (usize, usize) {
     (16 * doublings + steps, steps * (4 << doublings))
 }
 
-/// The block size that the allocator uses for a request of `bytes`. mimalloc has four block sizes
-/// for each power of two.
+/// Returns the block size that the allocator uses for a request of `bytes`. mimalloc has four block
+/// sizes per power of two.
 fn allocated(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
@@ -110,12 +110,13 @@ fn grow<T>(all: &mut Vec<T>, more: usize) {
     }
 }
 
-/// Shrinks the vector if a smaller block would hold its elements and `more` further ones.
+/// Shrinks the vector if a smaller block can hold its elements plus `more` additional ones.
 #[inline]
 fn shrink<T>(all: &mut Vec<T>, more: usize) {
     let wanted = if all.is_empty() { 0 } else { all.len() + all.len() / 16 + more };
     if all.capacity() > allocated(wanted * size_of::<T>()) / size_of::<T>() {
-        // Copy to a new vector: asked to shrink, the allocator would keep a half-full block.
+        // Copy into a new vector, because the allocator would keep a half-full block if it were
+        // asked to shrink.
         let mut smaller = Vec::new();
         grow(&mut smaller, wanted);
         smaller.append(all);
@@ -130,7 +131,7 @@ pub(super) struct Slabs {
     len: usize,
     small: Vec<Slab>,
     boxed: Vec<Item>,
-    /// For each size class, the number of its slab plus 1; 0 for none.
+    /// The slab number plus 1 for each size class, or 0 if the class has no slab.
     numbers: [u8; CLASSES],
 }
 
@@ -174,7 +175,8 @@ impl Slabs {
         handle.is_boxed().then(|| &mut self.boxed[handle.position()])
     }
 
-    /// The last slot of the same slab. `None` if the slot of `handle` does not exist.
+    /// Returns the last slot of the slab that contains `handle`, or `None` if the slot `handle`
+    /// does not exist.
     pub(super) fn last_beside(&self, handle: Handle) -> Option<Handle> {
         let len = match handle.is_boxed() {
             true => self.boxed.len(),
@@ -183,7 +185,7 @@ impl Slabs {
         (handle.position() < len).then(|| handle.moved_to(len - 1))
     }
 
-    /// The last slot of some slab that is not empty. `None` if all are empty.
+    /// Returns the last slot of any non-empty slab, or `None` if all are empty.
     pub(super) fn any_last(&self) -> Option<Handle> {
         let mut slabs = [BOXED].into_iter().chain(0..self.small.len());
         slabs.find_map(|slab| self.last_beside(Handle::new(slab, 0)))
@@ -255,8 +257,7 @@ impl Slabs {
         boxed
     }
 
-    /// Moves the pages whose numbers are `chosen` into new memory. Returns the number of bytes
-    /// moved.
+    /// Reallocates the pages whose numbers satisfy `chosen`. Returns the number of bytes moved.
     pub(super) fn move_pages(&mut self, chosen: impl Fn(usize) -> bool) -> usize {
         let pages = self.small.iter_mut().flat_map(|it| it.pages.iter_mut().chain([&mut it.tail]));
         let mut bytes = 0;
@@ -283,8 +284,8 @@ struct Slab {
 
 impl Slab {
     fn new(slot_bytes: usize) -> Self {
-        // Pages are small, because a growing tail leaves holes in the allocator's memory.
-        // The candidates are the allocator's block sizes. Choose the one that wastes the least.
+        // Keep pages small, because a growing tail leaves holes in the allocator's memory. Among
+        // the allocator's block sizes, choose the one that wastes the least.
         let blocks = [5, 6, 7, 8, 10].map(|steps| steps * slot_bytes.next_power_of_two().max(512));
         let block = blocks.into_iter().min_by_key(|block| block % slot_bytes).unwrap_or(0);
         let (pages, tail, usages) = Default::default();
@@ -297,7 +298,7 @@ impl Slab {
         self.slot_bytes as usize
     }
 
-    /// The page of a slot, and its offset there.
+    /// Returns the page that holds the slot at `position`, and the slot's offset in that page.
     #[inline(always)]
     fn locate(&self, position: usize) -> (usize, usize) {
         let (position, per_page) = (position as u32, self.slots_per_page);
@@ -334,7 +335,7 @@ impl Slab {
         self.usages[position].set(item.usage.get());
     }
 
-    /// Returns the position of the new slot.
+    /// Appends an item and returns the position of its slot.
     #[inline]
     fn push(&mut self, item: ItemRef<'_>) -> usize {
         let slot_bytes = self.slot_bytes();

@@ -1,13 +1,15 @@
-//! Running totals over the live items: for each database, and for each *step*, the half second in
-//! which items expire. With these sums, expiring or flushing any number of items is one subtraction
-//! (see `expiry`).
+//! Running totals of the live items, per database and per *step* (the half second in which an item
+//! expires). They reduce expiring or flushing any number of items to one subtraction (see
+//! `expiry`).
 //!
 //! If deadlines are spread over weeks, each item has a step to itself, and the step's sums would
-//! take more memory than the item. So only the earliest steps have sums: those of the items before
-//! the *frontier*. As these steps pass, the frontier advances through the index of deadlines.
+//! take more memory than the item. Only the earliest steps therefore have sums, namely those of the
+//! items before the *frontier*. As these steps pass, the frontier advances through the index of
+//! deadlines.
 //!
 //! **Invariants.** The steps' sums count exactly the live items whose [`Due`] is before the
-//! frontier. Items are added only while none of these steps has ended: adding may drop a step.
+//! frontier. Items are added only while none of these steps has ended, because adding an item may
+//! drop a step.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +20,10 @@ use super::databases::{DatabaseId, PerDatabase};
 use super::due::Due;
 use super::item_ref::ItemRef;
 
-/// The limit on steps with sums. That many take about a megabyte, and cover more than two hours.
+/// The maximum number of steps with sums. They take about a megabyte and cover more than two hours.
 const MOST_STEPS: usize = 16 * 1024;
 
-/// The sums over some items.
+/// Totals over a set of items.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Sum {
     /// The number of items.
@@ -46,8 +48,8 @@ impl Sum {
         self.contents = self.contents.wrapping_add(other.contents);
     }
 
-    /// The subtraction wraps around. If a memory error has changed an item, the sums become wrong,
-    /// and the replicas notice that when they compare their digests.
+    /// Subtracts with wraparound. If memory corruption has changed an item, the sums become wrong,
+    /// which the replicas notice when they compare digests.
     #[inline]
     pub(crate) fn subtract(&mut self, other: Sum) {
         self.items = self.items.wrapping_sub(other.items);
@@ -62,8 +64,8 @@ pub(crate) struct Sums {
     databases: PerDatabase<DatabaseSums>,
     steps: BTreeMap<(u64, DatabaseId), Sum>,
     pub(crate) most_steps: usize,
-    /// Items that are due from here on are not counted in `steps`. `None` if `steps` counts all
-    /// items that expire.
+    /// Items that are due at or after this point are not counted in `steps`. `None` if `steps`
+    /// counts all expiring items.
     frontier: Option<Due>,
     /// The first step that has sums, or else the frontier's step.
     first_ms: Option<u64>,
@@ -72,7 +74,7 @@ pub(crate) struct Sums {
 #[derive(Clone, Copy, Default, Debug)]
 struct DatabaseSums {
     all: Sum,
-    /// The number of the items that expire.
+    /// The number of items that have a deadline.
     expiring: u64,
     /// The sum of the expiring items' steps, in milliseconds.
     step_total: u128,
@@ -142,20 +144,21 @@ impl Sums {
         self.first_ms = Some(self.first_ms.map_or(step_ms, |first_ms| first_ms.min(step_ms)));
     }
 
-    /// The frontier, if it must advance before the clock can reach `clock_ms`.
+    /// Returns the frontier if it must advance before the clock can reach `clock_ms`.
     #[inline]
     pub(crate) fn frontier_before(&self, clock_ms: u64) -> Option<Due> {
         self.frontier.filter(|frontier| step_of(frontier.ms) <= clock_ms)
     }
 
-    /// The frontier, if fewer than half of the allowed steps are in use, so that it may advance.
+    /// Returns the frontier if it may advance because fewer than half of the allowed steps are in
+    /// use.
     #[inline]
     pub(crate) fn frontier_with_room(&self) -> Option<Due> {
         self.frontier.filter(|_| self.steps.len() < self.most_steps.div_ceil(2))
     }
 
-    /// Sets the frontier, after all items before it were [added](Sums::add_to_step). `None` means
-    /// that all expiring items were added.
+    /// Sets the frontier once all items before it have been [added](Sums::add_to_step). `None`
+    /// means that all expiring items have been added.
     pub(crate) fn advance_frontier(&mut self, frontier: Option<Due>) {
         self.frontier = frontier;
         self.find_first();
@@ -182,12 +185,12 @@ impl Sums {
         )));
     }
 
-    /// A copy that knows only the [sizes](Sums::size).
+    /// Returns a copy that supports only [size](Sums::size) queries.
     pub(crate) fn sizes_only(&self) -> Sums {
         Sums { databases: self.databases.clone(), ..Sums::default() }
     }
 
-    /// Adds the sums of other items.
+    /// Merges in the sums of a disjoint set of items.
     pub(crate) fn merge(&mut self, other: &Sums) {
         for (db, more) in other.databases.iter() {
             let DatabaseSums { all, expiring, step_total } = self.databases.entry(db);
@@ -219,7 +222,7 @@ impl Sums {
         Some(sum)
     }
 
-    /// Resets the sums of a database. Returns the sum of the items that it had.
+    /// Resets the sums of a database and returns their previous total.
     pub(crate) fn clear(&mut self, db: DatabaseId) -> Sum {
         let DatabaseSums { all, expiring, .. } = std::mem::take(self.databases.entry(db));
         if expiring > 0 {
@@ -229,19 +232,20 @@ impl Sums {
         all
     }
 
-    /// The earliest time at which an expiry can change the sums. `None` if no item expires.
+    /// Returns the earliest time at which an expiry can change the sums, or `None` if no item
+    /// expires.
     #[inline]
     pub(crate) fn first_step_ms(&self) -> Option<u64> {
         self.first_ms
     }
 
-    /// The mean expiry step of the database's expiring items. `None` if it has none.
+    /// Returns the mean expiry step of a database's expiring items, or `None` if it has none.
     pub(crate) fn mean_step_ms(&self, db: DatabaseId) -> Option<u64> {
         let sums = self.databases.get(db)?;
         Some(sums.step_total.checked_div(sums.expiring.into())? as u64)
     }
 
-    /// The clients' databases that have items.
+    /// Iterates over the non-internal databases that have items.
     pub(crate) fn in_use(&self) -> impl Iterator<Item = DatabaseId> {
         let used = self.databases.iter().filter(|(db, it)| it.all.items > 0 && !db.is_internal());
         used.map(|(db, _)| db)

@@ -1,10 +1,10 @@
-//! The keystore's hash table: 1024 [groups](super::group), each with 32 shards of items.
+//! The keystore's hash table, which consists of 1024 [groups](super::group) with 32 shards each.
 //!
-//! The groups are reference-counted, and a frozen keystore shares them. So freezing takes the same
-//! short time for any number of items. All empty groups are the same object.
+//! Groups are reference-counted and shared with frozen keystores, so freezing takes the same short
+//! time for any number of items. All empty groups share one allocation.
 //!
-//! All databases share the table. A key falls into a different group for each database ([`in_db`]),
-//! so a group can tell its items apart by their keys alone.
+//! All databases share the table. The same key falls into a different group in each database
+//! ([`in_db`]), so the items within a group can be distinguished by key alone.
 
 use std::hint::black_box;
 
@@ -40,7 +40,7 @@ pub(crate) struct HashedKey<'a> {
     pub(crate) hash: u64,
 }
 
-/// The location of an item. It is valid until the table changes.
+/// The location of an item, which is valid until the table changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Place {
     pub(crate) hash: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Table {
     groups: Vec<Group>,
     /// The shards that may have items. A sweep skips the others.
     occupied: ShardSet,
-    /// For each database id, the shards that may have live items of it. A scan skips the others.
+    /// The shards that may have live items, for each database id. A scan skips the other shards.
     scanned: PerDatabase<ShardSet>,
     /// The groups that were written while they were frozen, and may have slots to merge.
     unmerged: ShardSet,
@@ -74,8 +74,8 @@ impl Table {
         self.hasher
     }
 
-    /// The groups that may have items, with their numbers. In tests, most keystores occupy only a
-    /// few.
+    /// Iterates over the groups that may have items, with their numbers. Skipping the others
+    /// matters in tests, where most keystores occupy only a few groups.
     pub(crate) fn occupied_groups(&self) -> impl Iterator<Item = (usize, &Group)> {
         let first_from =
             |group| Some(self.occupied.first_from(group * SHARDS_PER_GROUP)? / SHARDS_PER_GROUP);
@@ -83,25 +83,25 @@ impl Table {
         numbers.map(|number| (number, &self.groups[number]))
     }
 
-    /// The number of an item's database.
+    /// Returns the number of the database that holds `item`.
     pub(crate) fn db_of(&self, item: ItemRef<'_>) -> Db {
         self.databases.number(item.database())
     }
 
-    /// The log index since which this item has been in database `db`: that of its write, or of a
-    /// later swap.
+    /// Returns the log index since which `item` has been in database `db`: the index of its write,
+    /// or that of a later swap.
     #[inline(always)]
     pub(crate) fn changed_at(&self, db: Db, item: ItemRef<'_>) -> u64 {
         item.index().max(self.databases.swapped_at(db))
     }
 
-    /// The hash of a key in database 0.
+    /// Returns the hash of `key` in database 0.
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         self.hash_in(0, key)
     }
 
-    /// The hash of a key in database `db`. It is valid until the next swap of databases.
+    /// Returns the hash of `key` in database `db`, which is valid until the next swap of databases.
     #[inline]
     pub(crate) fn hash_in(&self, db: Db, key: &[u8]) -> u64 {
         in_db(self.hasher.hash(key), self.databases.id(db))
@@ -127,7 +127,7 @@ impl Table {
         self.find(hash, |item| self.hash_of(item) == hash).map(|(_, item)| item)
     }
 
-    /// An item that `matches`, among those whose keys may have this hash.
+    /// Returns the first item that satisfies `matches` among those whose keys may have this hash.
     #[inline(always)]
     pub(crate) fn find(
         &self,
@@ -148,13 +148,14 @@ impl Table {
         self.groups[group_of(place.hash)].at(place.handle)
     }
 
-    /// Whether a frozen keystore or a reply would keep the memory of this item after its removal.
+    /// Returns whether a frozen keystore or a reply would keep the item's memory alive after its
+    /// removal.
     #[inline]
     pub(crate) fn is_shared(&self, place: Place) -> bool {
         self.groups[group_of(place.hash)].is_shared(place.handle)
     }
 
-    /// The allocation of an item, if it has one and no frozen keystore shares its slot.
+    /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
     #[inline]
     pub(crate) fn boxed_mut(&mut self, place: Place) -> Option<&mut Item> {
         // The caller may overwrite a flushed item with a live one, which scans must find.
@@ -217,19 +218,19 @@ impl Table {
         Some(merged)
     }
 
-    /// The number of the group that [`Table::merge`] would work on next.
+    /// Returns the number of the group that [`Table::merge`] would work on next.
     pub(crate) fn mergeable(&self) -> Option<usize> {
         let first_from = |number| self.unmerged.first_from(number);
         let mut numbers = std::iter::successors(first_from(0), |number| first_from(number + 1));
         numbers.find(|number| !self.groups[*number].is_frozen())
     }
 
-    /// Lets scans skip all items that a database has now, because they are flushed.
+    /// Makes scans skip all current items of a database that has been flushed.
     pub(crate) fn skip_in_scans(&mut self, database: DatabaseId) {
         *self.scanned.entry(database) = ShardSet::default();
     }
 
-    /// Whether [`Table::next_items_of`] would yield an item with this key, live or not.
+    /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not.
     pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         let hash = self.hash_in(db, key);
         self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(position_of(hash)))
@@ -264,9 +265,9 @@ impl Table {
         items.into_iter().flatten()
     }
 
-    /// Finds the items for which `is_gone` is true in the next shard that has any items, beginning
-    /// at shard `at`. Stops at the end of the table. The caller must remove them, and then call
-    /// [`Table::swept`].
+    /// Starts a step of the sweep by finding the items that satisfy `is_gone` in the next occupied
+    /// shard at or after `at`. Stops at the end of the table. The caller must remove those items
+    /// and then call [`Table::swept`].
     pub(crate) fn sweep(&self, at: usize, is_gone: impl Fn(ItemRef<'_>) -> bool) -> Swept {
         let at = at % SHARDS;
         let (shards, items) = self.next_items(at);
@@ -276,7 +277,8 @@ impl Table {
         Swept { last: at + shards - 1, shards, looked, gone }
     }
 
-    /// Ends a step of the sweep: records which databases still have items in the swept shard.
+    /// Finishes a step of the sweep by recording which databases still have items in the swept
+    /// shard.
     pub(crate) fn swept(&mut self, Swept { last, gone, .. }: &Swept) {
         let (number, shard) = (last / SHARDS_PER_GROUP, last % SHARDS_PER_GROUP);
         let group = &mut self.groups[number];
@@ -318,9 +320,9 @@ impl Table {
 pub(crate) struct Swept {
     /// The last shard passed.
     last: usize,
-    /// Number of shards passed.
+    /// The number of shards passed.
     pub(crate) shards: usize,
-    /// Number of items examined.
+    /// The number of items examined.
     pub(crate) looked: usize,
     /// The hashes of the items to remove.
     pub(crate) gone: Vec<u64>,
@@ -338,19 +340,20 @@ pub(crate) fn in_db(hash: u64, database: DatabaseId) -> u64 {
     hash ^ u64::from(database.0) << GROUP_SHIFT
 }
 
-/// The number of a hash's shard in the whole table.
+/// Returns the table-wide number of the shard for `hash`.
 #[inline]
 pub(crate) fn position_of(hash: u64) -> usize {
     group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
 }
 
-// Prefetching: loads many items into the CPU cache at once.
+// Prefetching, which loads many items into the CPU cache at once.
 //
-// An access to one item waits for about six memory reads in a row: its group, its shard, the slots,
-// and the item itself. Here each step reads one level for all items, so the CPU waits for many
-// reads at the same time.
+// Accessing one item takes about six dependent memory reads: its group, its shard, the slots and
+// the item itself. Each step here reads one level for all items, so that the CPU waits for many
+// reads in parallel.
 
-/// A busy tree below this size stays in the CPU cache, and needs no prefetch.
+/// The minimum size of a tree that is prefetched. A smaller tree stays in the CPU cache while it is
+/// busy.
 const COLD_TREE_BYTES: usize = 1024 * 1024;
 
 impl Table {
@@ -372,8 +375,8 @@ impl Table {
         black_box(places.fold(0, |all, (hash, handle)| all ^ group(hash).touch(handle)));
     }
 
-    /// The tree that a command changes first, with the splices, if the tree is so large that it is
-    /// probably not in the CPU cache.
+    /// Returns the first tree that `command` changes and the splices, if the tree is so large that
+    /// it is probably not in the CPU cache.
     #[inline]
     pub(crate) fn cold_change<'a>(
         &self,

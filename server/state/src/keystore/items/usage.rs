@@ -1,12 +1,13 @@
-//! When and how often an item was used on this server. It is not part of the replicated state.
+//! Tracks when and how often an item was used on this server. Usage is not part of the replicated
+//! state.
 //!
 //! ```text
 //! second:26 bits  uses:5 bits  was_read:1 bit
 //! ```
 //!
-//! `second` is the time of the last use, and wraps around after two years. `uses` saturates at 31,
-//! and is halved every [`HALF_LIFE_S`]. So the count is exact for rarely used keys, and only those
-//! are ever evicted.
+//! `second` is the time of the last use, and wraps around after two years. `uses` saturates at 31
+//! and is halved every [`HALF_LIFE_S`] seconds. The count is thus exact for rarely used keys, which
+//! are the only ones that are ever evicted.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -15,47 +16,47 @@ const MOST_USES: u32 = 31;
 const SECOND_SHIFT: u32 = 6;
 const SECONDS: u32 = 1 << (u32::BITS - SECOND_SHIFT);
 
-/// The longest idle time. A last use up to a month in the future means that the clock was set back,
-/// not that the item has been idle for almost two years.
+/// The maximum idle time. A last use that appears to be up to a month in the future means that the
+/// clock was set back, not that the item has been idle for almost two years.
 const MOST_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
 
 const HALF_LIFE_S: u32 = 256;
 
-/// When and how often an item was used, packed as shown at the top of this file.
+/// When and how often an item was used, packed as described in the module documentation.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Usage(pub(crate) u32);
 
 impl Usage {
-    /// The usage of an item that was not used since the server started.
+    /// The usage of an item that has not been used since the server started.
     pub(crate) const UNKNOWN: Usage = Usage(0);
 
-    /// The usage after one more read or write.
+    /// Returns the usage after one more read or write.
     #[inline]
     pub(crate) fn after_use(self, now_ms: u64, is_read: bool) -> Usage {
         let uses = (self.uses(now_ms) + 1).min(MOST_USES);
         Usage(second_of(now_ms) << SECOND_SHIFT | uses << USES_SHIFT | u32::from(is_read))
     }
 
-    /// Whether the item was read since it was stored.
+    /// Returns whether the item has been read since it was stored.
     #[inline]
     pub(crate) fn was_read(self) -> bool {
         self.0 & 1 != 0
     }
 
-    /// The seconds since the last use, if there was one.
+    /// Returns the number of seconds since the last use, or `None` if the usage is unknown.
     #[inline]
     pub(crate) fn idle_s(self, now_ms: u64) -> Option<u32> {
         let idle_s = second_of(now_ms).wrapping_sub(self.0 >> SECOND_SHIFT) % SECONDS;
         (self != Usage::UNKNOWN).then_some(if idle_s > MOST_IDLE_S { 0 } else { idle_s })
     }
 
-    /// The use count at the time of the last use, which it includes.
+    /// Returns the use count as of the last use, including that use.
     #[inline]
     pub(crate) fn uses_at_last_use(self) -> u32 {
         self.0 >> USES_SHIFT & MOST_USES
     }
 
-    /// The use count, after the halvings up to `now_ms`.
+    /// Returns the use count after applying the halvings up to `now_ms`.
     #[inline]
     fn uses(self, now_ms: u64) -> u32 {
         let since_halving_s = (self.0 >> SECOND_SHIFT) % HALF_LIFE_S;
@@ -69,8 +70,8 @@ fn second_of(now_ms: u64) -> u32 {
     (now_ms / 1000) as u32 % SECONDS
 }
 
-/// The usage of one item. Reads update it, also from other threads. One of two simultaneous uses
-/// may be lost.
+/// The usage of one item, which reads on any thread may update. If two uses race, one of them may
+/// be lost.
 #[derive(Default, Debug)]
 pub(crate) struct UsageCell(AtomicU32);
 
@@ -85,8 +86,8 @@ impl UsageCell {
         self.0.store(usage.0, Ordering::Relaxed);
     }
 
-    /// Records a read if `reads` is set. Returns the state before that: whether the item was read
-    /// since it was stored, and the seconds since its last use.
+    /// Records a read if `reads` is set. Returns the previous state: whether the item had been read
+    /// since it was stored, and the number of seconds since its last use.
     #[inline]
     pub(crate) fn use_at(&self, now_ms: u64, reads: bool) -> (bool, u64) {
         let before = self.get();

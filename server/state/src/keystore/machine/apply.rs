@@ -1,9 +1,11 @@
-//! Applies entries: each write once, and the effects of a transaction only to the expected state.
+//! Applies entries, ensuring that each write is applied once and that a transaction's effects are
+//! applied only to the state that the leader expected.
 //!
-//! The leader has run a transaction on its prediction of the state before the entry (see
-//! `lookahead`). Only one thing about an earlier entry is not certain in advance: whether its write
-//! is *skipped*, as a repeat or for want of a session. So the state has a hash of all skipped entries,
-//! and the effects carry the one that the leader has expected, as their *guard*:
+//! The leader runs a transaction on its prediction of the state before the entry (see `lookahead`).
+//! The only thing that it cannot know in advance about an earlier entry is whether its write will
+//! be *skipped*, either as a duplicate or because its session is gone. The state therefore includes
+//! a hash of all skipped entries, and the effects carry the hash that the leader expected as their
+//! *guard*:
 //!
 //! ```text
 //! entry  7  incr n          skipped: its session has just made room for another one
@@ -11,9 +13,9 @@
 //! entry  9  n = 5           guard: 7 skipped
 //! ```
 //!
-//! **Invariant.** Effects are applied only to the very state that they were computed from. After an
-//! outdated entry, all that the leader has proposed with the same prediction are outdated, too. So
-//! the requests of a batch keep their order.
+//! **Invariant.** Effects are applied only to exactly the state from which they were computed. Once
+//! an entry is outdated, all later entries that the leader proposed with the same prediction are
+//! outdated as well, so the requests of a batch keep their order.
 
 use std::sync::Arc;
 
@@ -36,32 +38,34 @@ use crate::keystore::sessions::{Body, Known, ReferringReply, uncounted_ms};
 pub enum Applied {
     /// The command was applied, now or earlier, with this outcome.
     Done(Outcome),
-    /// The command was one of the cluster's own. No client waits for it.
+    /// The command was internal to the cluster. No client is waiting for it.
     Noted,
-    /// The command has evicted these items. No client waits for it.
+    /// The command evicted these items. No client is waiting for it.
     Evicted(Evicted),
     /// The command was not applied, because its session is unknown or has expired. A session with
     /// the same id may have applied it long ago.
     NoSession,
     /// The command was not applied. Whether it was applied earlier is no longer known.
     Forgotten,
-    /// The effects of a transaction were not applied, because the leader has run it on another state
-    /// than this one. It may be run again.
+    /// The transaction's effects were not applied, because the leader ran it on a different state.
+    /// The transaction may be run again.
     Outdated,
-    /// The entry ends a series. [`Keystore::apply_more`] must follow until it has another result.
+    /// The entry ends a series. Call [`Keystore::apply_more`] until it returns a different result.
     Unfinished,
 }
 
-/// The hash of the skipped entries, after the write of the entry at `index` was skipped, too.
+/// Extends the hash of skipped entries, `skips`, with the entry at `index`.
 pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
-    // The checkpoints of older formats do not have the hash.
+    // Checkpoints of older formats do not store the hash, so it must not change.
     if command.version < TRANSACTIONS { skips } else { hash::chained(&index.to_le_bytes(), skips) }
 }
 
-/// The outcome that stands for the reply `OK`, so that the table of sessions needs no bytes for it.
+/// The outcome that represents the reply `OK`, so that the session table does not have to store its
+/// bytes.
 const OK: Outcome = Outcome::Stored;
 
-/// Whether an effect changes a key or a setting. Messages, subscriptions and cached scripts do not.
+/// Returns whether an effect changes a key or a setting. Messages, subscriptions and cached scripts
+/// do not count.
 #[inline]
 fn changes_data(effect: &Effect<'_>) -> bool {
     match effect.edit {
@@ -72,8 +76,8 @@ fn changes_data(effect: &Effect<'_>) -> bool {
 }
 
 impl Keystore {
-    /// Applies the command of the entry at `index`. A command that was applied before is not
-    /// applied again, and has the same outcome.
+    /// Applies the command of the entry at `index`. A duplicate of an earlier command is not
+    /// applied again, and returns the original outcome.
     pub fn apply(&mut self, index: u64, command: &Command<'_>) -> Applied {
         self.begin(index, command);
         let mut applied = self.apply_begun(command, self.hash_of(command));
@@ -83,8 +87,9 @@ impl Keystore {
         applied
     }
 
-    /// Whether this turn has time to apply the next entry, which has this index and command. If not,
-    /// it does a part of that work: ask again in the next turn.
+    /// Returns whether the current turn has enough budget to apply the next entry, which has the
+    /// given index and command. If not, part of the work has been done, and the caller should ask
+    /// again in the next turn.
     #[inline]
     pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
         while self.data.budget.left(Share::Applying) > 0
@@ -101,11 +106,13 @@ impl Keystore {
         self.data.budget.left(Share::Applying) > 0
     }
 
-    /// The first half of [`Keystore::apply`]: time moves on to that of the entry.
+    /// Performs the first half of [`Keystore::apply`], which advances the index and the clock to
+    /// those of the entry.
     #[inline]
     pub fn begin(&mut self, index: u64, command: &Command<'_>) {
         self.advance(index);
-        // Charge an eviction first: the entry's clock may trigger a flush that uses up the budget.
+        // Charge an eviction to the budget first, because advancing the clock may trigger a flush
+        // that exhausts the budget.
         if matches!(command.action, Action::Evict { .. }) {
             self.data.budget.spend(1);
         }
@@ -115,7 +122,7 @@ impl Keystore {
         self.is_begun = true;
     }
 
-    /// Skips an entry without a command, such as a no-op or a membership.
+    /// Advances past an entry without a command, such as a no-op or a membership change.
     #[inline]
     pub fn advance(&mut self, index: u64) {
         assert!(index > self.applied(), "entries are applied once, in order");
@@ -124,7 +131,8 @@ impl Keystore {
         self.data.keyspace.position.alive.hidden = Hidden::default();
     }
 
-    /// The second half of [`Keystore::apply`]. `hash` is [`Keystore::hash_of`] the command.
+    /// Performs the second half of [`Keystore::apply`]. `hash` must be the command's
+    /// [`Keystore::hash_of`].
     pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
         debug_assert_eq!(hash, self.hash_of(command), "the hash is from before a swap");
         self.is_begun = false;
@@ -151,7 +159,7 @@ impl Keystore {
             return skipped;
         }
         if let (Some(id), Operation::OpenSession(_)) = (command.id, operation) {
-            // This must come first, or a new session might replace this one.
+            // Touch the sending session first, or opening the new session might evict it.
             self.sessions.touch(id.session, clock_ms, index);
         }
         let applied = match command.action {
@@ -171,13 +179,14 @@ impl Keystore {
         self.apply_begun(bundled, hash)
     }
 
-    /// Returns the result of the last transaction.
+    /// Applies all transactions of a bundle and returns the result of the last one.
     #[inline(never)]
     fn apply_bundle(&mut self, command: &Command<'_>) -> Applied {
         command.unbundle().fold(Applied::Noted, |_, it| self.apply_bundled(&it, self.hash_of(&it)))
     }
 
-    /// The result of a write that is a repeat, or has no session. `None` if it is to be executed.
+    /// Returns the result for a write that must be skipped because it is a duplicate or has no
+    /// session, or `None` if it must be executed.
     #[inline]
     fn skip(&mut self, command: &Command<'_>) -> Option<Applied> {
         let skipped = match self.sessions.look(command.id?, command.clock_ms, self.clock_ms()) {
@@ -192,24 +201,27 @@ impl Keystore {
         Some(skipped)
     }
 
-    /// Whether the command would be applied for the first time now.
+    /// Returns whether applying the command now would apply it for the first time.
     pub fn is_new(&self, command: &Command<'_>) -> bool {
         command.id.is_none_or(|id| self.look_up(id, command.stamp()) == Known::New)
     }
 
-    /// What the sessions would say of a write, if the next entry had it with this stamp.
+    /// Returns what the session table would report for the write `id` if it were in the next entry,
+    /// with the given stamp.
     #[inline]
     pub fn look_up(&self, id: RequestId, stamp: Stamp) -> Known {
         self.sessions.look(id, stamp.clock_ms, self.session_clock_ms(stamp))
     }
 
-    /// The time by which the sessions, as they are now, would expire at an entry with this stamp.
+    /// Returns the time against which the current sessions would be checked for expiry at an entry
+    /// with the given stamp.
     #[inline]
     pub fn session_clock_ms(&self, stamp: Stamp) -> u64 {
         self.clock_ms().max(stamp.clock_ms - uncounted_ms(self.clock_ms(), stamp))
     }
 
-    /// Executes an operation. `own` is the entry's stamp, and `hash` that of its only key.
+    /// Executes an operation. `own` is the entry's stamp, and `hash` is the hash of the operation's
+    /// key if it has exactly one.
     #[inline]
     fn execute(&mut self, own: Stamp, operation: &Operation<&[u8]>, hash: u64) -> Applied {
         let clock_ms = self.clock_ms();
@@ -237,7 +249,8 @@ impl Keystore {
         Applied::Done(outcome)
     }
 
-    /// Like [`Keystore::execute`]. The item is the same as if it came from a checkpoint of format 0.
+    /// Like [`Keystore::execute`], but produces the same item as converting a format 0 checkpoint
+    /// would.
     #[cold]
     fn execute_format0(
         &mut self,
@@ -256,7 +269,8 @@ impl Keystore {
         result
     }
 
-    /// Applies the effects of the current entry. `hash` is [`Keystore::hash_of`] its command.
+    /// Applies the effects of the current entry. `hash` must be the command's
+    /// [`Keystore::hash_of`].
     fn apply_effects(
         &mut self,
         command: &Command<'_>,
@@ -287,7 +301,7 @@ impl Keystore {
         self.end_effects(command.id, effects.reply)
     }
 
-    /// Takes the item that the reply refers to, before the effects change it.
+    /// Captures the item that the reply refers to, before the effects change it.
     #[cold]
     fn resolve_reference(&mut self, effects: &Effects<'_>, hash: u64) {
         let keyspace = &self.data.keyspace;
@@ -295,14 +309,14 @@ impl Keystore {
             Some((db, key)) => keyspace.get(db, key),
             None => effects.first_key().and_then(|(_, key)| keyspace.find_item(hash, key)),
         };
-        // The leader may copy the string for its answer.
+        // Charge for the string's length, because the leader may copy it into its reply.
         let bytes = item.map_or(0, |item| item.view().string().len());
         self.last_referring =
             item.and_then(|item| ReferringReply::decode(effects.reply, item)).map(Arc::new);
         self.data.note_copy(bytes);
     }
 
-    /// Like [`Keystore::end_effects`], for a reply whose reference is resolved.
+    /// Like [`Keystore::end_effects`], but for a reply whose reference has been resolved.
     #[cold]
     fn end_referring(&mut self, id: Option<RequestId>) -> Applied {
         if let Some(id) = id {
@@ -311,7 +325,8 @@ impl Keystore {
         Applied::Done(Outcome::Replied)
     }
 
-    /// Applies the flushes of effects that count. Otherwise returns the result of their entry.
+    /// Returns the entry's result if its effects are skipped or outdated. Otherwise applies their
+    /// flushes and returns `None`.
     #[inline]
     fn begin_effects(&mut self, command: &Command<'_>, effects: &Effects<'_>) -> Option<Applied> {
         if let Some(skipped) = self.skip(command) {
@@ -324,7 +339,7 @@ impl Keystore {
         None
     }
 
-    /// Records the reply of effects whose changes are applied.
+    /// Records the reply once the changes have been applied.
     #[inline]
     fn end_effects(
         &mut self,
@@ -345,7 +360,8 @@ impl Keystore {
         self.sessions.limit_bodies(self.data.keyspace.position.version);
     }
 
-    /// Takes the part of the current entry.
+    /// Adds the current entry's part to the series, and starts applying the series if this is its
+    /// last part.
     #[cold]
     fn take_part(&mut self, command: &Command<'_>, part: &Part<'_>) -> Applied {
         if part.number as usize != self.series.parts.len() {
@@ -370,31 +386,32 @@ impl Keystore {
         finished.map_or(Applied::Unfinished, |it| self.end_effects(it.id, it.reply))
     }
 
-    /// The number of parts that wait for the rest of their series.
+    /// Returns the number of parts that are waiting for the rest of their series.
     #[cfg(feature = "simulation")]
     pub fn kept_parts(&self) -> usize {
         if self.is_half_applied() { 0 } else { self.series.parts.len() }
     }
 
-    /// Whether a series of over 32 MiB is under way.
+    /// Returns whether a series of more than 32 MiB is in progress.
     pub fn has_large_series(&self) -> bool {
         let parts = &self.series.parts;
         parts.back().is_some_and(|last| parts.len() * last.len() > 32 * 1024 * 1024)
     }
 
-    /// Whether the last entry is [unfinished](Applied::Unfinished).
+    /// Returns whether the last entry is [unfinished](Applied::Unfinished).
     #[inline]
     pub fn is_half_applied(&self) -> bool {
         self.series.is_applying()
     }
 
-    /// Whether the write of the last entry was a repeat, or had no session.
+    /// Returns whether the last entry's write was skipped because it was a duplicate or had no
+    /// session.
     pub fn has_skipped(&self) -> bool {
         self.last_skipped == self.applied()
     }
 
-    /// The reply to the transaction of an entry that has just had this outcome. For a repeat, that is
-    /// the reply of the first time. `None` if it is no longer known.
+    /// Returns the reply to the transaction that has just been applied with `outcome`. For a
+    /// duplicate, this is the original reply, or `None` if that is no longer stored.
     pub fn reply_to(
         &self,
         command: &Command<'_>,

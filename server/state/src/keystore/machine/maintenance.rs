@@ -1,4 +1,5 @@
-//! What each server does between entries: limits, eviction, the sweep, and the index of keys.
+//! The local work that each server does between entries: enforcing limits, eviction, sweeping, and
+//! maintaining the key index.
 
 use std::io;
 
@@ -13,11 +14,11 @@ use crate::keystore::items::{Budget, SHARDS, Share, Work};
 /// Moving an item takes about as long as examining this many slots.
 const SLOTS_PER_MOVE: usize = 2;
 
-/// The most slots that one step merges in a group that was written while it was frozen.
+/// The maximum number of slots merged per step in a group that was written while frozen.
 const MERGED_AT_A_TIME: usize = 64;
 
 impl Keystore {
-    /// The limits of this server.
+    /// Returns this server's limits.
     pub fn limits(&self) -> KeystoreLimits {
         self.eviction.limits
     }
@@ -28,21 +29,21 @@ impl Keystore {
         self.data.indexes.removals.fit(limits.memory_bytes);
     }
 
-    /// Whether eviction depends on the usage of items, which a restart would lose.
+    /// Returns whether eviction depends on the usage of items, which a restart would lose.
     pub fn evicts_by_usage(&self) -> bool {
         self.limits().memory_bytes.is_some() && self.limits().policy.needs_usage()
     }
 
-    /// Writes when and how often the items were used, for [`Keystore::restore_usages`].
+    /// Writes when and how often the items were used, for a later [`Keystore::restore_usages`].
     ///
     /// # Errors
-    /// Writing to `out` fails.
+    /// Fails if writing to `out` fails.
     pub fn save_usages(&self, out: &mut impl io::Write) -> io::Result<()> {
         saved_usages::save(&self.data.keyspace, out)
     }
 
     /// Loads the usages that this server saved when it stopped. The sweep assigns them to the items
-    /// later. Returns false if they do not belong to this keystore.
+    /// later. Returns `false` if they do not belong to this keystore.
     pub fn restore_usages(&mut self, saved: Bytes) -> bool {
         let decoded = SavedUsages::decode(saved, &self.data.keyspace);
         decoded.map(|usages| self.eviction.saved_usages = usages).is_some()
@@ -63,8 +64,8 @@ impl Keystore {
         }
     }
 
-    /// Lets the sweep merge the groups that were written while a frozen keystore shared them, and
-    /// are no longer shared. That frees the overwritten items. Call it several times a second.
+    /// Checks for groups that were written while frozen and are no longer shared, so that the sweep
+    /// merges them and frees the overwritten items. Call this several times a second.
     pub fn look_for_thawed(&mut self) {
         self.data.sweeper.is_merging = self.data.keyspace.table.mergeable().is_some();
     }
@@ -75,30 +76,32 @@ impl Keystore {
         self.data.apply_settings();
     }
 
-    /// Gives each turn a work budget of `slots` slots, at least 4. A new keystore has no limit.
+    /// Gives each turn a work budget of `slots` slots, but at least 4. A new keystore has an
+    /// unlimited budget.
     pub fn limit_work(&mut self, slots: usize) {
         self.data.budget = Budget { slots: slots.max(4), work: Work::default() };
     }
 
-    /// Spends the whole work budget of this turn.
+    /// Spends the entire work budget of the current turn.
     #[cfg(feature = "simulation")]
     pub fn use_up_turn(&mut self) {
         self.data.budget.work.spent = self.data.budget.slots;
     }
 
-    /// The slots that this turn has left for a kind of work.
+    /// Returns the number of slots that the current turn has left for a kind of work.
     #[inline]
     pub fn slots_left(&self, share: Share) -> usize {
         self.data.budget.left(share)
     }
 
-    /// Renews the budget. Returns the work since the last call.
+    /// Resets the budget and returns the work done since the last call.
     #[inline]
     pub fn end_turn(&mut self) -> Work {
         std::mem::take(&mut self.data.budget.work)
     }
 
-    /// Whether the next entry expires so many items that [`Keystore::prepare`] takes several turns.
+    /// Returns whether the next entry expires so many items that [`Keystore::prepare`] is taking
+    /// several turns.
     #[inline]
     pub fn is_preparing(&self) -> bool {
         self.data.feeds.prepared.is_some()
@@ -117,7 +120,7 @@ impl Keystore {
         keyspace.position.hide_until(until_ms, keyspace.table.databases.id(0));
     }
 
-    /// Advances the clock. Items whose deadline has come expire.
+    /// Advances the clock, which expires the items whose deadline has been reached.
     pub fn advance_clock(&mut self, clock_ms: u64) {
         self.data.advance_clock(clock_ms);
     }
@@ -128,48 +131,51 @@ impl Keystore {
         self.data.postpone(by_ms);
     }
 
-    /// The databases and keys of hashes with fields that expire by `until_ms`, earliest first.
-    /// Examines up to `most` hashes, and drops the dead ones among them from the index.
+    /// Returns the databases and keys of the hashes with fields that expire by `until_ms`, earliest
+    /// first. Examines up to `most` hashes, and drops the dead ones among them from the index.
     pub fn hashes_to_prune(&mut self, until_ms: u64, most: usize) -> Vec<(Db, Bytes)> {
         self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, most)
     }
 
-    /// The bytes by which the items would exceed the memory limit after a change of `change` bytes.
+    /// Returns the number of bytes by which the items would exceed the memory limit after growing
+    /// by `change` bytes.
     #[inline]
     pub fn excess_after(&self, change: i64) -> u64 {
         self.eviction.excess_after(&self.data.keyspace, change)
     }
 
-    /// Chooses items to evict, to free about `missing_bytes` or a part of that. `stored` is the key
-    /// being written, which is never chosen. `None` if this server does not evict, if the turn's
-    /// budget is spent, or if this step found no item: see [`Keystore::may_find_victims`].
+    /// Chooses items to evict in order to free all or part of `missing_bytes`. `stored` is the key
+    /// being written, which is never chosen.
+    ///
+    /// Returns `None` if this server does not evict, if the turn's budget is spent, or if this step
+    /// found no item (see [`Keystore::may_find_victims`]).
     pub fn choose_victims(&mut self, missing_bytes: u64, stored: &[u8]) -> Option<Victims> {
         self.eviction.choose_victims(&mut self.data, missing_bytes, stored)
     }
 
-    /// Whether another call of `choose_victims` may find an item to evict.
+    /// Returns whether another call to `choose_victims` might find an item to evict.
     pub fn may_find_victims(&self) -> bool {
         self.eviction.may_find_victims(&self.data)
     }
 
-    /// The number of items that were chosen for eviction, and are not removed yet.
+    /// Returns the number of items that have been chosen for eviction but not yet removed.
     pub fn chosen_victims(&self) -> usize {
         self.eviction.chosen.len()
     }
 
-    /// Forgets which items were chosen for eviction, because the entries that evict them may be
-    /// lost.
+    /// Forgets which items were chosen for eviction. Call this when the entries that evict them may
+    /// have been lost.
     pub fn forget_victims(&mut self) {
         self.eviction.forget_victims();
         self.data.indexes.script_cache.is_evicting = false;
     }
 
-    /// The memory of the scripts that may be evicted.
+    /// Returns the memory of the scripts that can be evicted.
     pub fn cached_script_bytes(&self) -> u64 {
         self.data.indexes.script_cache.bytes
     }
 
-    /// Whether [`Keystore::choose_scripts`] is due.
+    /// Returns whether [`Keystore::choose_scripts`] should be called.
     #[inline]
     pub fn has_too_many_scripts(&self) -> bool {
         self.data.indexes.script_cache.needs_eviction()
@@ -185,10 +191,11 @@ impl Keystore {
     /// Frees the memory of removed items, if there are any. Works for about as long as examining
     /// `slots` slots of the table takes, or until the turn's budget is spent.
     pub fn sweep(&mut self, slots: usize) {
-        // Measure progress by the budget, because a step also charges it for the versions of hashes
-        // that the step keeps.
+        // Measure progress by the budget, because a step also charges it directly for any hash
+        // versions that it keeps.
         let end = self.data.budget.left(Share::Background).saturating_sub(slots);
-        // A later part of a series may still hold the tree of an item that the series has flushed.
+        // Do not sweep in the middle of a series: a later part may still need the tree of an item
+        // that the series has flushed.
         while self.data.budget.left(Share::Background) > end
             && self.is_to_be_swept()
             && !self.is_half_applied()
@@ -199,8 +206,8 @@ impl Keystore {
         }
     }
 
-    /// Does one step of the work that needs no pass over the table. Returns the step's cost, or
-    /// `None` if there is no such work.
+    /// Performs one step of the work that does not need a pass over the table. Returns the step's
+    /// cost, or `None` if there is no such work.
     fn tidy(&mut self) -> Option<usize> {
         let data = &mut self.data;
         if let Some(cost) = data.sweeper.garbage.free() {
@@ -229,23 +236,24 @@ impl Keystore {
         cost + SLOTS_PER_MOVE * passed.map(defragment).sum::<usize>()
     }
 
-    /// Lets the next round of the sweep move the items into new memory. The allocator fills one
-    /// page after the other, so the pages that deletes have thinned out become free.
+    /// Makes the next round of the sweep reallocate all items. The allocator fills one page after
+    /// another, so the pages that deletes have left sparse become free.
     pub fn defragment(&mut self) {
         self.data.sweeper.defragments_until = self.data.sweeper.swept + SHARDS;
     }
 
-    /// Whether a round of defragmentation is in progress.
+    /// Returns whether a round of defragmentation is in progress.
     pub fn is_defragmenting(&self) -> bool {
         self.data.sweeper.swept < self.data.sweeper.defragments_until
     }
 
-    /// The number of items that defragmentation has moved, and the number that it could not move.
+    /// Returns the number of items that defragmentation has moved, and the number that it could not
+    /// move.
     pub fn defragmented(&self) -> [u64; 2] {
         self.data.sweeper.moves
     }
 
-    /// The number of expired and flushed items that wait for the sweep.
+    /// Returns the number of expired and flushed items that are waiting for the sweep.
     pub fn unswept(&self) -> u64 {
         self.data.sweeper.dead
     }
@@ -258,7 +266,8 @@ impl Keystore {
         }
     }
 
-    /// Whether the sweep has work, such as removed items that may still be in the table.
+    /// Returns whether the sweep has work to do, such as removed items that may still be in the
+    /// table.
     pub fn is_to_be_swept(&self) -> bool {
         self.data.sweeper.dead > 0
             || !self.data.sweeper.garbage.is_empty()
@@ -269,29 +278,31 @@ impl Keystore {
             || self.eviction.saved_usages.is_due(&self.data.keyspace)
     }
 
-    /// Whether the sums or a digest wait for the sweep. Otherwise the sweep is not urgent.
+    /// Returns whether the sums or a digest are waiting for the sweep. If not, the sweep is not
+    /// urgent.
     pub fn is_sweep_awaited(&self) -> bool {
         let Sweeper { digest, swept, .. } = &self.data.sweeper;
         !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.waits(*swept))
     }
 
-    /// Whether the sums are exactly those of the visible items. They are not while items with a
-    /// deleted prefix are not swept yet.
+    /// Returns whether the sums cover exactly the visible items. This is false until the items of
+    /// all deleted prefixes have been swept.
     pub fn is_settled(&self) -> bool {
         self.data.keyspace.tombstones.is_empty()
     }
 
-    /// How many items have reached their deadline since this keystore was made or restored.
+    /// Returns the number of items that have reached their deadline since this keystore was created
+    /// or restored.
     pub fn expired(&self) -> u64 {
         self.data.sweeper.expired
     }
 
-    /// What was reclaimed since the last call.
+    /// Returns and resets the counts of reclaimed items.
     pub fn take_reclaimed(&mut self) -> Reclaimed {
         std::mem::take(&mut self.data.sweeper.reclaimed)
     }
 
-    /// Keeps [`Keystore::longest`] current. Call it several times a second.
+    /// Keeps [`Keystore::longest`] up to date. Call this several times a second.
     pub fn survey_longest(&mut self) {
         if !self.is_half_applied() {
             let public = self.data.settings.entry(model::settings::PUBLIC_QUEUES);
@@ -300,20 +311,21 @@ impl Keystore {
         }
     }
 
-    /// Asks for an index of the keys that begin with `prefix`, besides those that are indexed now.
-    /// [`Keystore::work_on_index`] builds it. The prefix has the form that `index_key` returns.
+    /// Requests an index of the keys that start with `prefix`, in addition to those already
+    /// indexed. [`Keystore::work_on_index`] builds it. `prefix` must be in the form that
+    /// `index_key` returns.
     pub fn index_keys(&mut self, prefix: &[u8]) {
         self.data.indexes.keys.extend_to(prefix);
     }
 
-    /// Whether the index can list the keys with this prefix without a scan. The prefix has the form
-    /// that `index_key` returns.
+    /// Returns whether the keys that start with `prefix` can be listed from the index, without a
+    /// scan. `prefix` must be in the form that `index_key` returns.
     pub fn is_indexed(&self, prefix: &[u8]) -> bool {
         self.data.indexes.keys.covers(prefix)
     }
 
-    /// The prefix that the index of keys covers, as an `index_key`, even while the index is being
-    /// built. `None` if there is no index.
+    /// Returns the prefix of the key index in the form of `index_key`, even while the index is
+    /// being built. Returns `None` if there is no index.
     pub fn index_prefix(&self) -> Option<&[u8]> {
         self.data.indexes.keys.prefix()
     }
@@ -323,8 +335,8 @@ impl Keystore {
         self.data.indexes.keys.discard();
     }
 
-    /// Frees and builds the index for about as long as examining this many `slots` of the table
-    /// takes. Returns whether there is more to do.
+    /// Frees discarded indexes and builds the current one, for about as long as examining `slots`
+    /// slots of the table takes. Returns whether more work remains.
     pub fn work_on_index(&mut self, slots: usize) -> bool {
         let mut left = slots.min(self.data.budget.left(Share::Background));
         let keys = &mut self.data.indexes.keys;

@@ -1,4 +1,5 @@
-//! [`Keystore`] itself, which joins the parts. This file creates, saves and restores it.
+//! The [`Keystore`] type, which combines all other parts. This file creates, freezes and restores
+//! it.
 
 pub(super) mod apply;
 mod maintenance;
@@ -29,38 +30,40 @@ pub struct Keystore {
     series: Series,
     eviction: Eviction,
     program: ProgramState,
-    /// The last entry whose write was skipped since this server has started.
+    /// The index of the last entry whose write was skipped since this server started.
     last_skipped: u64,
-    /// The last applied reply with a reference. Its write may have no session.
+    /// The last applied reply that refers to an item. It is kept here because its write may have no
+    /// session.
     last_referring: Option<Arc<ReferringReply>>,
-    /// Whether only the [first half](Keystore::begin) of the last entry is applied.
+    /// Whether only the [first half](Keystore::begin) of the last entry has been applied.
     pub(super) is_begun: bool,
     /// The number of random numbers that commands have drawn.
     pub(super) draws: AtomicU64,
 }
 
-/// No transaction draws more random numbers.
+/// The number of random draws reserved for each fork. No transaction draws more than this.
 const DRAWS_PER_FORK: u64 = 1 << 32;
 
 impl Keystore {
-    /// Takes the settings of a cluster that this one replaces, before it becomes a first checkpoint.
+    /// Adopts the settings of the cluster that this one replaces. Call this before the keystore is
+    /// written as the new cluster's first checkpoint.
     pub fn inherit(&mut self, settings: Arc<model::settings::ClusterSettings>) {
         self.data.settings = settings;
     }
 
-    /// An empty keystore, before the first entry.
+    /// Creates an empty keystore to which no entry has been applied.
     pub fn new(limits: KeystoreLimits) -> Self {
         Keystore::empty(KeyHasher::random(), limits)
     }
 
-    /// As [`Keystore::new`], with a given hash seed. The checkpoints of repeated runs are then
-    /// identical.
+    /// Like [`Keystore::new`], but with a fixed hash seed, so that repeated runs produce identical
+    /// checkpoints.
     #[cfg(any(test, feature = "simulation"))]
     pub fn seeded(limits: KeystoreLimits, seed: u64) -> Self {
         Keystore::empty(KeyHasher::with_seed(seed), limits)
     }
 
-    /// The keystore of a checkpoint, without limits.
+    /// Assembles a keystore from the parts of a checkpoint. The result has no limits.
     pub fn restored(hasher: KeyHasher, at: Position, items: Vec<Restorer>, rest: Sections) -> Self {
         let Sections { sessions, settings, databases, history, ring, parts, program } = rest;
         let mut data = Restorer::finish(hasher, at, items);
@@ -100,16 +103,16 @@ impl Keystore {
         }
     }
 
-    /// A copy with all that a transaction reads, for another thread. Like [`Keystore::freeze`], it takes
-    /// the same short time for any number of items.
+    /// Returns a copy with everything that a transaction can read, for use on another thread. Like
+    /// [`Keystore::freeze`], this takes the same short time for any number of items.
     pub fn fork(&self) -> Keystore {
         assert!(!self.is_half_applied(), "half a transaction is never read");
         let draws = self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed).into();
         Keystore { draws, ..Keystore::with(self.data.fork(), self.limits()) }
     }
 
-    /// Takes a snapshot of the store, while writes continue. It costs a reference for each part of
-    /// the table, not for each item.
+    /// Takes a snapshot that later writes do not affect. This costs one reference per group of the
+    /// table, not per item.
     pub fn freeze(&self) -> Frozen {
         assert!(!self.is_half_applied(), "half a transaction is never frozen");
         let sections = Sections {
@@ -130,30 +133,31 @@ impl Keystore {
         self.sessions = sessions;
     }
 
-    /// Takes a program's state from a checkpoint.
+    /// Sets the saved state of an embedding program, as read from a checkpoint.
     pub fn restore_program(&mut self, state: Bytes) {
         self.program = ProgramState::Saved(state);
     }
 
-    /// Lets `program` go on from the state in this keystore. Before the first entry, that is the
-    /// program's own.
+    /// Attaches `program` and restores it from the state saved in this keystore. If no entry has
+    /// been applied yet, the program keeps its own initial state.
     ///
     /// # Errors
-    /// The program cannot take the state, for this reason.
+    /// Returns the program's reason for rejecting the saved state.
     pub fn run(&mut self, mut program: Box<dyn Program>) -> Result<(), String> {
         if self.applied() > 0 {
             program.restore(&self.program.save())?;
         }
         self.program = ProgramState::Runs(program);
-        // It has no watchers.
+        // An embedding program has no watchers, so it needs no history.
         self.limit_history(0);
         Ok(())
     }
 
-    /// Lets the program of `old` go on from the state in this keystore, if there is one.
+    /// Takes over from `old`, which this keystore replaces. This carries over the history limits
+    /// and the work budget, and restores the program of `old`, if any, from this keystore's state.
     ///
     /// # Errors
-    /// As [`Keystore::run`].
+    /// Fails like [`Keystore::run`].
     pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
         self.data.feeds.history.starts_small = old.history().starts_small;
         self.limit_history(old.history().own_limit_bytes);
@@ -164,26 +168,27 @@ impl Keystore {
         }
     }
 
-    /// After how many entries a program wants a checkpoint. `None`: there is no program.
+    /// Returns the number of entries after which the embedding program wants a checkpoint, or
+    /// `None` if there is no program.
     pub fn checkpoint_after(&self) -> Option<u64> {
         let ProgramState::Runs(program) = &self.program else { return None };
         Some(program.checkpoint_after())
     }
 
-    /// The current digest. The keystore must be [settled](Keystore::is_settled).
+    /// Returns the current digest. The keystore must be [settled](Keystore::is_settled).
     pub fn digest(&self) -> u64 {
         self.current_digest().number()
     }
 
-    /// Requests the current digest. [`Keystore::take_digest`] returns it once it is complete. If an
-    /// earlier one is still incomplete, that one continues instead.
+    /// Starts computing the current digest, which [`Keystore::take_digest`] returns once it is
+    /// complete. Does nothing if an earlier digest is still pending.
     pub fn begin_digest(&mut self) {
         if self.data.sweeper.digest.is_none() {
             self.data.sweeper.digest = Some(self.current_digest());
         }
     }
 
-    /// The index and the value of the requested digest, once it is complete.
+    /// Returns the index and value of the requested digest, once it is complete.
     pub fn take_digest(&mut self) -> Option<(u64, u64)> {
         let swept = self.data.sweeper.swept;
         let digest = self.data.sweeper.digest.take_if(|digest| !digest.waits(swept))?;
@@ -194,20 +199,21 @@ impl Keystore {
         Digest::new(&self.data.keyspace, &self.sessions, self.settings(), self.data.sweeper.swept)
     }
 
-    /// Reduces the limits of the table of sessions, for tests. All replicas need the same limits.
+    /// Lowers the limits of the session table, for tests. All replicas must use the same limits.
     #[cfg(any(test, feature = "simulation"))]
     pub fn limit_sessions(&mut self, limits: super::sessions::Limits) {
         self.sessions.limits = limits;
     }
 
-    /// Simulates a memory error: flips a bit of the item under `key`. Returns false if there is no
-    /// such item.
+    /// Simulates memory corruption by flipping a bit in the item under `key`. Returns `false` if
+    /// there is no such item.
     #[cfg(any(test, feature = "simulation"))]
     pub fn rot(&mut self, key: &[u8]) -> bool {
         let hash = self.hash(key);
         let Dataset { keyspace: Keyspace { table, .. }, indexes, sweeper, .. } = &mut self.data;
         let Some((place, old)) = table.find(hash, |item| item.key() == key) else { return false };
-        // Clients do not see this bit. It moves the deadline, if there is one, by millions of years.
+        // Flip a bit that clients do not notice: it moves the deadline, if there is one, by
+        // millions of years.
         let item =
             model::operation::ItemView { deadline_ms: old.deadline_ms() ^ 1 << 62, ..old.view() };
         indexes.deadlines.change(hash, old.deadline_ms(), item.deadline_ms);
@@ -218,7 +224,7 @@ impl Keystore {
         true
     }
 
-    /// Reduces the number of steps that have sums, for tests.
+    /// Lowers the number of expiry steps that have sums, for tests.
     #[cfg(any(test, feature = "simulation"))]
     pub fn limit_steps(&mut self, steps: usize) {
         self.data.keyspace.sums.most_steps = steps;

@@ -1,4 +1,4 @@
-//! What a server asks its keystore. Nothing here changes the state.
+//! Read-only queries on the keystore.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,62 +22,64 @@ use crate::keystore::items::{ItemRef, Position};
 use crate::keystore::sessions::Sessions;
 
 impl Keystore {
-    /// The item under `key`, if memcached's clients can see it.
+    /// Returns the item under `key` if memcached clients can see it.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Option<ItemView<'_>> {
         self.get_in(0, key).filter(ItemView::is_plain)
     }
 
-    /// The item of any type under `key` in a database, if it is alive.
+    /// Returns the live item under `key` in database `db`, whatever its type.
     #[inline]
     pub fn get_in(&self, db: Db, key: &[u8]) -> Option<ItemView<'_>> {
         self.data.keyspace.get(db, key).map(|item| item.view_in(db))
     }
 
-    /// Number of the clients' items. Expired ones count for up to half a second more, and those
-    /// with a deleted prefix until they are swept: see [`Keystore::is_settled`].
+    /// Returns the number of client items. Expired items are counted for up to half a second
+    /// longer, and items under a deleted prefix until they are swept (see
+    /// [`Keystore::is_settled`]).
     pub fn len(&self) -> u64 {
         self.data.keyspace.len()
     }
 
-    /// Whether there are no items.
+    /// Returns whether there are no client items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The size of a database. Items count as in [`Keystore::len`].
+    /// Returns the size of a database. Items are counted as in [`Keystore::len`].
     pub fn size(&self, db: Db) -> Size {
         self.data.keyspace.size(db)
     }
 
-    /// The memory of all items: keys, values and an overhead each. It is equal on all
-    /// replicas that are [settled](Keystore::is_settled).
+    /// Returns the memory of all items: their keys and values, plus an overhead per item. The
+    /// result is the same on all replicas that are [settled](Keystore::is_settled).
     pub fn memory_bytes(&self) -> u64 {
-        // After a memory error, the sum may have wrapped around below zero.
+        // After memory corruption, the sum may have wrapped below zero.
         self.data.keyspace.position.sum.memory_bytes.cast_signed().max(0).cast_unsigned()
     }
 
-    /// Bytes of items that were replaced or removed while a frozen keystore or a reply shared them.
+    /// Returns the total size of the items that were replaced or removed while a frozen keystore or
+    /// a reply shared them.
     pub fn replaced_bytes(&self) -> u64 {
         self.data.sweeper.kept.load(Ordering::Relaxed)
     }
 
-    /// The index, the clock and the counters that a checkpoint records.
+    /// Returns the index, the clock and the counters that a checkpoint records.
     pub fn position(&self) -> &Position {
         &self.data.keyspace.position
     }
 
-    /// Index of the last entry applied.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.data.keyspace.position.applied
     }
 
-    /// The last cas token; 0 if there was none.
+    /// Returns the last cas token issued, or 0 if there has been none.
     pub fn cas_counter(&self) -> u64 {
         self.data.keyspace.position.cas_counter
     }
 
-    /// What the data need of a Redis.
+    /// Returns the features that a Redis server must support in order to hold this data.
     pub fn features(&self) -> Features {
         let keyspace = &self.data.keyspace;
         let in_use = keyspace.sums.in_use().map(|id| keyspace.table.databases.number(id));
@@ -91,83 +93,84 @@ impl Keystore {
         }
     }
 
-    /// Whether there may be a stale item.
+    /// Returns whether any item may be marked as stale.
     pub fn may_be_stale(&self) -> bool {
         self.data.indexes.may_be_stale
     }
 
-    /// The sessions of forwarded writes.
+    /// Returns the session table, which is used to recognize retried writes.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 
-    /// The settings as of the last applied entry.
+    /// Returns the settings as of the last applied entry.
     pub fn settings(&self) -> &Arc<ClusterSettings> {
         &self.data.settings
     }
 
-    /// The keyspace notifications that the applied settings ask for.
+    /// Returns the keyspace notifications enabled by the applied settings.
     #[inline]
     pub fn keyspace_events(&self) -> KeyspaceEvents {
         self.data.feeds.keyspace_events
     }
 
-    /// The time and the format of the last entry.
+    /// Returns the time and format version as of the last entry.
     #[inline]
     pub fn stamp(&self) -> Stamp {
         self.data.keyspace.position.stamp()
     }
 
-    /// The replicated clock. A new leader starts at this time or later.
+    /// Returns the replicated clock. A new leader starts at this time or later.
     pub fn clock_ms(&self) -> u64 {
         self.data.keyspace.clock_ms()
     }
 
-    /// The approximate time on the replicated clock, even while nothing is written. It is only for
-    /// answers that contain times, and has no effect on items.
+    /// Returns an estimate of the replicated clock that advances even while nothing is written. It
+    /// is only used for replies that contain times, and has no effect on items.
     pub fn now_ms(&self) -> u64 {
         self.data.keyspace.now_ms()
     }
 
-    /// [`Keystore::now_ms`], with its offset from Unix time.
+    /// Returns [`Keystore::now_ms`] as a stamp, which includes its offset from Unix time.
     #[inline]
     pub fn present(&self) -> Stamp {
         self.data.keyspace.present()
     }
 
-    /// The newest messages.
+    /// Returns the buffer of recent Pub/Sub messages.
     #[inline]
     pub fn ring(&self) -> &Ring {
         &self.data.feeds.ring
     }
 
-    /// The newest events.
+    /// Returns the history of recent events.
     #[inline]
     pub fn history(&self) -> &History {
         &self.data.feeds.history
     }
 
-    /// The position after the last entry that is applied.
+    /// Returns the position in the history at the end of the last applied entry.
     pub fn history_end(&self) -> EventId {
         debug_assert!(!self.is_begun, "the entry may have more events");
         EventId::end_of(self.data.feeds.history.revision_of(self.applied()))
     }
 
-    /// The first events after `position` that a poll wants.
+    /// Returns the first events after `position` that match `poll`.
     ///
     /// # Errors
-    /// The history no longer has all events after that position.
+    /// Fails if the history no longer has all events after `position`.
     pub fn excerpt(&self, poll: &EventsPoll, position: EventId) -> Result<Excerpt, TooOld> {
         self.history().excerpt(&self.data.keyspace.table, poll, position, self.history_end())
     }
 
-    /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
-    /// fields are no longer known.
+    /// Appends an event from the history to `out` in the form that watchers receive. Returns the
+    /// work done in bytes, or `None` if the event's value is no longer available.
     pub fn encode_event(&self, event: Event<'_>, out: &mut Vec<u8>) -> Option<usize> {
         self.history().encode_event(&self.data.keyspace.table, event, EventFormat::V5, out)
     }
 
-    /// When the replicated clock causes its next event, if watches or subscribers can see that.
+    /// Returns the time of the next expiry or delayed flush, if watches or subscribers can observe
+    /// it.
     #[inline]
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let flush_ms = self.data.keyspace.position.delayed_flush_ms();
@@ -175,19 +178,21 @@ impl Keystore {
         next_ms.filter(|_| self.data.feeds.has_expiry_events())
     }
 
-    /// When the sums change next: at the end of a step, or at a later flush.
+    /// Returns the next time at which the sums change, which is the end of an expiry step or a
+    /// delayed flush.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let flush = self.data.keyspace.position.delayed_flush_ms();
         flush.into_iter().chain(self.data.keyspace.sums.first_step_ms()).min()
     }
 
-    /// Whether any item or field has a deadline, or a later flush is due.
+    /// Returns whether any item or field has a deadline, or a delayed flush is pending.
     #[inline]
     pub fn has_deadlines(&self) -> bool {
         self.next_deadline_ms().is_some() || self.first_field_deadline_ms().is_some()
     }
 
-    /// Whether any item or field may expire after the replicated clock, and up to `until_ms`.
+    /// Returns whether any item or field may expire after the replicated clock and no later than
+    /// `until_ms`.
     #[inline]
     pub fn may_expire_by(&self, until_ms: u64) -> bool {
         let soonest_ms = |step_ms: u64| step_ms.saturating_sub(EXPIRY_STEP_MS);
@@ -196,7 +201,7 @@ impl Keystore {
                 || self.first_field_deadline_ms().is_some_and(|first_ms| first_ms <= until_ms))
     }
 
-    /// Whether an entry with this time would find all items and fields as they are.
+    /// Returns whether nothing would expire or be flushed if the clock advanced to `clock_ms`.
     pub fn stays_until(&self, clock_ms: u64) -> bool {
         let ends = [
             self.data.indexes.deadlines.next_ms(),
@@ -206,19 +211,21 @@ impl Keystore {
         clock_ms <= self.clock_ms() || ends.into_iter().flatten().all(|at| at > clock_ms)
     }
 
-    /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
+    /// Returns when the item under `key` will expire or be flushed, if it is alive according to the
+    /// replicated clock.
     pub fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
         self.data.keyspace.end_of(db, key)
     }
 
-    /// The first deadline of any field that is not removed yet. It may have passed.
+    /// Returns the earliest deadline of any field that has not been removed yet. The deadline may
+    /// already have passed.
     #[inline]
     pub fn first_field_deadline_ms(&self) -> Option<u64> {
         self.data.indexes.expiring_fields.first_ms()
     }
 
-    /// When the next field of the hash under `key` expires, after the replicated clock and after
-    /// `after_ms`.
+    /// Returns the earliest field deadline of the hash under `key` that is later than both the
+    /// replicated clock and `after_ms`.
     pub fn next_field_end(&self, db: Db, key: &[u8], after_ms: u64) -> Option<u64> {
         self.first_field_deadline_ms()?;
         let item = self.data.keyspace.table.get_in(db, key)?;
@@ -226,26 +233,28 @@ impl Keystore {
         deadlines.first_after(after_ms.max(self.clock_ms()))
     }
 
-    /// For each database with items that expire: their mean deadline, up to a step late.
+    /// Yields the mean deadline of each database that has expiring items. The result may be up to
+    /// one expiry step late.
     pub fn mean_deadlines_ms(&self) -> impl Iterator<Item = (Db, u64)> {
         let sums = &self.data.keyspace.sums;
         let databases = &self.data.keyspace.table.databases;
         sums.in_use().filter_map(|id| Some((databases.number(id), sums.mean_step_ms(id)?)))
     }
 
-    /// The long and the public lists, streams and sorted sets: in this order, each by falling length.
+    /// Returns the longest and the public queues: lists, then streams, then sorted sets, each by
+    /// descending length.
     pub fn longest(&self) -> &[Measured] {
         &self.data.indexes.longest.measured
     }
 
-    /// The hash of a key.
+    /// Returns the hash of `key` in database 0.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
         self.data.keyspace.table.hash(key)
     }
 
-    /// The hash of the key whose item a command changes first. Any number if there is no such key.
-    /// It is valid until a [swap](Command::swaps) is applied.
+    /// Returns the hash of the first key that `command` changes, or an arbitrary number if there is
+    /// none. The hash is valid until a [swap](Command::swaps) is applied.
     #[inline]
     pub fn hash_of(&self, command: &Command<'_>) -> u64 {
         if let Action::Write(operation) | Action::Format0(operation) = &command.action {
@@ -257,13 +266,15 @@ impl Keystore {
         }
     }
 
-    /// Makes the next accesses to items with these hashes faster; `PREFETCH_KEYS` at most.
+    /// Prefetches the items with these hashes into the CPU cache. Pass at most `PREFETCH_KEYS`
+    /// hashes.
     pub fn prefetch_hashes(&self, hashes: &[u64]) {
         self.data.keyspace.table.prefetch_hashes(hashes);
     }
 
-    /// Makes these commands faster if they begin with a change of a large tree. Each comes with
-    /// [its hash](Keystore::hash_of). The earlier ones move the ranks, but seldom to another leaf.
+    /// Prefetches the tree nodes for those commands that begin by changing a large tree. Each
+    /// command is paired with [its hash](Keystore::hash_of). Earlier commands shift the ranks of
+    /// later ones, but rarely into another leaf.
     pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
         let changes = commands
             .filter_map(|(command, hash)| self.data.keyspace.table.cold_change(command, hash));
@@ -286,8 +297,9 @@ impl Items for Keystore {
     }
 }
 
-/// The keystore for the answer to the last write. As in memcached, `gat -1 key` still returns the
-/// item, although it expires at once.
+/// A view of the keystore for building the reply to the last write. It includes the items that this
+/// write stored even if they expired immediately, so that `gat -1 key` returns the item, as in
+/// memcached.
 pub struct AsWritten<'a>(pub &'a Keystore);
 
 impl AsWritten<'_> {

@@ -1,12 +1,12 @@
-//! Lists keys in order, although the table has no order.
+//! Lists keys in order, although the table is unordered.
 //!
-//! A page shows a frozen keystore, and is made in small steps, so that it delays no other request.
-//! There are two ways to make it, with the same result:
+//! Each page reflects a frozen keystore and is built in small steps, so that it does not delay
+//! other requests. There are two ways to build a page, with the same result:
 //!
-//! - `walk` follows the index of keys. It costs as much as the keys on the page.
-//! - `scan` examines all items. It serves clients that cannot wait until the index is built.
+//! - `Walk` follows the key index. Its cost is proportional to the keys on the page.
+//! - `Scan` examines all items. It serves clients that cannot wait for the index to be built.
 //!
-//! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
+//! The index is local to this server. Cursors are keys, so they are valid on all servers.
 
 use std::collections::BTreeSet;
 
@@ -26,25 +26,25 @@ use crate::keystore::machine::Keystore;
 /// Freezing the keystore for a page takes about as long as examining this many slots.
 const SLOTS_PER_PAGE: usize = 256;
 
-/// Takes the responses that make a page.
+/// A sink for the responses that make up a page.
 pub trait Page {
-    /// The most bytes that the item with this key takes on the page.
+    /// Returns the maximum number of bytes that the item with this key takes on the page.
     fn bytes_for(&self, key: &[u8]) -> usize;
 
-    /// Adds an item, or the end.
+    /// Adds an item or the end-of-page marker.
     fn send(&mut self, response: Response<'_>);
 
-    /// Drops what was sent, because the page begins again.
+    /// Discards everything sent so far, because the page is being restarted.
     fn clear(&mut self);
 }
 
-/// A listing of one page.
+/// The state of a listing that is producing one page.
 pub struct Listing {
     query: Query,
     way: Way,
 }
 
-/// A request, and the state that answers it.
+/// A listing request and the snapshot from which it is answered.
 struct Query {
     list: List,
     frozen: Frozen,
@@ -57,8 +57,8 @@ enum Way {
 }
 
 impl Listing {
-    /// Starts a page with the current content of `keystore`. Until it is complete, do not call
-    /// [`Keystore::index_keys`] or [`Keystore::discard_index`], and start no other page.
+    /// Starts a page with the current contents of `keystore`. Until the page is complete, do not
+    /// call [`Keystore::index_keys`] or [`Keystore::discard_index`], and do not start another page.
     pub fn new(keystore: &Keystore, list: List) -> Self {
         let way = match keystore.is_indexed(&index_key(0, &list.prefix)) {
             true => Way::Walk(Walk::new(&list)),
@@ -68,12 +68,12 @@ impl Listing {
         Listing { query, way }
     }
 
-    /// Continues for about as long as examining this many `slots` of the table takes. Returns
-    /// whether the page is complete.
+    /// Continues for about as long as examining `slots` slots of the table takes. Returns whether
+    /// the page is complete.
     pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
         let starts_again = match self.way {
             Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
-            // A snapshot or a swap has ended the index.
+            // Restart if a snapshot or a swap has discarded the index.
             Way::Walk(_) => keystore.index_prefix().is_none(),
         };
         if starts_again {
@@ -96,21 +96,22 @@ impl Query {
     }
 }
 
-// A page from the index: the index names the next keys, and a frozen keystore has their items.
+// Building a page from the index. The index supplies the keys, and a frozen keystore supplies their
+// items.
 
-/// What a step costs, in the time that examining a slot of the table takes.
+/// The costs of a walk's operations, in units of the time needed to examine one table slot.
 const SLOTS_PER_LOOKUP: usize = 2;
 const SLOTS_PER_LINE: usize = 2;
 
-/// A page that may end early does so after this many keys without an item. After a flush, there may
-/// be millions of them.
+/// The number of keys without an item after which a page ends, if it is allowed to end early. After
+/// a flush, there may be millions of such keys.
 const MOST_SKIPPED: usize = 64 * 1024;
 
 struct Walk {
     cursor: Cursor,
     /// The key after which the next page would begin.
     last: Vec<u8>,
-    /// The lines on the page, and the most bytes that they may have.
+    /// The number of lines on the page. `bytes` is an upper bound on their size.
     lines: u32,
     bytes: usize,
     skipped: usize,
@@ -122,7 +123,7 @@ impl Walk {
         Walk { cursor, last: Vec::new(), lines: 0, bytes: 0, skipped: 0 }
     }
 
-    /// See [`Listing::go_on`](Listing::go_on). Also returns the cost.
+    /// Like [`Listing::go_on`](Listing::go_on), but also returns the cost in slots.
     fn go_on(
         &mut self,
         query: &Query,
@@ -158,25 +159,27 @@ impl Walk {
     }
 }
 
-// Follows the index of keys through one prefix, a few leaves at a time.
+// A cursor that follows the key index through one prefix, a few leaves at a time.
 
 struct Cursor {
-    /// As the index has them: the prefix, and the first key that is not examined yet.
+    /// The prefix in the form of `index_key`. `from` is the first key not yet examined, in the same
+    /// form.
     prefix: Vec<u8>,
     from: Box<[u8]>,
 }
 
 impl Cursor {
     fn new(db: u8, prefix: &[u8], after: Option<&[u8]>) -> Self {
-        // No key lies between a key and the same with a zero behind it.
+        // Appending a zero byte gives the smallest possible key after `after`.
         let next = after.map_or(Vec::new(), |after| [after, &[0]].concat());
         let from = index_key(db, next.as_slice().max(prefix)).into();
         Cursor { prefix: index_key(db, prefix), from }
     }
 
-    /// Passes keys with their items in `frozen` to `visit`, which adds to the cost, and returns
-    /// whether the page is full. Stops after about so many `slots`. Returns the cost and, if the
-    /// page is complete, whether there may be keys after it.
+    /// Calls `visit` with each key and its item in `frozen`, for about `slots` slots of work.
+    /// `visit` adds to the cost and returns whether the page is full.
+    ///
+    /// Returns the cost and, if the page is complete, whether more keys may follow.
     fn advance(
         &mut self,
         data: &mut Dataset,
@@ -197,7 +200,7 @@ impl Cursor {
                 let hash = table.hash_in(indexed[0].into(), key);
                 let item = frozen.get(hash, key);
                 has_more = visit(key, item, &mut cost).then_some(true);
-                // The index drops the keys of removed items.
+                // Returning `false` drops the key of a removed item from the index.
                 item.is_some() || table.get(hash, key).is_some()
             });
             cost += of_leaf;
@@ -210,26 +213,26 @@ impl Cursor {
     }
 }
 
-// A page without the index: it examines all items of a frozen keystore, and keeps the first keys
-// that it finds, as many as fit on the page.
+// Building a page without the index, by examining all items of a frozen keystore and keeping the
+// smallest keys that fit on the page.
 
 /// Keeping an item takes about as long as examining this many slots.
 const SLOTS_PER_KEPT: usize = 4;
 
 #[derive(Default)]
 struct Scan {
-    /// Number of examined shards.
+    /// The number of shards examined so far.
     looked: usize,
     page: BTreeSet<Box<[u8]>>,
     bytes: usize,
-    /// The first key after the page.
+    /// The smallest key known not to fit on the page.
     end: Option<Box<[u8]>>,
-    /// The last key that was written.
+    /// The last key that was sent.
     last: Option<Box<[u8]>>,
 }
 
 impl Scan {
-    /// See [`Listing::go_on`](Listing::go_on). Also returns the cost.
+    /// Like [`Listing::go_on`](Listing::go_on), but also returns the cost in slots.
     fn go_on(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots {
@@ -271,7 +274,7 @@ impl Scan {
         cost
     }
 
-    /// Keeps a key, and drops the last ones if they exceed the page.
+    /// Adds a key to the page, and drops the largest keys if the page overflows.
     fn keep(&mut self, query: &Query, listed: Box<[u8]>, out: &impl Page) {
         if self.end.as_ref().is_some_and(|end| listed >= *end) {
             return;
@@ -285,15 +288,17 @@ impl Scan {
     }
 }
 
-// A page of the items that a watch begins with: all types, with their values, as of one revision.
+// Pages of the initial items for a watch, which include all types with their values as of one
+// revision.
 
 /// Finding the item of a key takes about as long as examining this many slots.
 const SLOTS_PER_KEY: usize = 4;
 
-/// Copying so many bytes takes about as long as examining one slot.
+/// Copying this many bytes takes about as long as examining one slot.
 const BYTES_PER_SLOT: usize = 256;
 
-/// The index names the next keys, and a frozen keystore has their items.
+/// A listing that produces one page of the initial items for a watch. The key index supplies the
+/// keys, and a frozen keystore supplies their items.
 pub struct ItemListing {
     list: ListItems,
     frozen: Frozen,
@@ -305,8 +310,9 @@ pub struct ItemListing {
 }
 
 impl ItemListing {
-    /// Starts a page of the items after the last applied entry. Their prefix must be
-    /// [indexed](Keystore::is_indexed), and the rules of [`Listing::new`](Listing::new) apply.
+    /// Starts a page of the items as of the last applied entry. Their prefix must be
+    /// [indexed](Keystore::is_indexed), and the restrictions of [`Listing::new`](Listing::new)
+    /// apply.
     pub fn new(keystore: &Keystore, list: ListItems) -> Self {
         debug_assert!(keystore.is_indexed(&index_key(list.db, &list.prefix)));
         let cursor = Cursor::new(list.db, &list.prefix, list.after.as_deref());
@@ -316,7 +322,7 @@ impl ItemListing {
         ItemListing { list, frozen, revision, most_value_bytes, cursor, encoded: Vec::new() }
     }
 
-    /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
+    /// Continues for about as long as examining `slots` slots of the table takes. Returns the page
     /// once it is complete.
     pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize) -> Option<ItemsPage> {
         let data = &mut keystore.data;

@@ -1,8 +1,9 @@
-//! What the entries that a leader has proposed will do to its keystore.
+//! The lookahead, which predicts what the entries that a leader has proposed will do to its
+//! keystore.
 //!
-//! For example, 50 clients send `INCR hits` at once. The leader cannot wait for one entry to be
-//! committed before it runs the next command, and it must not change its keystore before the
-//! commit. So the lookahead has the items as they will be:
+//! For example, suppose that 50 clients send `INCR hits` at once. The leader cannot wait for each
+//! entry to commit before running the next command, but it must not change its keystore before the
+//! commit. The lookahead therefore holds the items as they will be:
 //!
 //! ```text
 //! keystore, applied 6    hits = 41
@@ -10,15 +11,15 @@
 //! lookahead, through 8   hits = 43       the next INCR sees this
 //! ```
 //!
-//! **Invariant.** The keystore with its lookahead shows the same items as the keystore will after
-//! applying the same entries. Otherwise [`Lookahead::guard`] differs from the guard that the
-//! keystore will have then (see `machine/apply.rs`). The lookahead interprets the log entries by
-//! the same `rules` as the keystore, and only when a transaction needs it.
+//! **Invariant.** The keystore combined with its lookahead shows the same items as the keystore
+//! will after applying the same entries. If it does not, [`Lookahead::guard`] differs from the
+//! guard that the keystore will then have (see `machine/apply.rs`). The lookahead interprets log
+//! entries with the same `rules` as the keystore, and only when a transaction needs them.
 //!
-//! At first, the lookahead's version of a large collection shares all leaves with the keystore's.
-//! Then each side copies the leaves that it changes. So the lookahead is rebuilt now and then,
-//! before its version of a busy key becomes a second copy. A key that is not busy needs no version:
-//! its change is [`Deferred`].
+//! The lookahead's version of a large collection initially shares all leaves with the keystore's,
+//! and each side copies the leaves that it changes. The lookahead is therefore rebuilt
+//! periodically, before its version of a busy key grows into a full second copy. A key that is not
+//! busy needs no separate version, because its change is [`Deferred`].
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -58,8 +59,8 @@ pub struct Lookahead {
     flush_at_ms: u64,
     pub(crate) cas_counter: u64,
     skips: u64,
-    /// The last change of each key, by database. The database is identified by its number (see
-    /// `DatabaseId::first_of`), whatever its current id is.
+    /// The last change of each key, per database. Databases are identified by number (via
+    /// `DatabaseId::first_of`), regardless of their current id.
     changed: PerDatabase<Unapplied<Changed>>,
     wipes: Vec<Wipe>,
     /// The cluster settings and the keyspace notifications that they enable, if an entry changes
@@ -80,7 +81,7 @@ pub struct Lookahead {
     scratch: Scratch,
 }
 
-/// A flush, or the delete of a prefix.
+/// A flush or a prefix delete.
 struct Wipe {
     index: u64,
     db: Db,
@@ -88,36 +89,39 @@ struct Wipe {
 }
 
 impl Lookahead {
-    /// The index of the last entry that the lookahead includes.
+    /// Returns the index of the last entry that the lookahead includes.
     pub fn through(&self) -> u64 {
         self.through
     }
 
-    /// The guard to attach to effects that are computed from this lookahead.
+    /// Returns the guard to attach to effects that are computed from this lookahead.
     pub fn guard(&self) -> u64 {
         self.skips
     }
 
-    /// The approximate memory of the lookahead, in bytes.
+    /// Returns the approximate memory of the lookahead, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes + self.copied_bytes
     }
 
-    /// Forgets all entries, because they may be lost, or were not applied as expected.
+    /// Forgets all entries. Call this when they may have been lost or were not applied as
+    /// predicted.
     pub fn clear(&mut self) {
         if self.through > 0 {
             *self = Lookahead::default();
         }
     }
 
-    /// Prepares for entries after [`Lookahead::through`], and drops the changes that `keystore` has
-    /// applied. They are dropped only now and then, unless the lookahead exceeds `most_bytes`.
+    /// Prepares for the entries after [`Lookahead::through`] and drops the changes that `keystore`
+    /// has applied. Changes are dropped only occasionally, unless the lookahead exceeds
+    /// `most_bytes`.
     pub fn follow(&mut self, keystore: &Keystore, most_bytes: u64) {
         let applied = keystore.applied();
         let first_bytes = *self.first_copied_bytes.get_or_insert(self.copied_bytes);
         let has_drifted = self.copied_bytes > 2 * first_bytes + LEAST_COPIED
             || (self.copied_bytes > 0 && self.bytes() > most_bytes);
-        // The prediction must stay the same within a batch.
+        // Rebuild only after an entry has been applied, because the prediction must not change
+        // within a batch.
         if has_drifted && self.followed != applied {
             self.clear();
         }
@@ -157,7 +161,7 @@ impl Lookahead {
         self.push_bundled(keystore, command);
     }
 
-    /// Includes a further [transaction](Command::unbundle) of the last entry.
+    /// Adds another [transaction](Command::unbundle) of the last entry.
     pub fn push_bundled(&mut self, keystore: &Keystore, command: &Command<'_>) {
         match &command.action {
             Action::Bundle(_) => command.unbundle().for_each(|it| self.push_bundled(keystore, &it)),
@@ -214,7 +218,7 @@ impl Lookahead {
         self.changed.iter().filter(|(_, it)| it.len() > 0).map(|(id, _)| id.first_number())
     }
 
-    /// The item that an entry with the time `clock_ms` would find.
+    /// Returns the item that an entry with the time `clock_ms` would find.
     pub(crate) fn get<'a>(
         &'a self,
         keystore: &'a Keystore,
@@ -237,7 +241,7 @@ impl Lookahead {
         (!is_gone).then_some(item)
     }
 
-    /// Whether the items that the keystore has in this database are flushed by `clock_ms`.
+    /// Returns whether the keystore's current items in `db` will have been flushed by `clock_ms`.
     pub(crate) fn flushes(&self, keystore: &Keystore, db: Db, clock_ms: u64) -> bool {
         let flushes =
             |it: &Wipe| it.index > keystore.applied() && it.db == db && it.prefix.is_empty();
@@ -248,7 +252,7 @@ impl Lookahead {
         self.get(keystore, (db, key), self.clock_ms)
     }
 
-    /// The head of an item that the lookahead's last entry stores.
+    /// Builds the head for an item stored by the lookahead's last entry.
     #[inline(always)]
     fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> Head<'a> {
         let database = keystore.data.keyspace.table.databases.id(item.db);
@@ -391,19 +395,20 @@ impl WriteTarget for Ahead<'_> {
     }
 }
 
-// The tables of a lookahead: the items that unapplied entries change, and the ids of their writes.
+// The lookahead's tables, which hold the items changed by unapplied entries and the ids of their
+// writes.
 //
-// Clients choose keys and sessions, so both are hashed with the keystore's secret seed.
+// Clients choose both keys and session ids, so both are hashed with the keystore's secret seed.
 
 /// A table never shrinks below the capacity for this many rows.
 const KEPT_ROWS: usize = 1024;
 
-/// The rows of unapplied entries, by their keys.
+/// A hash table of the rows written by unapplied entries.
 pub(crate) struct Unapplied<T> {
     rows: HashTable<Row<T>>,
     hasher: KeyHasher,
-    /// The distinct hashes of the rows, sorted by their positions in a scan. The first scan builds
-    /// this list, and a new row discards it.
+    /// The distinct hashes of the rows, sorted by scan position. The first scan builds this list,
+    /// and inserting a new row discards it.
     scan_order: OnceLock<Box<[u64]>>,
 }
 
@@ -452,7 +457,7 @@ impl<T: Keyed> Unapplied<T> {
         self.rows.find(self.hasher.hash(key), |row| row.value.key() == key)
     }
 
-    /// The keys whose [positions](position_of) are in `range`. Also returns the number of rows that
+    /// Returns the keys whose [positions](position_of) are in `range`, and the number of rows that
     /// had to be sorted to find them.
     pub(super) fn keys_at(&self, range: Range<usize>) -> (impl Iterator<Item = &[u8]>, usize) {
         let mut sorted = 0;
@@ -500,7 +505,8 @@ impl<T: Keyed> Unapplied<T> {
 }
 
 impl Changed {
-    /// The item after this change, or `None` if it was removed. `table` is the keystore's table.
+    /// Returns the item after this change, or `None` if it was removed. `table` is the keystore's
+    /// table.
     #[inline]
     pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<ItemRef<'a>> {
         match self {
@@ -543,22 +549,22 @@ impl Keyed for WriteId {
     }
 }
 
-/// A change of a tree that the lookahead has noted, but not computed.
+/// A change to a tree that the lookahead has recorded but not yet computed.
 ///
-/// The lookahead shares a tree with the keystore, so each splice would copy a path of the tree.
-/// That work is wasted unless a transaction reads the key before the entry is applied. So the
-/// lookahead waits for such a read. Without one, the leader computes the change once and in place,
-/// as a follower does.
+/// The lookahead shares trees with the keystore, so each splice would copy a path of the tree. That
+/// work is wasted unless a transaction reads the key before the entry is applied, so it is
+/// postponed until such a read. If there is none, the leader computes the change only once and in
+/// place, like a follower.
 ///
-/// **Invariant.** No earlier unapplied entry changes the key. So the keystore has either the item
-/// that the splices are for, or their result. The cas token tells which.
+/// **Invariant.** No earlier unapplied entry changes the key. The keystore therefore holds either
+/// the item that the splices apply to or their result, and the cas token shows which.
 ///
-/// Nothing passes from here into the keystore, so a wrong guard or a lost entry cannot corrupt the
+/// No data flows from here into the keystore, so a wrong guard or a lost entry cannot corrupt the
 /// keystore.
 pub(crate) struct Deferred {
-    /// The fields of the new item, with the splices in the place of its value.
+    /// The new item's fields, with the splices stored in place of its value.
     change: Item,
-    /// The cas token of the item that the splices are for.
+    /// The cas token of the item that the splices apply to.
     base_token: u64,
     /// An estimate of the memory that the result does not share with the keystore.
     pub(super) result_bytes: u64,
@@ -566,7 +572,8 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    /// The longest splices that are deferred. Storing longer ones costs as much as applying them.
+    /// The maximum size of splices that are deferred. Storing larger ones costs as much as applying
+    /// them.
     pub(super) const MOST_BYTES: usize = 8 * 1024;
 
     pub(super) fn new(
@@ -588,13 +595,14 @@ impl Deferred {
         self.change.borrowed().key()
     }
 
-    /// The memory of this change, including the result that a read would compute.
+    /// Returns the memory of this change, including the result that a read would compute.
     #[inline(never)]
     pub(super) fn bytes(&self) -> u64 {
         self.change.borrowed().head_bytes() + self.result_bytes
     }
 
-    /// The item after the change. `table` is the keystore's table.
+    /// Returns the item after the change, computing it if necessary. `table` is the keystore's
+    /// table.
     #[inline(never)]
     pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<ItemRef<'a>> {
         let stored = table.get(table.hash_of(self.change.borrowed()), self.key())?;

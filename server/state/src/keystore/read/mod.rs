@@ -1,4 +1,4 @@
-//! The keystore as transactions and listings read it.
+//! Read access to the keystore for transactions and listings.
 
 mod listing;
 mod lookahead;

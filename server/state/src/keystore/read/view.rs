@@ -1,4 +1,5 @@
-//! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
+//! The view through which a transaction reads the keystore, optionally combined with a leader's
+//! [`Lookahead`].
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -23,29 +24,32 @@ use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash, position_of};
 use crate::keystore::machine::Keystore;
 use crate::keystore::sessions::ReferringReply;
 
-/// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
+/// The maximum number of bits in a cursor, chosen so that a JavaScript number can hold it.
 const CURSOR_BITS: u32 = 53;
 
-/// Applying a part may take as long as copying it so many times.
+/// The maximum work of applying one part, as a multiple of the work of copying it.
 const WORK_PER_BYTE: usize = 4;
 
-/// A change that is longer than so many parts is cut into fragments.
+/// The size, in parts, above which a single change is split into fragments.
 const MOST_PARTS: usize = 5;
 
-/// See the top of this file.
+/// The state that a transaction reads: the keystore, and on a leader optionally the entries that
+/// are not yet applied.
 pub struct View<'a> {
     /// The applied state.
     pub keystore: &'a Keystore,
-    /// The entries after it.
+    /// The predicted effects of the entries after the applied state.
     pub lookahead: Option<&'a Lookahead>,
-    /// With a lookahead, the stamp of the next entry. Without one, it has no effect on items.
+    /// The current time. With a lookahead, this is the stamp of the next entry. Without one, it has
+    /// no effect on which items are visible.
     pub now: Stamp,
-    /// Collects the facts, if a command asks for them.
+    /// A callback that collects facts about the server if a command needs them.
     pub facts: &'a dyn Fn() -> Facts,
 }
 
 impl View<'_> {
-    /// Appends the reply of a run on this view, for an entry with a guard. It may refer to an item.
+    /// Appends the reply of a transaction that ran on this view. The encoded reply may refer to an
+    /// item instead of repeating its value, so the entry must have a guard.
     #[inline(never)]
     pub fn encode_reply(&self, done: &Done, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
@@ -61,7 +65,8 @@ impl View<'_> {
         done.reply.encode(out);
     }
 
-    /// Appends the reply of a `GET` on this view as a reference to its item, for an entry with a guard.
+    /// Appends the reply of a `GET` on this view as a reference to its item. The entry must have a
+    /// guard.
     #[inline(never)]
     pub fn encode_read(&self, reply: &Reply, (db, key): (u8, &[u8]), out: &mut Vec<u8>) {
         match self.item(db.into(), key) {
@@ -70,7 +75,8 @@ impl View<'_> {
         }
     }
 
-    /// By how many bytes these effects make its items grow, or shrink. Only those of clients count.
+    /// Returns the number of bytes by which `effects` would grow the client items. The result is
+    /// negative if they would shrink.
     pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
         let flushed = effects.flushed().filter(|db| *db < DATABASES);
         let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
@@ -106,7 +112,7 @@ impl View<'_> {
         new.cast_signed() - old.cast_signed()
     }
 
-    /// Cuts effects into pieces of about this size, each of which is quick to apply.
+    /// Splits `effects` into pieces of about `part_bytes` bytes, each of which is quick to apply.
     pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
         let mut parts = Vec::new();
         let (mut last, swap) = (*effects, effects.swap().unwrap_or(Swap::NONE));
@@ -139,7 +145,8 @@ impl View<'_> {
         parts
     }
 
-    /// A short change can be much work: the old item and the new one are hashed.
+    /// Estimates the work of applying a change, in bytes. Even a short change can be expensive,
+    /// because both the old and the new item are hashed.
     fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
         let old_bytes = self.item(db, key).map_or(0, |it| key.len() + it.view().value.len());
         let new_bytes = match edit {
@@ -165,20 +172,22 @@ impl View<'_> {
         }
     }
 
-    /// The item that the table has under `key`, alive or not.
+    /// Returns the item under `key` in the table, whether or not it is alive.
     fn in_table(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
         self.keyspace().table.get_in(db, key)
     }
 
-    /// The keys that the lookahead has changed.
+    /// Iterates over the keys in `db` that the lookahead has changed.
     fn changed(&self, db: Db) -> impl Iterator<Item = &[u8]> {
         let changes = self.lookahead.and_then(|it| it.changes_in(db));
         changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
     }
 
-    /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
-    /// other tables must differ. So must those of releases that scan in another order, which is why
-    /// the hashed text has a version.
+    /// Returns the cursor of the first shard.
+    ///
+    /// A table's order depends on its seed, so tables with different seeds must use different
+    /// cursors. The same holds for releases that scan in a different order, which is why the hashed
+    /// text includes a version.
     fn first_cursor(&self) -> u64 {
         let name = hash::chained(b"cursor 2", self.keyspace().table.hasher().seed());
         (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
@@ -192,7 +201,8 @@ impl View<'_> {
         Stored { item_type, value, tree, flags, deadline_ms, cas, revision }
     }
 
-    /// Like [`Source::was_stored_after`], for the database that has this number now.
+    /// Like [`Source::was_stored_after`], but only for the database that currently has the number
+    /// `db`.
     fn has_had(&self, db: Db, key: &[u8], revision: u64) -> bool {
         let changed = self.lookahead.and_then(|it| it.change_of(db, key));
         let hash = self.keyspace().table.hash_in(db, key);
@@ -212,7 +222,8 @@ impl Source for View<'_> {
     }
 
     fn revision(&self) -> u64 {
-        // A read just before a write of its batch does not see that entry's changes.
+        // A read that directly precedes a write in its batch does not see the changes of that
+        // write's entry.
         let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
         self.lookahead.map_or(applied, Lookahead::through)
     }
@@ -245,7 +256,7 @@ impl Source for View<'_> {
         if databases.swapped_at(db) <= revision {
             return self.has_had(db, key, revision);
         }
-        // Any of these may have had the number meanwhile.
+        // Any of the swapped databases may have had the number `db` in the meantime.
         let mut swapped = databases.swapped_after(revision).map(Db::from);
         swapped.any(|db| self.item(db, key).is_some() || self.has_had(db, key, revision))
     }
@@ -306,8 +317,8 @@ impl Source for View<'_> {
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
-        // A key that is not in the table yet belongs to the part that will have it once its entry
-        // is applied. Otherwise a scan that spans this moment could miss the key.
+        // Report a key that is not in the table yet with the shard that will hold it once its entry
+        // is applied. Otherwise a scan that spans that moment could miss the key.
         if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
             let (keys, sorted) = changes.keys_at(at..at + passed);
             examined += sorted;

@@ -1,4 +1,4 @@
-//! The reply to a transaction, as a session keeps it.
+//! The stored form of a transaction's reply in the session table.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use model::transaction::Reply;
 
 use crate::keystore::items::{Item, ItemRef};
 
-/// The longest reply that needs no allocation. Most replies are numbers.
+/// The maximum length of a reply that is stored without an allocation. Most replies are numbers.
 const SHORT_BYTES: usize = 22;
 
 #[derive(Clone, Debug)]
@@ -82,20 +82,21 @@ impl Eq for Body {}
 
 // Replies that contain the old string of the first changed key, such as the reply to `GETDEL`.
 //
-// Every server has that string. So from format 5 on, the log holds only a *reference* to it:
+// Every server already has that string, so from format 5 on the log stores only a *reference* to
+// it:
 //
 // ```text
 // reply  255 offset:u32 rest      the binary form, without the string's bytes at that offset
 //        254 db:u8 key:bytes offset:u32 rest
 // ```
 //
-// The second form, from format 7 on, names the key. It serves a `GET` that precedes a write in the
-// same pipeline.
+// The second form, available from format 7 on, names the key. It is used for a `GET` that precedes
+// a write in the same pipeline.
 //
-// The session keeps a shared pointer to the item. Checkpoints and digests use the whole reply.
+// The session keeps a shared pointer to the item. Checkpoints and digests use the full reply.
 //
-// **Invariant.** Effects with such a reply have a guard and no flush. So just before they are
-// applied, the key holds exactly the string that the leader left out.
+// **Invariant.** Effects with such a reply have a guard and no flush. Just before they are applied,
+// the key therefore holds exactly the string that the leader omitted.
 
 /// The first byte of a reply with a reference. No ordinary reply begins with either code.
 const CODE: u8 = 255;
@@ -109,11 +110,13 @@ pub(crate) struct ReferringReply {
 }
 
 impl ReferringReply {
-    /// The shortest string that is replaced by a reference. A shorter one is logged in full.
+    /// The minimum length of a string that is replaced by a reference. A shorter string is logged
+    /// in full.
     pub(crate) const LEAST_BYTES: usize = 512;
 
-    /// Appends the binary form of a reply, with a reference if the reply contains the string of
-    /// `item`. If `db`, the item's database, is given, the reference also names the item's key.
+    /// Appends the encoded `reply`, replacing the string of `item` with a reference if the reply
+    /// contains it. If the item's database is given as `db`, the reference also names the item's
+    /// key.
     pub(crate) fn encode(reply: &Reply, item: ItemRef<'_>, db: Option<u8>, out: &mut Vec<u8>) {
         let (start, string, mut offset) = (out.len(), item.view().string(), None);
         reply.encode_with(out, &mut |value, out| match offset.is_none()
@@ -130,19 +133,21 @@ impl ReferringReply {
         }
     }
 
-    /// Whether the reply of an entry has a reference.
+    /// Returns whether a logged reply contains a reference.
     #[inline]
     pub(crate) fn is(logged: &[u8]) -> bool {
         logged.first().is_some_and(|code| *code >= CODE_WITH_KEY)
     }
 
-    /// The database and the key that a reference names. `None` if it names no key.
+    /// Returns the database and key that a logged reply's reference names, or `None` if it names no
+    /// key.
     pub(crate) fn key_in(logged: &[u8]) -> Option<(Db, &[u8])> {
         let [CODE_WITH_KEY, db, rest @ ..] = logged else { return None };
         Some(((*db).into(), take_bytes(&mut { rest })?))
     }
 
-    /// Reads a logged reply whose reference points to `item`. `None` if the bytes are invalid.
+    /// Decodes a logged reply whose reference points to `item`. Returns `None` if the bytes are
+    /// invalid.
     pub(crate) fn decode(mut logged: &[u8], item: ItemRef<'_>) -> Option<Self> {
         if take_u8(&mut logged)? == CODE_WITH_KEY {
             take_u8(&mut logged).and_then(|_| take_bytes(&mut logged))?;
@@ -153,12 +158,13 @@ impl ReferringReply {
         Some(ReferringReply { before, item: item.to_item(), after })
     }
 
-    /// The length of the reply's binary form, including the string.
+    /// Returns the length of the encoded reply, including the string.
     pub(super) fn len(&self) -> usize {
         self.before.len() + self.item.borrowed().view().string().len() + self.after.len()
     }
 
-    /// The reply's binary form, including the string. A contiguous string is shared, not copied.
+    /// Returns the encoded reply, including the string. A contiguous string is shared instead of
+    /// copied.
     pub(crate) fn whole(&self) -> impl Buf + use<> {
         let view = self.item.borrowed().view();
         let string = match view.tree {

@@ -1,42 +1,44 @@
-//! Exactly-once writes: the table of applied writes that may be sent again, with their outcomes.
+//! Exactly-once writes, implemented by a table of the applied writes that may be retried, with
+//! their outcomes.
 //!
-//! Load balancers, servers that forward writes, and clients that number their own writes
-//! each open a *session*, and number the writes in it. The
-//! table is part of the replicated state. Only log entries change it, it expires by their clock,
-//! and it is in checkpoints and snapshots. So all replicas agree on whether a write is a repetition
-//! (Raft dissertation, section 6.3).
+//! Each load balancer, forwarding server and client that numbers its own writes opens a *session*
+//! and gives its writes sequence numbers within it. The table is part of the replicated state: only
+//! log entries change it, it expires by their clock, and it is included in checkpoints and
+//! snapshots. All replicas therefore agree on whether a write is a duplicate (Raft dissertation,
+//! section 6.3).
 //!
 //! - A session exists once an entry has opened it. A write in an unknown or expired session is not
-//!   applied. If the sender has sent it only once, it then knows that the write was not executed.
-//! - A write that was applied before gets the same outcome again.
-//! - Each write has a number `done_below`. The sender no longer needs the outcomes of writes below
-//!   that number, so they are removed.
-//! - A write is refused if its entry was stamped longer ago than sessions live. So a very late
-//!   entry cannot open an expired session again.
+//!   applied. A sender that sent the write only once then knows that it was not executed.
+//! - A write that has already been applied gets the same outcome again.
+//! - Each write carries a number `done_below`. The sender no longer needs the outcomes of writes
+//!   below that number, so they are removed.
+//! - A write is rejected if its entry's stamp is older than the lifetime of a session, so that a
+//!   very late entry cannot reopen an expired session.
 //!
-//! The table is limited: [`MAX_SESSIONS`], [`MAX_REPLIES`] for each, and [`MAX_ALL_REPLIES`] in
-//! all. If there is no room, the session that was unused for longest is dropped. The order of use
-//! is that of the log: each session has the index of the last entry that used it, which does not
-//! depend on clocks.
+//! The table is limited to [`MAX_SESSIONS`] sessions, [`MAX_REPLIES`] outcomes per session and
+//! [`MAX_ALL_REPLIES`] outcomes in total. When it is full, the least recently used session is
+//! dropped. Recency is measured by the index of the last entry that used each session, so it does
+//! not depend on clocks.
 //!
-//! The outcome of a transaction is its whole reply. These replies have a budget of bytes
-//! ([`MAX_REPLY_BYTES`]). Beyond it, those of the session that was unused for longest are dropped. Such
-//! a transaction is still not applied again, but its sender gets an unknown outcome.
+//! The outcome of a transaction is its entire reply. These replies have a byte budget
+//! ([`MAX_REPLY_BYTES`]), beyond which the replies of the least recently used session are dropped.
+//! Such a transaction is still not applied twice, but its sender gets an unknown outcome.
 //!
-//! New sessions of clients must not push out those that are in use. The leader decides about that
-//! before it proposes a session, by its own monotonic clock (`server/replica/src/requests/writes/admission.rs`).
+//! New client sessions must not evict sessions that are in use. The leader checks this with its own
+//! monotonic clock before it proposes a session
+//! (`server/replica/src/requests/writes/admission.rs`).
 //!
-//! # A clock that is wrong
+//! # Incorrect clocks
 //!
-//! The replicated clock never goes back, but it jumps ahead if the clocks of a majority do.
+//! The replicated clock never goes backward, but it jumps ahead if the clocks of a majority do.
 //!
-//! - With any clock, a write is applied once and always gets the same outcome, all replicas have
-//!   the same table, and the same sessions are dropped.
-//! - A jump ahead is a pause, which hardly counts. Before format 4, a long one ends all
-//!   sessions, even those in use. Then a write that is sent again gets an unknown outcome, and is
-//!   not applied. A write that was sent only once gets another session.
-//! - The times of entries never decrease along the log. So only a leader that violates this can
-//!   cause an entry to be refused as too old.
+//! - Whatever the clock does, a write is applied once and always gets the same outcome, all
+//!   replicas have the same table, and they drop the same sessions.
+//! - A jump ahead is treated as a pause, which barely counts toward a session's age. Before format
+//!   4, a long jump expires all sessions, even those in use. A retried write then gets an unknown
+//!   outcome and is not applied, while a write that was sent only once moves to a new session.
+//! - Entry times never decrease along the log, so an entry can be rejected as too old only if a
+//!   leader violates that rule.
 
 mod body;
 #[cfg(test)]
@@ -54,50 +56,52 @@ use crate::command::RequestId;
 
 pub(crate) use body::{Body, ReferringReply};
 
-/// A session expires after this time without use, in milliseconds of the replicated clock.
+/// The time after which an unused session expires, in milliseconds of the replicated clock.
 pub const SESSION_TTL_MS: u64 = model::limits::SESSION_TTL.as_millis() as u64;
 
-/// Most sessions in the table.
+/// The maximum number of sessions in the table.
 pub const MAX_SESSIONS: usize = 4096;
 
-/// Most outcomes that a session keeps. Senders have fewer unanswered writes.
+/// The maximum number of outcomes that a session keeps. Senders have fewer unanswered writes than
+/// this.
 pub const MAX_REPLIES: usize = model::limits::MAX_UNANSWERED_WRITES as usize;
 
-/// Most outcomes of all sessions together.
+/// The maximum number of outcomes across all sessions.
 pub const MAX_ALL_REPLIES: usize = 1 << 20;
 
-/// Most memory for the replies to transactions in all sessions together, in bytes. The longest
-/// string fits beside others.
+/// The maximum memory for transaction replies across all sessions, in bytes. This is enough for the
+/// longest possible string alongside other replies.
 pub const MAX_REPLY_BYTES: usize = 640 * 1024 * 1024;
 
-/// The same before [`LARGE_VALUES`].
+/// The maximum memory for transaction replies before [`LARGE_VALUES`].
 const FORMAT_4_REPLY_BYTES: usize = 64 * 1024 * 1024;
 
-/// From [`LARGE_VALUES`] on, a digest leaves the replies out if they are longer. It must fit into a turn.
+/// From [`LARGE_VALUES`] on, the digest omits the replies if their total size exceeds this, because
+/// it must be computed within one turn.
 const DIGESTED_BYTES: usize = 8 * 1024 * 1024;
 
-/// The memory of such a reply besides its bytes.
+/// The memory overhead of each stored transaction reply.
 const REPLY_OVERHEAD_BYTES: usize = 48;
 
-/// The time of the last use is rounded to this, in milliseconds, so that a busy session does not
-/// change it with every write.
+/// The granularity of a session's last-use time in milliseconds, so that a busy session does not
+/// update it on every write.
 const USE_STEP_MS: u64 = 1000;
 
-/// A new session of a client pushes out no session that was used within this time, in microseconds.
-/// Nobody asks for the outcome of a write for longer.
+/// The time since its last use for which a session cannot be evicted by a new client session, in
+/// microseconds. No sender asks for the outcome of a write for longer than this.
 pub const SPARED_US: u64 = 10_000_000;
 
-/// The limits of the table, equal on all replicas.
+/// The limits of the session table, which must be equal on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Most sessions.
+    /// The maximum number of sessions.
     pub sessions: usize,
-    /// Most outcomes of all sessions together.
+    /// The maximum number of outcomes across all sessions.
     pub replies: usize,
-    /// Most memory for the replies to transactions, in bytes.
+    /// The maximum memory for transaction replies, in bytes.
     pub reply_bytes: usize,
-    /// A new session of a client pushes out no session that was used within this time, in
-    /// microseconds.
+    /// The time since its last use for which a session cannot be evicted by a new client session,
+    /// in microseconds.
     pub spared_us: u64,
 }
 
@@ -111,7 +115,7 @@ impl Default for Limits {
 /// What the table knows about a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Known {
-    /// The write was not applied yet. Apply it and [record](Sessions::record) its outcome.
+    /// The write has not been applied yet. Apply it and [record](Sessions::record) its outcome.
     New,
     /// The write was applied before, with this outcome.
     Applied(Outcome),
@@ -121,19 +125,19 @@ pub enum Known {
     Forgotten,
 }
 
-/// The table. A clone shares the sessions until one of them changes.
+/// The session table. A clone shares each session until that session changes.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Sessions {
     table: BTreeMap<u64, Slot>,
-    /// Number of outcomes in the table.
+    /// The number of outcomes in the table.
     replies: usize,
-    /// The memory of all bodies.
+    /// The total memory of the stored transaction replies.
     body_bytes: usize,
     pub(super) limits: Limits,
 }
 
-/// A session in the table. The fields that change with every use are outside of the shared part, so
-/// that a use copies nothing.
+/// An entry in the session table. `used_index` changes on every use, so it is kept outside the
+/// shared part to avoid a copy.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Slot {
     used_index: u64,
@@ -144,16 +148,18 @@ struct Slot {
 struct Session {
     used_ms: u64,
     done_below: u64,
-    /// The outcomes by number, ascending.
+    /// The outcomes, in ascending order of sequence number.
     replies: VecDeque<(u64, Outcome)>,
-    /// The replies for the outcomes [`Outcome::Replied`], in the same way.
+    /// The transaction replies for the [`Outcome::Replied`] outcomes, in ascending order of
+    /// sequence number.
     bodies: VecDeque<(u64, Body)>,
     body_bytes: usize,
 }
 
 impl Sessions {
-    /// Opens `session` by the entry at `index`, unless it is open. `stamp_ms` is the entry's own
-    /// time, `clock_ms` the replicated clock. Returns false if the entry is too old.
+    /// Opens `session` for the entry at `index`, unless it is already open. `stamp_ms` is the
+    /// entry's own time, and `clock_ms` is the replicated clock. Returns `false` if the entry is
+    /// too old or `session` is 0.
     pub fn open(&mut self, session: u64, stamp_ms: u64, clock_ms: u64, index: u64) -> bool {
         if is_stale(stamp_ms, clock_ms) || session == 0 {
             return false;
@@ -171,7 +177,7 @@ impl Sessions {
         true
     }
 
-    /// Notes that the entry at `index` uses `session`, if that exists.
+    /// Marks `session` as used by the entry at `index`, if the session exists.
     pub(super) fn touch(&mut self, session: u64, clock_ms: u64, index: u64) {
         let Some(slot) = self.table.get_mut(&session) else { return };
         slot.used_index = index;
@@ -180,7 +186,7 @@ impl Sessions {
         }
     }
 
-    /// Takes a pause off the age of all sessions.
+    /// Subtracts a pause from the age of all sessions.
     #[inline]
     pub(crate) fn discount_pause(&mut self, pause_ms: u64) {
         if pause_ms > 0 {
@@ -191,23 +197,24 @@ impl Sessions {
         }
     }
 
-    /// Whether `session` is open.
+    /// Returns whether `session` exists and has not expired.
     pub fn is_open(&self, session: u64, clock_ms: u64) -> bool {
         self.find(session, clock_ms).is_some()
     }
 
-    /// The time since an entry has last used `session`, if that is open.
+    /// Returns the time since an entry last used `session`, or `None` if it is not open.
     pub fn age_ms(&self, session: u64, clock_ms: u64) -> Option<u64> {
         Some(clock_ms.saturating_sub(self.find(session, clock_ms)?.used_ms))
     }
 
-    /// How many sessions can be opened without dropping one.
+    /// Returns how many sessions can be opened without dropping an existing one.
     pub fn free(&self) -> usize {
         self.limits.sessions.saturating_sub(self.table.len())
     }
 
-    /// How many sessions can be opened at `clock_ms` without dropping one that `is_spared`, given
-    /// the index of its last use. Examines all of them.
+    /// Returns how many sessions can be opened at `clock_ms` without dropping a protected one.
+    /// `is_spared` decides whether a session is protected, given the index of its last use. This
+    /// examines all sessions.
     pub fn room(&self, clock_ms: u64, is_spared: impl Fn(u64) -> bool) -> usize {
         let may_go =
             |slot: &&Slot| is_stale(slot.session.used_ms, clock_ms) || !is_spared(slot.used_index);
@@ -234,7 +241,8 @@ impl Sessions {
         self.record_with(id, outcome, None, clock_ms, index);
     }
 
-    /// The reply of a write whose outcome is [`Outcome::Replied`], unless it was dropped.
+    /// Returns the reply of a write whose outcome is [`Outcome::Replied`], unless the reply has
+    /// been dropped.
     pub fn reply_to(&self, id: RequestId) -> Option<Bytes> {
         self.table.get(&id.session)?.session.body(id.sequence).map(Body::to_bytes)
     }
@@ -257,7 +265,7 @@ impl Sessions {
         }
         let (before, bytes_before) = (session.replies.len(), session.body_bytes);
         session.insert(id.sequence, outcome, body);
-        // The write's own outcome stays, because it may be needed again.
+        // Always keep the write's own outcome, because it may be needed again.
         session.forget_below(id.done_below.min(id.sequence));
         if session.replies.len() > MAX_REPLIES {
             let (lowest, _) = session.replies[session.replies.len() - MAX_REPLIES];
@@ -270,7 +278,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the replies within the budget of this version.
+    /// Keeps the transaction replies within the budget for format `version`.
     #[inline]
     pub(super) fn limit_bodies(&mut self, version: u32) {
         let most = if version < LARGE_VALUES { FORMAT_4_REPLY_BYTES } else { usize::MAX };
@@ -280,7 +288,8 @@ impl Sessions {
         }
     }
 
-    /// Frees an eighth of the budget in advance, so that not every write has to look for the oldest.
+    /// Drops the replies of the least recently used sessions. An extra eighth of the budget is
+    /// freed, so that not every write has to search for the oldest session.
     #[cold]
     fn drop_bodies(&mut self, budget: usize) {
         let has_bodies = |slot: &&mut Slot| slot.session.body_bytes > 0;
@@ -304,22 +313,22 @@ impl Sessions {
         }
     }
 
-    /// The limits of the table.
+    /// Returns the limits of the table.
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// Number of sessions. It includes expired ones until their place is needed.
+    /// Returns the number of sessions, including expired ones that have not been removed yet.
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there are no sessions.
+    /// Returns whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Number of outcomes in all sessions.
+    /// Returns the number of outcomes across all sessions.
     pub fn replies(&self) -> usize {
         self.replies
     }
@@ -344,9 +353,10 @@ impl Sessions {
         }
     }
 
-    /// A hash of the whole table. It begins with 0, and takes each session into account: the next
-    /// value is the XXH3-64 of its bytes in [`Sessions::encode`], with the previous value as seed.
-    /// The time grows with the number of outcomes.
+    /// Returns a hash of the entire table, in time proportional to the number of outcomes.
+    ///
+    /// The hash starts at 0. Each session replaces it with the XXH3-64 of that session's bytes in
+    /// [`Sessions::encode`], seeded with the previous value.
     pub(super) fn digest(&self, version: u32) -> u64 {
         let with_bodies = version < LARGE_VALUES || self.body_bytes <= DIGESTED_BYTES;
         let mut bytes = Vec::new();
@@ -357,7 +367,7 @@ impl Sessions {
         })
     }
 
-    /// Decodes the result of [`Sessions::encode`]. `None` if the bytes are invalid.
+    /// Decodes the output of [`Sessions::encode`]. Returns `None` if the bytes are invalid.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut sessions = Sessions::default();
         for _ in 0..bytes.try_get_u32_le().ok()? {
@@ -396,7 +406,7 @@ impl Slot {
 }
 
 impl Session {
-    /// Whether the rounded time of its last use changes.
+    /// Returns whether `clock_ms` is late enough to update the coarse time of last use.
     fn is_used_later(&self, clock_ms: u64) -> bool {
         clock_ms >= self.used_ms.saturating_add(USE_STEP_MS)
     }
@@ -414,7 +424,7 @@ impl Session {
         Some(&self.bodies[at].1)
     }
 
-    /// Returns its memory.
+    /// Drops the reply with the lowest sequence number and returns the memory freed.
     fn drop_first_body(&mut self) -> usize {
         let bytes = self.bodies.pop_front().map_or(0, |(_, it)| REPLY_OVERHEAD_BYTES + it.len());
         self.body_bytes -= bytes;
@@ -453,7 +463,8 @@ impl Session {
     }
 }
 
-/// How many of `rows` have a lower number. A new write nearly always has the highest.
+/// Returns the number of `rows` with a lower sequence number. The last row is checked first,
+/// because a new write nearly always has the highest number.
 #[inline]
 fn position_of<T>(sequence: u64, rows: &VecDeque<(u64, T)>) -> usize {
     let is_lower = |(number, _): &(u64, T)| *number < sequence;
@@ -468,12 +479,12 @@ fn insert_in_order<T>(sequence: u64, value: T, rows: &mut VecDeque<(u64, T)>) {
     }
 }
 
-/// Whether more time than the lifetime of a session has passed since `then_ms`.
+/// Returns whether more than a session's lifetime has passed since `then_ms`.
 fn is_stale(then_ms: u64, clock_ms: u64) -> bool {
     then_ms.saturating_add(SESSION_TTL_MS) < clock_ms
 }
 
-// Sessions hardly age while the cluster writes nothing. So the sender of a pop still gets its reply
+// Sessions barely age while the cluster writes nothing, so the sender of a pop still gets its reply
 // after hours without a leader.
 //
 // ```text
@@ -481,12 +492,13 @@ fn is_stale(then_ms: u64, clock_ms: u64) -> bool {
 // entry 8   at 15:00:00   the same pop again: session 3 was last used 10 s ago
 // ```
 //
-// This is a rule of applying entries, since format 4.
+// This has been one of the rules for applying entries since format 4.
 
-/// The time between two entries counts only up to this, in milliseconds.
+/// The maximum time between two entries that counts toward a session's age, in milliseconds.
 pub const LONGEST_PAUSE_MS: u64 = 10_000;
 
-/// How much of the pause between the replicated clock and the next entry does not count.
+/// Returns the part of the pause between the replicated clock and the next entry that does not
+/// count toward a session's age.
 #[inline]
 pub(crate) fn uncounted_ms(clock_ms: u64, next: Stamp) -> u64 {
     let pause_ms = next.clock_ms.saturating_sub(clock_ms);

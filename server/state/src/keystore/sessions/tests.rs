@@ -67,7 +67,7 @@ fn answered_replies_go_and_are_not_applied_again() {
     assert_eq!(sessions.replies(), 3);
     assert_eq!(sessions.look(id(3, 4), NOW, NOW), Known::Forgotten);
     assert_eq!(sessions.look(id(4, 4), NOW, NOW), Known::Applied(Outcome::Stored));
-    // The sender claims to have the outcome of the write that it is sending.
+    // The sender claims to already have the outcome of the very write that it is sending.
     sessions.record(id(7, 100), Outcome::Deleted, NOW, 2);
     assert_eq!(sessions.look(id(7, 100), NOW, NOW), Known::Applied(Outcome::Deleted));
 }
@@ -106,12 +106,12 @@ fn the_table_is_bounded() {
     assert_eq!(sessions.look(id(11, 1), NOW, NOW), Known::Applied(Outcome::Stored));
 }
 
-/// A table with these limits for sessions and outcomes.
+/// Creates a table with the given limits on sessions and outcomes.
 fn table(sessions: usize, replies: usize) -> Sessions {
     Sessions { limits: Limits { sessions, replies, ..Limits::default() }, ..Sessions::default() }
 }
 
-/// The ids of the sessions in a table.
+/// Returns the ids of the sessions in the table.
 fn ids(sessions: &Sessions) -> Vec<u64> {
     sessions.table.keys().copied().collect()
 }
@@ -126,7 +126,7 @@ fn the_session_unused_for_longest_goes_though_the_clock_stands_still() {
     sessions.record(write, Outcome::Stored, NOW, 4);
     assert!(sessions.open(9, NOW, NOW, 5));
     assert_eq!(ids(&sessions), [2, 3, 9], "1 was used before them");
-    // Opening it again counts as a use.
+    // Reopening a session counts as a use.
     assert!(sessions.open(3, NOW, NOW, 6));
     assert!(sessions.open(1, NOW, NOW, 7));
     assert_eq!(ids(&sessions), [1, 3, 9]);
@@ -136,7 +136,8 @@ fn the_session_unused_for_longest_goes_though_the_clock_stands_still() {
 fn the_session_unused_for_longest_goes_though_it_is_of_a_later_time() {
     let mut sessions = table(2, 100);
     let jumped = NOW + SESSION_TTL_MS - 1;
-    // The first use changes the time, the next ones do not.
+    // Session 2 has the later time of use, because a use within the same second does not update the
+    // time of session 1.
     assert!(sessions.open(1, NOW, NOW, 1));
     assert!(sessions.open(2, NOW + 999, NOW + 999, 2));
     let write = RequestId { session: 1, ..id(1, 1) };

@@ -1,4 +1,5 @@
-//! Very many events of one entry take several turns, and end only the watches that they concern.
+//! Tests that an entry with very many events is spread over several turns, and breaks only the
+//! watches that match those events.
 
 use model::operation::Events;
 use model::request::poll::{EventsPoll, TooOld};
@@ -9,7 +10,7 @@ use super::*;
 
 const LATER: Stamp = Stamp { clock_ms: NOW.clock_ms + 1000, ..NOW };
 
-/// One transaction stores so many items under `a/` and `z/`, with three deadlines.
+/// Stores `count` items under `a/` and `z/` in one transaction, with three different deadlines.
 fn store_many(keystore: &mut Keystore, count: u64) {
     let mut changes = Vec::new();
     for number in 0..count {
@@ -32,7 +33,7 @@ fn set_config(stamp: Stamp) -> Command<'static> {
     Command::write(stamp, None, Operation::Store(store))
 }
 
-/// The number of events that a watch gets.
+/// Returns the number of events that a watch on `prefix` receives after `place`.
 fn watched(keystore: &Keystore, prefix: &str, mut place: EventId) -> Result<usize, TooOld> {
     let poll = EventsPoll { prefixes: vec![prefix.to_owned().into()], ..EventsPoll::default() };
     let mut events = 0;
@@ -77,7 +78,7 @@ fn a_burst_beyond_the_history_ends_only_the_watches_of_its_keys() {
     for prefix in ["", "a", "z/", "a/1000", "z/4999"] {
         assert_eq!(watched(&keystore, prefix, EventId::end_of(1)), Err(TooOld { oldest }));
     }
-    // All of them expire at the entry of another write.
+    // All items expire at the entry of an unrelated write.
     keystore.apply(3, &set_config(LATER));
     assert_eq!(watched(&keystore, "config/", oldest), Ok(1));
     let oldest = watched(&keystore, "a/", oldest).unwrap_err().oldest;

@@ -1,4 +1,4 @@
-//! Databases, types and keys of any length; the effects of transactions, and their replies.
+//! Tests of databases, item types, keys of any length, and the effects and replies of transactions.
 
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{CHANNELS_DB, Db, DeletePrefix, Flush, ItemType, Store, StoreVerb};

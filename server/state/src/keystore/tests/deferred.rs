@@ -1,4 +1,4 @@
-//! Changes of trees that the lookahead computes late or never.
+//! Tests of tree changes that the lookahead computes late or never.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use super::*;
 
 const KEYS: [&[u8]; 10] = [b"h0", b"h1", b"l0", b"l1", b"s0", b"s1", b"x0", b"x1", b"z0", b"z1"];
 
-/// Where the first leaf of the list `l` is in memory.
+/// Returns the address of the first leaf of the list `l`.
 fn first_leaf(view: &View<'_>) -> *const u8 {
     view.get(0, b"l").unwrap().tree.unwrap().pieces().next().unwrap().as_ptr()
 }
@@ -33,7 +33,7 @@ fn a_change_that_nothing_reads_early_is_computed_once_and_in_place() {
     }
 }
 
-/// An entry, with an item that the leader has foreseen for the state before it.
+/// A proposed entry, with the item that the leader predicted for the state before it.
 struct Proposed {
     entry: Vec<u8>,
     foreseen: Option<(&'static [u8], Option<Stored>)>,
@@ -53,7 +53,8 @@ fn the_leader_foresees_what_a_follower_computes_after_wrong_guards_and_lost_entr
     let mut log = VecDeque::<Proposed>::new();
     let [mut trees, mut outdated, mut lost] = [0; 3];
     for number in 1..2500 {
-        // The lookahead expects that the write of a session this new is skipped.
+        // The lookahead wrongly predicts that a write is skipped if its session has not been
+        // applied yet.
         let id = RequestId { session: number, sequence: 1, done_below: 0 };
         let id = random.random_ratio(1, 80).then_some(id);
         let open = Action::Write(Operation::OpenSession(OpenSession { session: number }));

@@ -1,4 +1,4 @@
-//! Choosing the items to evict.
+//! Tests of how items are chosen for eviction.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use model::transaction::Reply;
 use super::fields::run;
 use super::*;
 
-/// A full keystore with `items` items, stored one per second.
+/// Returns a keystore at its memory limit with `items` items, stored one second apart.
 fn full(items: u64) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..items {
@@ -76,7 +76,7 @@ fn a_chosen_item_is_not_chosen_again_and_stays_if_it_is_stored_again() {
     assert_eq!((keystore.len(), keystore.get(b"4").unwrap().value), (1, &b"new"[..]));
 }
 
-/// Stores an item, and evicts what is too much.
+/// Stores an item and then evicts until the keystore is within its limit.
 fn store(keystore: &mut Keystore, key: &str, exptime: i64) {
     store_value(keystore, key, exptime, &[0; 100]);
 }
@@ -92,8 +92,8 @@ fn store_value(keystore: &mut Keystore, key: &str, exptime: i64, value: &[u8]) {
     }
 }
 
-/// A keystore with room for about 10,000 items. It has 300 old ones that were read often and live long, and 300
-/// without a deadline.
+/// Returns a keystore with capacity for about 10,000 items. It holds 300 frequently read items with
+/// a long TTL, and 300 items without a deadline.
 fn cache(policy: EvictionPolicy) -> Keystore {
     let mut keystore =
         Keystore::seeded(KeystoreLimits { memory_bytes: Some(1_600_000), policy }, 1);
@@ -176,8 +176,8 @@ fn room_is_counted_for_what_a_set_would_add() {
     assert_eq!(keystore.excess_after(1 << 40), 0);
 }
 
-/// An empty keystore with space for about `items` values of 100 bytes. The hash seed and the clock
-/// are fixed, so every run evicts the same keys.
+/// Returns an empty keystore with capacity for about `items` values of 100 bytes. The hash seed and
+/// the clock are fixed, so every run evicts the same keys.
 fn empty_cache(policy: EvictionPolicy, items: u64) -> Keystore {
     let memory_bytes = Some(items * item_bytes(104, true));
     let limits = KeystoreLimits { memory_bytes, policy };
@@ -186,7 +186,8 @@ fn empty_cache(policy: EvictionPolicy, items: u64) -> Keystore {
     keystore
 }
 
-/// Reads a key, and stores it after a miss. Takes a millisecond. Returns whether it was a hit.
+/// Advances the clock by a millisecond, reads a key and stores it on a miss. Returns whether the
+/// read was a hit.
 fn request(keystore: &mut Keystore, key: u64, exptime: i64) -> bool {
     keystore.see_time(keystore.now_ms() + 1);
     let is_hit = keystore.look(key.to_string().as_bytes(), true).is_ok();

@@ -1,4 +1,4 @@
-//! Deadlines that are moved, and what is known of items after they have gone.
+//! Tests of postponed and exact deadlines, and of the miss reasons for removed items.
 
 use model::response::{Items, Missing};
 
@@ -71,7 +71,7 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
     assert_eq!(keystore.take_reclaimed(), Reclaimed { items: 3, unread: 1 });
     assert_eq!(keystore.take_reclaimed(), Reclaimed::default());
 
-    // What is stored again and deleted has not expired.
+    // A key that was stored again and then deleted no longer counts as expired.
     set(&mut keystore, b"expired", b"again");
     delete(&mut keystore, b"expired");
     assert_eq!(keystore.look(b"expired", true).err(), Some(Missing::Absent));
@@ -79,7 +79,7 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
 
 const NOON_MS: u64 = 1_800_000_000_000;
 
-/// Stores an item by an entry of format 2.
+/// Stores an item with a format 2 entry, which gives it a millisecond-exact deadline.
 fn set_exactly(keystore: &mut Keystore, key: &[u8], exptime: i64, clock_ms: u64, offset_ms: u64) {
     let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime, value: b"v".as_slice() };
     let stamp = Stamp { clock_ms, offset_ms, version: 2 };

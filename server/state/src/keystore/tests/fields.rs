@@ -1,4 +1,4 @@
-//! The deadlines of the fields of hashes, through a checkpoint and a restore.
+//! Tests that the deadlines of hash fields survive checkpoints and restores.
 
 use model::transaction::{Budget, Builder, Facts, Reply, ReplyForm, Shape, Transaction};
 
@@ -9,7 +9,7 @@ use super::*;
 pub(super) const NOW_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Runs and applies commands with `; ` between them. Returns the reply of the last one.
+/// Runs and applies commands separated by `; `. Returns the reply of the last command.
 pub(super) fn run(keystore: &mut Keystore, line: &str) -> Reply {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&it.split(' ').collect::<Vec<_>>()));

@@ -1,4 +1,5 @@
-//! The events are those of the changes, the same on all replicas, and read without gaps.
+//! Tests that events match the changes, are identical on all replicas, and can be read without
+//! omissions.
 
 use model::operation::{Db, Event, EventKind, Events, ItemType, pack_any_key};
 use model::request::poll::{EventsPoll, TooOld};
@@ -12,7 +13,7 @@ use super::*;
 const KEYS: [&str; 6] = ["a/1", "a/2", "a/x.lock", "ab", "b", ""];
 const HOLDER: &str = "web-1 (pid 7) #0123456789abcdef";
 
-/// A change of a key in a database, whose deadline is so many milliseconds away.
+/// A change to one key. Deadlines are given in milliseconds from now.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Put(ItemType, Option<u64>),
@@ -56,7 +57,7 @@ fn steps() -> impl Strategy<Value = Vec<(Step, u8)>> {
     proptest::collection::vec((step, 0..12u8), 0..60)
 }
 
-/// Applies the next entry.
+/// Applies `step` as the next entry.
 fn play(keystore: &mut Keystore, step: &Step) {
     let (mut clock_ms, mut packed) = (keystore.clock_ms().max(NOW.clock_ms), Vec::new());
     let action = match *step {
@@ -105,7 +106,8 @@ fn play(keystore: &mut Keystore, step: &Step) {
 
 type Items = BTreeMap<(u8, Vec<u8>), (ItemType, u64, u64, Vec<u8>)>;
 
-/// Applies an event to a copy. No event but a `set` is for a key that the copy lacks.
+/// Applies an event to a copy of the items. Panics if a single-key event other than `set` names a
+/// key that the copy lacks.
 fn follow(copy: &mut Items, event: Event<'_>) {
     let Event { db, key, item_type, cas, deadline_ms, value, .. } = event;
     let name = (db, key.to_vec());
@@ -158,7 +160,7 @@ proptest! {
         ..ProptestConfig::with_cases(100)
     })]
 
-    /// The second replica has other hashes, sweeps, is frozen, and restarts.
+    /// The second replica has a different hash seed, and is also swept, frozen and restarted.
     #[test]
     fn replicas_have_the_same_events_and_these_make_the_items(steps in steps()) {
         let (mut one, mut other, mut copy) = (keystore(1), keystore(2), Items::new());

@@ -1,14 +1,14 @@
-//! The form of items in memory and in checkpoints.
+//! Tests of the encoding of items in memory and in checkpoints.
 
 use super::*;
 use crate::keystore::items::{ItemRef, Usage, UsageCell};
 
-/// Numbers at which the length of their encoding changes.
+/// Yields the numbers on both sides of each boundary at which the encoded length changes.
 fn numbers() -> impl Iterator<Item = u64> {
     (0..64).step_by(8).flat_map(|bits| [(1 << bits) - 1, 1 << bits]).chain([u64::MAX])
 }
 
-/// Before, at and after the times that a short deadline can express.
+/// Deadlines before, at and after the limits of what the 32-bit step count can express.
 const DEADLINES: [u64; 11] = [
     0,
     1,
@@ -62,7 +62,8 @@ fn every_field_is_kept() {
                 );
             }
 
-            // The previous item becomes this one in place, or not at all.
+            // Overwriting the previous item in place must either succeed completely or change
+            // nothing.
             if let Some((mut old, contents)) = other.take() {
                 let is_written = old.overwrite(&head.with(b"value"), Usage::UNKNOWN);
                 let old = old.borrowed();

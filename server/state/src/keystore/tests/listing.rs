@@ -1,4 +1,4 @@
-//! Pages of keys in order.
+//! Tests of listing keys in sorted pages.
 
 use bytes::Bytes;
 use model::operation::{Delete, Operation, Store, StoreVerb};
@@ -12,7 +12,8 @@ use crate::command::Command;
 use crate::keystore::index_key;
 use crate::keystore::{Keystore, KeystoreLimits, Listing, Page};
 
-/// All pages of this many keys under `prefix`. `between` runs during each page.
+/// Lists all keys under `prefix` in pages of `count` keys. `between` runs between the steps of each
+/// page.
 fn pages(
     keystore: &mut Keystore,
     prefix: &'static [u8],
@@ -174,7 +175,8 @@ fn a_page_ends_early_among_deleted_keys_and_the_next_listing_does_not_meet_them(
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Stores some hundred keys from this one on, which expire at once or never.
+    /// Stores 300 consecutive keys starting at this number, which expire immediately if the flag is
+    /// set and otherwise never.
     Set(u16, bool),
     Delete(u16),
     DeletePrefix(u8),

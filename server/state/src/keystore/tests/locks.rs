@@ -1,4 +1,4 @@
-//! Locks across flushes, deletes of a prefix and evictions, compared with a plain map.
+//! Compares the behavior of locks under flushes, prefix deletes and evictions with a plain map.
 
 use model::operation::{Stamp, packed_keys};
 use model::settings::EvictionPolicy;
@@ -20,7 +20,7 @@ enum Step {
     Flush(i64),
     DeletePrefix(&'static str),
     Wait(u64),
-    /// One replica starts from its checkpoint.
+    /// Restarts one replica from its checkpoint.
     Restart,
 }
 
@@ -41,7 +41,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..60)
 }
 
-/// Applies the next entry.
+/// Applies `step` as the next entry.
 fn play(keystore: &mut Keystore, stamp: Stamp, step: &Step) {
     let mut packed = Vec::new();
     let operation = match *step {
@@ -64,7 +64,7 @@ fn play(keystore: &mut Keystore, stamp: Stamp, step: &Step) {
     keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, action));
 }
 
-/// The items, each with its value, token and deadline.
+/// The reference model, which maps each key to its value, cas token and deadline.
 #[derive(Default)]
 struct Plain {
     items: BTreeMap<&'static str, (String, u64, u64)>,
@@ -123,7 +123,7 @@ impl Plain {
     }
 }
 
-/// The keys that a leader without any room would evict.
+/// Returns the keys that a leader with no free memory would evict.
 fn victims(keystore: &mut Keystore) -> Vec<String> {
     keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
     let victims = keystore.choose_victims(1 << 20, b"new").map_or(Vec::new(), |it| it.keys);
@@ -137,7 +137,8 @@ fn victims(keystore: &mut Keystore) -> Vec<String> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(150) })]
 
-    /// The log begins in format 1. One replica never sweeps; the other always does, and restarts.
+    /// The log starts in format 1 and is upgraded partway. One replica never sweeps, while the
+    /// other always sweeps and sometimes restarts.
     #[test]
     fn only_locks_stay_and_only_in_format_2(steps in steps(), upgrade_at in 0..20usize) {
         let [mut lazy, mut busy] = [(); 2].map(|()| Keystore::new(KeystoreLimits::default()));
@@ -163,7 +164,7 @@ proptest! {
         prop_assert_eq!(victims(&mut lazy), others.map(|(key, _)| *key).collect::<Vec<_>>());
         lazy.settle();
         prop_assert_eq!(lazy.digest(), there_and_back(&busy.freeze()).digest());
-        // Nothing is left of locks that are gone.
+        // Expired locks leave nothing behind.
         let end = Stamp { version: 2, ..(clock_ms + 100_000).into() };
         play(&mut lazy, end, &Step::Flush(0));
         lazy.sweep(usize::MAX);

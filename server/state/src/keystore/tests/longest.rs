@@ -1,10 +1,11 @@
-//! The longest queues, among more than a keystore can follow.
+//! Tests of finding the longest queues when there are more queues than the keystore can track.
 
 use super::fields::{NOW_MS, run};
 use super::restart::there_and_back;
 use super::*;
 
-/// The keys and lengths after one more step, a second later.
+/// Advances the clock by a second, runs one survey step, and returns the reported keys with their
+/// lengths.
 fn surveyed(keystore: &mut Keystore) -> Vec<String> {
     keystore.see_time(keystore.now_ms() + 1000);
     keystore.survey_longest();

@@ -1,4 +1,5 @@
-//! A keystore that lags, with its lookahead, against one that applies each entry at once.
+//! Compares a lagging keystore and its lookahead with a keystore that applies each entry
+//! immediately.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -60,7 +61,7 @@ impl World {
         Effect { db, key, edit }.encode(changes);
     }
 
-    /// A random entry. Its guard is that of the lookahead.
+    /// Generates a random entry, using the lookahead's guard.
     fn entry(&mut self) -> Vec<u8> {
         let (key, value) = (KEYS[self.below(4) as usize], self.value());
         let (exptime, session) = (self.below(3).cast_signed(), 1 + self.below(3));
@@ -94,7 +95,7 @@ impl World {
             8 => Action::Write(Operation::DeletePrefix(DeletePrefix { prefix: &key[..1] })),
             9 => Action::Write(Operation::OpenSession(OpenSession { session })),
             10 => {
-                // No leader chooses a lock.
+                // A leader never chooses a lock for eviction.
                 [KEYS[0], KEYS[4]]
                     .iter()
                     .for_each(|key| pack_any_key(exptime as Db, key, &mut keys));
@@ -150,7 +151,7 @@ impl World {
         }
     }
 
-    /// Swaps the two databases. The lookahead goes on once that is applied.
+    /// Swaps the two databases. The lookahead resumes once the swap has been applied.
     fn swap(&mut self) {
         let swap = Swap::NONE.then([0, 1]);
         let (mut changes, edit) = (Vec::new(), Edit::Swap(swap.view()));
@@ -172,7 +173,8 @@ impl World {
         assert_eq!(ahead.cas_counter(), real.cas_counter());
         for db in 0..2 {
             for key in KEYS {
-                // A flush stores the locks again, which is no change for a client.
+                // A flush stores locks again, which changes their revision but is invisible to
+                // clients.
                 let is_lock = key.ends_with(b".lock");
                 let seen =
                     |it: Stored| Stored { revision: if is_lock { 0 } else { it.revision }, ..it };
@@ -183,8 +185,8 @@ impl World {
     }
 }
 
-/// Also checks that each key comes in the part of its cursor, which does not depend on whether its
-/// entry is applied.
+/// Scans all keys in `db`. Also checks that each key appears in the step that covers its cursor,
+/// whether or not its entry has been applied.
 fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
     let (mut keys, mut cursor) = (BTreeSet::new(), None);
     while cursor != Some(0) {

@@ -1,4 +1,4 @@
-//! Marks of items that need new values.
+//! Tests of the stale and claimed marks, and of usage tracking.
 
 use model::operation::{Delete, Flush, Plain, Refresh, Store, StoreVerb, Terms};
 use model::response::Items;
@@ -7,7 +7,7 @@ use super::{Operation, Outcome, set, there_and_back};
 use crate::command::Command;
 use crate::keystore::{Applied, Keystore, KeystoreLimits};
 
-/// The marks of an item are the same in a replica that is restored from a checkpoint.
+/// An item's marks must also survive a restore from a checkpoint.
 #[test]
 fn items_know_who_makes_their_new_value() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
@@ -31,7 +31,7 @@ fn items_know_who_makes_their_new_value() {
         assert_eq!((item.cas, item.value), (77, &b"old"[..]));
         assert!(keystore.may_be_stale());
     }
-    // A flush compares indexes, not the token that a client has chosen.
+    // A flush compares log indexes, so the cas token that a client has chosen does not matter.
     let flush = Operation::Flush(Flush { exptime: 0 });
     keystore.apply(10, &Command::write(5, None, flush));
     assert!(keystore.get(key).is_none());

@@ -38,13 +38,13 @@ use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
 
-/// The same semantics in the simplest form.
+/// A minimal reference implementation of the keystore's semantics.
 #[derive(Default)]
 struct Model {
     items: Twin,
-    /// The entry that stored each item.
+    /// The index of the entry that stored each item.
     stored_at: BTreeMap<Vec<u8>, u64>,
-    /// The current entry.
+    /// The index of the current entry.
     index: u64,
     cas: u64,
     clock_ms: u64,
@@ -52,7 +52,7 @@ struct Model {
 }
 
 impl Model {
-    /// Removes expired items at once.
+    /// Advances the clock and removes expired items immediately.
     fn pass(&mut self, clock_ms: u64) {
         self.clock_ms = clock_ms;
         if self.flush_at_ms.is_some_and(|at| at <= clock_ms) {
@@ -150,7 +150,7 @@ impl Model {
         }
     }
 
-    /// The hash of the contents, computed from the items.
+    /// Computes the contents hash from the items.
     fn contents(&self) -> u64 {
         let hash = |(key, item): (&Vec<u8>, &(u32, u64, u64, Vec<u8>))| {
             let (flags, cas, deadline_ms, ref value) = *item;
@@ -168,7 +168,7 @@ impl Model {
     }
 }
 
-/// The number at the beginning of a value, parsed as in C.
+/// Parses the number at the start of a value, following the rules of C.
 fn number(value: &[u8]) -> Option<u64> {
     let is_space = |c: char| matches!(c, '\t'..='\r' | ' ');
     let text: String = value.iter().map(|byte| char::from(*byte)).collect();
@@ -190,7 +190,7 @@ fn contents(frozen: &Frozen) -> Twin {
     items.map(|i| (i.key.to_vec(), (i.flags, i.cas, i.deadline_ms, i.value.to_vec()))).collect()
 }
 
-/// Writes a checkpoint and loads it again.
+/// One step of a randomized test.
 #[derive(Clone, Debug)]
 enum Step {
     Store(u8, u64, u8, u32, Vec<u8>),
@@ -229,10 +229,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..120)
 }
 
-/// Never, soon, already, and in the far future.
+/// Expiry times for never, soon, already expired and the far future.
 const EXPTIMES: [i64; 5] = [0, 1, 2, -1, 4_000_000_000];
 
-/// Three of them are prefixes of others.
+/// Returns a test key. Three of the keys are prefixes of others.
 fn key_of(number: u8) -> Vec<u8> {
     let rest = vec![b'a' + number; usize::from(number % 4) * 80];
     [&[b'a' + number / 4], &rest[..]].concat()
@@ -245,7 +245,7 @@ fn verb_of(verb: u8, cas: u64, old: Option<ItemView<'_>>) -> StoreVerb {
         2 => StoreVerb::Replace,
         3 => StoreVerb::APPEND,
         4 => StoreVerb::PREPEND,
-        // Often the current token.
+        // Use the current token half of the time.
         _ if cas.is_multiple_of(2) => StoreVerb::Cas(old.map_or(cas, |item| item.cas)),
         _ => StoreVerb::Cas(cas),
     }
@@ -332,7 +332,7 @@ proptest! {
         prop_assert_eq!(&contents(&keystore.freeze()), &model.items);
         let restored = there_and_back(&keystore.freeze());
         keystore.sweep(usize::MAX);
-        // A restore leaves out flushed items, so it needs no record of the flush.
+        // A restore omits flushed items, so it needs no record of the flush.
         let mut expected = keystore.position().clone();
         expected.alive.flushed = Default::default();
         prop_assert_eq!(restored.position(), &expected);

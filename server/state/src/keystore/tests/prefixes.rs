@@ -1,4 +1,4 @@
-//! Deletes of a prefix whose items are not swept yet.
+//! Tests of prefix deletes whose items have not been swept yet.
 
 use model::operation::{DeletePrefix, Flush};
 
@@ -19,7 +19,7 @@ pub(super) fn flush(keystore: &mut Keystore) {
 #[test]
 fn tombstones_are_bounded_however_fast_they_come() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
-    // So many items that nearly every shard has some.
+    // Store enough items that nearly every shard is occupied.
     for number in 0..100_000u32 {
         set(&mut keystore, format!("kept/{number}").as_bytes(), b"x");
     }
@@ -68,8 +68,8 @@ fn a_digest_does_not_depend_on_who_has_swept_how_far() {
         for ((slots, keystore), digests) in replicas.iter_mut().zip(&mut digests) {
             match step % 100 {
                 13 => delete_prefix(keystore, &key.as_bytes()[..2]),
-                // One digest at a time. A replica that has not swept completes the first one at the
-                // end.
+                // Only one digest can be pending at a time. A replica that has not swept completes
+                // it at the end.
                 50 if step == 2950 => keystore.begin_digest(),
                 77 if step == 1377 => flush(keystore),
                 _ => {

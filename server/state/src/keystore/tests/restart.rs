@@ -1,8 +1,8 @@
-//! The way of a keystore through a checkpoint, without the file.
+//! A test helper that passes a keystore through a checkpoint without writing a file.
 
 use super::*;
 
-/// The keystore that a server has after it has restarted from `frozen`.
+/// Returns the keystore that a server would have after restarting from `frozen`.
 pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let frozen = frozen.clone().settled();
     let (hasher, mut position) = (frozen.hasher(), frozen.position().clone());

@@ -1,4 +1,4 @@
-//! Deadlines in more steps than have sums.
+//! Tests with deadlines spread over more expiry steps than can have sums.
 
 use super::fields::run;
 use super::*;
@@ -28,12 +28,12 @@ proptest! {
     }
 }
 
-/// The flush stores the lock again, at a moment when many steps have just ended.
+/// The flush stores the lock again at a moment when many steps have just ended.
 #[test]
 fn a_later_flush_with_a_lock_lets_the_items_of_other_databases_expire() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
-    // Each item has its own step, more than have sums. Their number is odd, so that the frontier
-    // passes the lock together with the last of them.
+    // Give each item its own step, and create more steps than can have sums. The number of items is
+    // odd, so that the frontier passes the lock together with the last of them.
     for second in 1..20_000 {
         run(&mut keystore, &format!("SELECT 5; SET {second} v EX {second}"));
     }

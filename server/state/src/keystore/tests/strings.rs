@@ -1,4 +1,5 @@
-//! Strings in all their forms, through the commands of both protocols, against a plain vector.
+//! Compares strings in all their representations with a plain vector, using the commands of both
+//! protocols.
 
 use model::operation::{Event, EventFormat, EventKind, Events, Plain, Terms, lock_value};
 use model::request::poll::EventsPoll;
@@ -21,13 +22,14 @@ fn operate(keystore: &mut Keystore, operation: Operation<&[u8]>) -> Applied {
     keystore.apply(keystore.applied() + 1, &Command::write(NOW, None, operation))
 }
 
-/// A write of one protocol or the other.
+/// A write in either protocol.
 enum Write<'a> {
     Redis(String),
     Memcached(Operation<&'a [u8]>),
 }
 
-/// A write of the key `s`, which has this token. It is also applied to the twin.
+/// Generates a write to the key `s`, whose current cas token is `token`, and applies it to the
+/// reference value `twin`.
 fn random_write<'a>(draw: usize, text: &'a str, token: u64, twin: &mut Vec<u8>) -> Write<'a> {
     let bytes = text.as_bytes();
     let at = draw / 12 % 20_000;

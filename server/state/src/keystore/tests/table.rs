@@ -1,4 +1,4 @@
-//! Compares the table with a plain map, while frozen copies of it stay as they are.
+//! Compares the table with a plain map, and checks that its frozen copies do not change.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -12,13 +12,13 @@ use crate::keystore::items::{
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
 
-/// Keys of one group, so that they meet in its slabs.
+/// Keys that all fall into one group, so that they share its slabs.
 static KEYS: LazyLock<Vec<[u8; 4]>> = LazyLock::new(|| {
     let all = (0..).map(u32::to_le_bytes);
     all.filter(|key| group_of(HASHER.hash(key)) == 0).take(40).collect()
 });
 
-/// The values by their keys. The usage of an item is the first byte of its value.
+/// The reference map from keys to values. Each item's usage is set to the first byte of its value.
 type Twin = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let key = || 0..KEYS.len();
-    // A page has eight items of 3,500 bytes. Those of 5,000 are boxed.
+    // A page holds eight items of 3,500 bytes. Items of 5,000 bytes are boxed.
     let length =
         prop_oneof![3 => 1..10_usize, 3 => Just(3500), 1 => Just(5000), 1 => 4070..4100_usize];
     prop_oneof![

@@ -1,5 +1,5 @@
-//! Commands on collections, through their effects: the keystore, its lookahead, its history and its
-//! checkpoints against each other.
+//! Applies the effects of collection commands, and checks that the keystore, its lookahead, its
+//! history and its checkpoints agree.
 
 use std::collections::VecDeque;
 
@@ -34,7 +34,7 @@ pub(super) fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>)
     View { keystore, lookahead, now: NOW, facts: &Facts::default }
 }
 
-/// Runs commands with `; ` between them as in a `MULTI`.
+/// Runs commands separated by `; ` as one `MULTI` transaction.
 pub(super) fn run(view: &View<'_>, line: &str) -> Done {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&Vec::from_iter(it.split(' '))));
@@ -50,7 +50,7 @@ pub(super) fn command(done: &Done) -> Command<'_> {
     Command::new(NOW, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }
 
-/// Returns the length of the effects.
+/// Runs and applies `line`. Returns the encoded length of its changes.
 pub(super) fn apply(keystore: &mut Keystore, line: &str) -> usize {
     let done = run(&view(keystore, None), line);
     keystore.apply(keystore.applied() + 1, &command(&done));

@@ -1,4 +1,4 @@
-//! The count of clients' writes, by which rival clusters decide which one stays.
+//! Tests of the count of client writes, which rival clusters use to decide which of them survives.
 
 use model::transaction::Reply;
 

@@ -1,22 +1,23 @@
-//! Eviction: when memory is full, the items that the policy ranks lowest are removed.
+//! Eviction, which removes the items that the policy ranks lowest when memory is full.
 //!
-//! For example, a leader has no room for `set new`. It chooses the items `a`, `b` and `c`, and logs
-//! `evict a b c`. So all replicas remove the same items at the same entry, although each has seen
-//! other reads. An item stays if it was stored again after the choice.
+//! For example, if the leader has no memory for `set new`, it chooses the items `a`, `b` and `c`
+//! and logs `evict a b c`. All replicas thus remove the same items at the same entry, although each
+//! has served different reads. An item that was stored again after it was chosen is not evicted.
 //!
-//! **The choice** needs no list in the order of use. Each item has its usage on this server (see
-//! `items/usage.rs`), which a `get` records anyway. The leader takes a [`sample`] of the items, orders
-//! it by the policy's [`rank`], and draws the victims from about the lowest quarter. It frees some
-//! memory in advance, so that not every store needs an eviction.
+//! **Choosing victims** needs no LRU list. Each item carries its usage on this server (see
+//! `items/usage.rs`), which a `get` records anyway. The leader takes a [`sample`] of the items,
+//! orders it by the policy's [`rank`], and draws the victims from roughly the lowest quarter. It
+//! frees some extra memory so that not every write needs an eviction.
 //!
-//! The choice is deliberately about as imprecise as Redis's. With an exact choice, new keys that rank
-//! below all old ones would only ever replace each other, and a loop over slightly more keys than fit
-//! would have no hits at all. `benches/run eviction` compares the hit rates.
+//! The choice is deliberately about as imprecise as in Redis. With an exact choice, new keys that
+//! rank below all old keys would only ever replace each other, and a loop over slightly more keys
+//! than fit in memory would never hit. `benches/run eviction` compares the hit rates.
 //!
-//! **Chosen items** count as removed at once, so that the next store does not choose the same
-//! memory. If the entry is lost with its leader, [`Eviction::forget_victims`] undoes that.
+//! **Chosen items** immediately count as removed, so that the next write does not choose them
+//! again. If the eviction entry is lost in a change of leader, [`Eviction::forget_victims`] undoes
+//! this.
 //!
-//! **Locks** are never chosen, or two clients could hold one.
+//! **Locks** are never evicted, because two clients could then hold the same lock.
 
 mod rank;
 mod sample;
@@ -35,33 +36,35 @@ use sample::{Candidate, Cursor, Sample};
 /// Evicting an item takes about as long as examining this many slots.
 const SLOTS_PER_EVICTED: usize = 8;
 
-/// Most memory that one entry frees. It limits the length of the keys in the entry.
+/// The maximum amount of needed memory that one entry frees. This bounds the size of the entry's
+/// key list.
 const MOST_AT_A_TIME: u64 = 1 << 20;
 
-/// Most memory that is freed in advance.
+/// The maximum amount of memory freed beyond what is needed.
 const MOST_IN_ADVANCE: u64 = 64 * 1024;
 
-/// The limits of this server's keystore. A leader checks them before it proposes an entry.
+/// The limits of this server's keystore. The leader checks them before proposing an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct KeystoreLimits {
-    /// Memory limit for items. Scripts have limits of their own.
+    /// The memory limit for items, if any. Scripts have separate limits.
     pub memory_bytes: Option<u64>,
-    /// What a leader does at that limit.
+    /// What the leader does when the memory limit is reached.
     pub policy: EvictionPolicy,
 }
 
-/// The chosen items that are not removed yet, and the start of the next choice.
+/// The state of eviction: the items that are chosen but not yet removed, and where the next search
+/// starts.
 #[derive(Default)]
 pub(crate) struct Eviction {
     pub(crate) limits: KeystoreLimits,
-    /// The memory of each item, by the hash of its key.
+    /// The memory of each chosen item, by key hash.
     pub(crate) chosen: BTreeMap<u64, u64>,
-    /// The sum of `chosen`.
+    /// The sum of the values in `chosen`.
     chosen_bytes: u64,
     cursor: Cursor,
-    /// How often the choices have reached the end since they have last found a candidate.
+    /// The number of times that searches have wrapped around since a candidate was last found.
     fruitless_ends: u32,
-    /// The last applied entry when a whole round has found no candidate.
+    /// The applied index at which a complete search found no candidate.
     exhausted_at: Option<u64>,
     pub(crate) saved_usages: SavedUsages,
 }
@@ -69,37 +72,38 @@ pub(crate) struct Eviction {
 /// Items that a leader has chosen to evict.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victims {
-    /// The last applied entry at the time of the choice.
+    /// The applied index at the time of the choice.
     pub up_to: u64,
-    /// Their keys, packed: see [`pack_any_key`].
+    /// The victims' keys, packed with [`pack_any_key`].
     pub keys: Vec<u8>,
-    /// The memory of these items.
+    /// The total memory of the victims.
     pub bytes: u64,
 }
 
 /// The result of one eviction entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Evicted {
-    /// Number of evicted items, without scripts.
+    /// The number of evicted items, excluding scripts.
     pub items: u64,
-    /// Number of these that were never read on this server.
+    /// The number of evicted items that were never read on this server.
     pub unread: u64,
-    /// Number of these that had an expiry time.
+    /// The number of evicted items that had an expiry time.
     pub mortal: u64,
-    /// Seconds between the last use of the last item and its eviction.
+    /// How long the last evicted item had been idle, in seconds.
     pub idle_s: u64,
-    /// Number of evicted scripts.
+    /// The number of evicted scripts.
     pub scripts: u64,
 }
 
-/// The victims come from this lowest-ranked percentage of a sample. Redis samples five keys for each
-/// victim, which corresponds to 20%. A larger share admits new keys sooner, and a smaller one keeps
-/// more of the keys in use.
+/// Returns the lowest-ranked percentage of a sample from which victims are drawn. Redis samples
+/// five keys per victim, which corresponds to 20%. A larger share admits new keys sooner, while a
+/// smaller share retains more of the keys in use.
 fn victim_percent(order: EvictionOrder) -> usize {
     if order == EvictionOrder::LeastFrequent { 21 } else { 25 }
 }
 
-/// Reduces a sample to the candidates that may become victims, in the order in which to take them.
+/// Reduces a sample to the candidates that may become victims, in the order in which they should be
+/// taken.
 fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
     let Sample { candidates, cursor, is_exhaustive, .. } = sample;
     if candidates.is_empty() {
@@ -177,7 +181,7 @@ impl Eviction {
         Some(Victims { up_to, keys, bytes })
     }
 
-    /// The number of items that the policy covers, including locks.
+    /// Returns the number of items that the policy applies to, including locks.
     fn evictable_items(&self, data: &Dataset) -> u64 {
         let sums = &data.keyspace.sums;
         match self.limits.policy {
@@ -191,7 +195,8 @@ impl Eviction {
         self.evictable_items(data) > 0 && self.exhausted_at != Some(data.keyspace.position.applied)
     }
 
-    /// Removes the chosen items, except those that were stored or swapped after entry `up_to`.
+    /// Removes the chosen items, except those that were stored, or whose database was swapped,
+    /// after entry `up_to`.
     pub(crate) fn evict(&mut self, data: &mut Dataset, up_to: u64, keys: &[u8]) -> Evicted {
         let mut evicted = Evicted::default();
         let mut prefetcher = Prefetcher::new(any_packed_keys(keys).map(|(_, key)| key));
@@ -199,7 +204,7 @@ impl Eviction {
             prefetcher.step(data);
             data.indexes.script_cache.is_evicting &= db != SCRIPTS_DB;
             if data.keyspace.table.databases.swapped_at(db) > up_to {
-                // The choices are noted under the hashes that their keys had before.
+                // `chosen` is keyed by the hashes from before the swap, which are no longer valid.
                 self.forget_victims();
                 continue;
             }

@@ -5,41 +5,46 @@ use model::settings::EvictionOrder;
 
 use crate::keystore::items::{ItemRef, Usage};
 
-/// The deadline that clients gave the key itself, or 0 if the key has no TTL. A hash whose fields
-/// all expire is stored with a deadline too, but `volatile` policies must not evict it.
+/// Returns the deadline that a client set on the key itself, or 0 if the key has no TTL. A hash
+/// whose fields all expire is also stored with a deadline, but `volatile` policies must not evict
+/// it.
 pub(super) fn key_deadline_ms(item: ItemRef<'_>) -> u64 {
     item.field_deadlines().map_or_else(|| item.deadline_ms(), FieldDeadlines::item_ms)
 }
 
-/// The rank of an item at `now_ms`. `random` must be a new random number for each call.
+/// Returns the rank of an item at `now_ms`. `random` must be a fresh random number for each call.
 pub(super) fn rank(order: EvictionOrder, item: ItemRef<'_>, now_ms: u64, random: u64) -> u64 {
     match order {
         EvictionOrder::LeastRecent => by_recency(item.usage.get(), now_ms),
         EvictionOrder::LeastFrequent => by_frequency(item.usage.get(), now_ms, random),
-        // The caller breaks ties by the entry that stored the item.
+        // The caller breaks ties by the index of the entry that stored the item, which gives the
+        // order of modification.
         EvictionOrder::LeastRecentlyModified => 0,
         EvictionOrder::Random => random,
         EvictionOrder::FirstToExpire => key_deadline_ms(item),
     }
 }
 
-/// Within a second, items that were read since they were stored rank higher.
+/// Ranks by the time of last use. Within the same second, items that have been read since they were
+/// stored rank higher.
 fn by_recency(usage: Usage, now_ms: u64) -> u64 {
     let Some(idle_s) = usage.idle_s(now_ms) else { return 0 };
     u64::from(u32::MAX - idle_s) << 1 | u64::from(usage.was_read())
 }
 
+/// Ranks by frequency of use.
+///
 /// Repeated uses protect an item for up to three minutes. As with Redis's default `lfu-log-factor`
-/// and `lfu-decay-time`, the protection grows slowly with the count, and each new minute of the
-/// clock takes one minute away.
+/// and `lfu-decay-time`, the protection grows slowly with the use count and shrinks by a minute
+/// whenever the clock enters a new minute.
 ///
-/// Protected items rank above all others. Their count is weighed against their idle time, so that a
-/// new working set overtakes the previous one before it has had as many uses. A random factor
-/// blurs this order, because in a loop the item that has been idle longest is needed next.
+/// Protected items rank above all others. Their use count is weighed against their idle time, so
+/// that a new working set overtakes the previous one before it has had as many uses. A random
+/// factor blurs this order, because in a loop the item that has been idle longest is needed next.
 ///
-/// The other items rank by the minute in which their protection ended, and randomly within that
-/// minute. If the oldest went first, a loop over more keys than fit would lose each key just before
-/// its second use, and no key would ever become protected.
+/// Unprotected items rank by the minute in which their protection ended, and randomly within that
+/// minute. If the oldest were evicted first, a loop over more keys than fit would lose each key
+/// just before its second use, and no key would ever become protected.
 fn by_frequency(usage: Usage, now_ms: u64, random: u64) -> u64 {
     const PROTECTED: u64 = 1 << 63;
     let Some(idle_s) = usage.idle_s(now_ms).map(u64::from) else { return 0 };
@@ -64,10 +69,10 @@ fn by_frequency(usage: Usage, now_ms: u64, random: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The start of a minute.
+    /// A time at the start of a minute.
     const START_MS: u64 = 1_800_000_000_000;
 
-    /// The rank at second `now_s` of an item that was used `uses` times at second `used_s`.
+    /// Returns the rank at second `now_s` of an item that was used `uses` times at second `used_s`.
     fn frequency_rank(uses: u32, used_s: u64, now_s: u64) -> u64 {
         let used_ms = START_MS + used_s * 1000;
         let usage = (0..uses).fold(Usage::UNKNOWN, |usage, _| usage.after_use(used_ms, true));

@@ -17,15 +17,15 @@ use crate::keystore::items::{Due, ItemRef, SHARDS, hash};
 /// The maximum number of items that a search examines. That takes about a millisecond.
 const MAX_EXAMINED: usize = 16 * 1024;
 
-/// A few large items can have all the memory that a search wants, but say little about which ranks
-/// are low. So the search continues until it has this many candidates.
+/// The minimum number of candidates in a sample. A few large items can account for all the wanted
+/// memory, but say little about which ranks are low.
 const MIN_CANDIDATES: usize = 64;
 
-/// A search skips nothing if the policy covers fewer items than this.
+/// A search skips nothing if the policy applies to fewer items than this.
 const MIN_ITEMS_TO_SKIP: u64 = 256;
 
-/// A search skips nothing if more than one part in this many of the covered memory is needed. The
-/// lowest quarter of an eighth of the items might not free that much.
+/// A search skips nothing if it must free more than `1 / MIN_PARTS_TO_SKIP` of the evictable
+/// memory, because the lowest quarter of an eighth of the items might not free that much.
 const MIN_PARTS_TO_SKIP: u64 = 64;
 
 /// On average, a search skips this many items for each one that it examines.
@@ -34,15 +34,15 @@ const SKIPPED_PER_EXAMINED: usize = 7;
 /// A search of the table examines about this many items between two skips.
 const RUN_ITEMS: u64 = 4;
 
-/// Limits the average skip among the deadlines. Skipping this many takes about as long as examining
-/// an item.
+/// The limit on the average skip in the deadline index. Skipping this many deadlines takes about as
+/// long as examining an item.
 const MAX_SKIPPED_DEADLINES: u64 = 4096;
 
 /// If fewer than one in this many items has a deadline, a `volatile` policy searches the index of
 /// deadlines instead of the table.
 const RARE: u64 = 8;
 
-/// Pseudo-random numbers that are the same in every run, as the simulator requires.
+/// A pseudo-random generator that is deterministic, as the simulator requires.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Random(u64);
 
@@ -52,7 +52,7 @@ impl Random {
         hash::chained(&self.0.to_le_bytes(), 0)
     }
 
-    /// A number in `0..end`.
+    /// Returns a random number in `0..end`.
     pub(super) fn below(&mut self, end: usize) -> usize {
         ((u128::from(self.draw()) * end as u128) >> u64::BITS) as usize
     }
@@ -63,15 +63,15 @@ impl Random {
 pub(super) struct Cursor {
     shard: usize,
     due: Due,
-    /// The average memory of the last candidates. `None` if the last search found no candidate.
+    /// The average memory of the previous search's candidates, or `None` if it found none.
     average_bytes: Option<u64>,
     pub(super) random: Random,
 }
 
 /// An item that may be evicted.
 pub(super) struct Candidate<'a> {
-    /// The rank, then the entry that stored the item. Within an entry, cas tokens have the order of
-    /// the writes.
+    /// The rank, then the index of the entry that stored the item, then its cas token, which orders
+    /// the writes within an entry.
     pub(super) sort_key: (u64, u64, u64),
     pub(super) hash: u64,
     pub(super) bytes: u64,
@@ -91,8 +91,8 @@ pub(super) struct Sample<'a> {
     pub(super) cursor: Cursor,
 }
 
-/// Searches until the candidates have `wanted_bytes` of memory, in order to free `needed_bytes`. The
-/// key `stored` is never a candidate.
+/// Collects candidates until their memory reaches `wanted_bytes`, with the aim of freeing
+/// `needed_bytes`. The key `stored` is never a candidate.
 pub(super) fn collect<'a>(
     data: &'a Dataset,
     eviction: &Eviction,
@@ -125,7 +125,7 @@ struct Search<'a, 'b> {
     order: EvictionOrder,
     stored: &'b [u8],
     wanted_bytes: u64,
-    /// The memory of the candidates so far.
+    /// The total memory of the candidates found so far.
     bytes: u64,
     sample: Sample<'a>,
 }
@@ -136,7 +136,7 @@ impl<'a> Search<'a, '_> {
             || self.sample.examined >= MAX_EXAMINED.min(self.data.budget.slots / 2)
     }
 
-    /// Examines all items in the next shards.
+    /// Examines every item in consecutive shards, starting at the cursor.
     fn scan_table(&mut self) {
         let mut passed = 0;
         while passed < SHARDS && !self.is_complete() {
@@ -173,7 +173,7 @@ impl<'a> Search<'a, '_> {
         self.sample.cursor.shard = position % SHARDS;
     }
 
-    /// Examines all items with the next deadlines.
+    /// Examines every item in deadline order, starting at the cursor.
     fn scan_deadlines(&mut self) {
         let deadlines = &self.data.indexes.deadlines;
         let first = Due::first_after(self.data.keyspace.clock_ms());

@@ -1,17 +1,18 @@
-//! Bursts of events that the history has no room for.
+//! Gaps, which summarize bursts of events that are too large for the history.
 //!
-//! A *burst* is the expiries of one entry, or its other events. If a million keys `cache/...` expire
-//! at once, their events would push all others out of the history, and end the watch of `config/`. So
-//! a burst may fill three quarters of the history. Its further events become a *gap*, which knows only
-//! how their keys begin:
+//! A *burst* is either the expiries of one entry or its other events. If a million keys `cache/...`
+//! expired at once, their events would push all others out of the history and break a watch on
+//! `config/`. A burst may therefore fill only three quarters of the history. Its remaining events
+//! become a *gap*, which records only prefixes (*stems*) of their keys:
 //!
 //! ```text
 //! ... 41-0 set config/a | 42-0 expire cache/0 ... | gap: cache/4 ... cache/9 | 43-0 set config/b
 //! ```
 //!
-//! A swap of large databases is a gap, too. It stands for all their keys.
+//! A swap of large databases is also a gap, which covers all of their keys.
 //!
-//! **Invariant.** A watch passes a gap only if none of its events can concern that watch.
+//! **Invariant.** A watch continues past a gap only if none of the gap's events can match the
+//! watch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,19 +24,21 @@ use super::History;
 use crate::keystore::indexes::{common_prefix, index_key};
 use crate::keystore::items::Databases;
 
-/// A gap with more stems shortens them.
+/// The maximum number of stems in a gap. Beyond this, the stems are shortened so that some of them
+/// merge.
 const MOST_STEMS: usize = 1024;
 
 const LONGEST_STEM_BYTES: usize = 128;
 
-/// A smaller history has no gaps, as any transaction would be too large for it.
+/// The minimum history size for using gaps. In a smaller history, any transaction would count as
+/// too large.
 const LEAST_HISTORY_BYTES: u64 = 16 * 1024;
 
-/// Consecutive events that the history has not recorded.
+/// A run of consecutive events that the history has not recorded.
 #[derive(Clone, Debug)]
 pub struct Gap {
     pub(super) last: EventId,
-    /// The database and the key of each event, cut to `stem_bytes`.
+    /// The database and key of each event, truncated to `stem_bytes`.
     stems: BTreeSet<Vec<u8>>,
     stem_bytes: usize,
     is_swap: bool,
@@ -46,7 +49,7 @@ impl Gap {
         Gap { last, stems: [vec![db]].into(), stem_bytes: 1, is_swap: true }
     }
 
-    /// Whether the poll may want one of its events.
+    /// Returns whether any of the gap's events might match `poll`.
     pub fn concerns(&self, poll: &EventsPoll) -> bool {
         poll.prefixes.iter().any(|prefix| {
             let stem = self.stem(poll.db, prefix);
@@ -62,7 +65,8 @@ impl Gap {
         self.last = id;
         self.stems.insert(self.stem(db, key));
         if self.stems.len() > MOST_STEMS {
-            // At this length, at least half of the stems equal their neighbours.
+            // Truncating to the median common prefix makes at least half of the stems equal to a
+            // neighbor.
             let pairs = self.stems.iter().zip(self.stems.iter().skip(1));
             let mut shared: Vec<_> = pairs.map(|(a, b)| common_prefix(a, b).len()).collect();
             self.stem_bytes = *shared.select_nth_unstable(MOST_STEMS / 2).1;
@@ -72,13 +76,13 @@ impl Gap {
 }
 
 impl History {
-    /// The gaps with events after a position.
+    /// Iterates over the gaps that contain events after `position`.
     pub fn gaps_after(&self, position: EventId) -> impl Iterator<Item = &Gap> {
         self.gaps.iter().map(|gap| &**gap).filter(move |gap| gap.last > position)
     }
 
-    /// A copy that begins after the last gap of a burst, because a checkpoint cannot hold one. Those
-    /// of swaps [come back](History::restore_swaps).
+    /// Returns a copy that begins after the last burst gap, because a checkpoint cannot store gaps.
+    /// The gaps of swaps are [recreated](History::restore_swaps) when the checkpoint is loaded.
     pub(crate) fn after_gaps(&self) -> History {
         let mut history = self.clone();
         if let Some(gap) = std::mem::take(&mut history.gaps).iter().rfind(|gap| !gap.is_swap) {
@@ -88,7 +92,7 @@ impl History {
         history
     }
 
-    /// Adds the gaps of the swaps that a checkpoint records, each at the end of its entry.
+    /// Recreates the gaps for the swaps recorded in a checkpoint, each at the end of its entry.
     pub(crate) fn restore_swaps(&mut self, databases: &Databases) {
         for db in databases.swapped_after(0) {
             let last = EventId::end_of(self.revision_of(databases.swapped_at(db.into())));
@@ -106,7 +110,7 @@ impl History {
         }
         self.seal();
         let gap = Gap::of_swap(self.next, db);
-        // It stops all watches that an earlier one of its kind would stop.
+        // The new gap stops every watch that an earlier swap gap of the same database would stop.
         self.gaps.retain(|old| !old.is_swap || old.stems != gap.stems);
         self.gaps.push(Arc::new(gap));
         self.newest = self.next;
@@ -114,8 +118,8 @@ impl History {
         self.end_burst();
     }
 
-    /// Adds the next event to a gap if its burst has had its share. Returns whether it did. All
-    /// segments must be sealed.
+    /// Adds the next event to a gap if its burst has used up its share of the history, and returns
+    /// whether it did so. All segments must be sealed.
     pub(super) fn leave_out(&mut self, kind: EventKind, db: u8, key: &[u8]) -> bool {
         if kind.is_of_prefix() || self.limit_bytes < LEAST_HISTORY_BYTES {
             return false;

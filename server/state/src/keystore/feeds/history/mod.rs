@@ -1,18 +1,19 @@
-//! The history: the newest events, for watches.
+//! The history of recent events, which watches read.
 //!
-//! **Every server has the same events.** They follow from the state and the entry, like everything
-//! that `apply` does. Within an entry, the expiries come first, in the order of their deadlines
-//! (`expiries.rs`).
+//! **Every server has the same events.** Like everything else that `apply` does, they depend only
+//! on the state and the entry. Within an entry, expiries come first, in deadline order (see
+//! `expiries.rs`).
 //!
-//! **Each server decides how far back its history goes**, so the history is no part of the digest. It
-//! knows the [oldest](History::oldest) position after which it has all events or their [`Gap`]s, and
-//! refuses to read from before it. It is in checkpoints and snapshots, and not in backups.
+//! **Each server decides how far back its history goes**, so the history is not part of the digest.
+//! It tracks the [oldest](History::oldest) position after which it has all events or their
+//! [`Gap`]s, and rejects reads from before that position. The history is included in checkpoints
+//! and snapshots, but not in backups.
 //!
-//! **A history that nobody has watched may be small.** The first watch sets [`WATCHED`] in the cluster's
-//! settings, so from then on every server keeps the whole size.
+//! **The history may be small until the first watch.** That watch sets [`WATCHED`] in the cluster's
+//! settings, after which every server keeps a history of the full size.
 //!
-//! Events are copied into segments, which a frozen keystore shares. If they shared the items instead,
-//! no write could change an item in place.
+//! Events are copied into segments, which a frozen keystore shares. If events referenced the items
+//! instead, no write could modify an item in place.
 
 mod gaps;
 mod versions;
@@ -36,48 +37,50 @@ use versions::Versions;
 pub use gaps::Gap;
 pub(crate) use versions::event_value;
 
-/// The size of a segment, unless the history is small or an event is large. A read searches the
-/// segment in which it begins.
+/// The size of a segment, unless the history is small or an event is large. A read scans the
+/// segment in which it starts.
 const SEGMENT_BYTES: usize = 32 * 1024;
 
-/// A small history has at least so many segments, because it loses a whole one at a time.
+/// The minimum number of segments in a small history, which matters because an entire segment is
+/// dropped at a time.
 const LEAST_SEGMENTS: u64 = 16;
 
-/// An unwatched history has this share of its size.
+/// The factor by which the history is smaller until the first watch.
 const UNWATCHED_SHARE: u64 = 32;
 
 /// Freeing a segment takes about as long as examining this many slots.
 const SLOTS_PER_SEGMENT: usize = 8;
 
-/// See the top of this file.
+/// A bounded buffer of the most recent changes to items, which watches read.
 #[derive(Clone, Default, Debug)]
 pub struct History {
     sealed: VecDeque<Segment>,
-    /// The events after those.
+    /// The events after the sealed segments.
     open: Vec<u8>,
-    /// The bytes of all segments that were ever sealed.
+    /// The total size of all segments ever sealed, including those that have been dropped.
     sealed_bytes: u64,
     oldest: EventId,
     newest: EventId,
     /// The id of the next event.
     next: EventId,
-    /// A revision is the index of its entry plus this.
+    /// The offset that is added to an entry's index to get its revision.
     offset: u64,
     gaps: Vec<Arc<Gap>>,
-    /// Where the current burst begins, if that is inside of its revision.
+    /// The start of the current burst, if it began in the middle of its revision.
     burst_from: EventId,
     limit_bytes: u64,
-    /// The limit while the cluster has none.
+    /// This server's size limit, which applies unless the cluster's settings specify one.
     pub(crate) own_limit_bytes: u64,
-    /// Whether that limit applies only from the cluster's first watch on.
+    /// Whether `own_limit_bytes` applies in full only after the cluster's first watch.
     pub(crate) starts_small: bool,
-    /// Whether it has had events of a release that recorded no watches. Their watchers may still return.
+    /// Whether the history has held events from a release that did not record whether anybody
+    /// watches. Watchers of those events may still return.
     has_older_events: bool,
     awaits_watch: bool,
     pub(crate) versions: Versions,
-    /// Whether the cluster's format has deferred events.
+    /// Whether the cluster's format version supports deferred events (see `versions.rs`).
     pub(crate) defers_hashes: bool,
-    /// The event of a larger tree of fields or chunks has no value.
+    /// The maximum size of a tree of fields or chunks whose value is included in events.
     pub(crate) most_value_bytes: usize,
 }
 
@@ -85,14 +88,14 @@ pub struct History {
 struct Segment {
     events: Bytes,
     last: EventId,
-    /// [`History::sealed_bytes`] with this segment.
+    /// The value of [`History::sealed_bytes`] just after this segment was sealed.
     end: u64,
 }
 
 impl History {
-    /// An empty history that knows nothing up to this position.
+    /// Creates an empty history that starts after `oldest`.
     pub fn after(oldest: EventId) -> Self {
-        // No entry has the index 0.
+        // No entry has index 0, so no event of revision 0 can be missing.
         let oldest = if oldest.revision == 0 { EventId::default() } else { oldest };
         History {
             oldest,
@@ -104,67 +107,70 @@ impl History {
         }
     }
 
-    /// The oldest position after which it has all events.
+    /// Returns the oldest position after which the history has all events.
     pub fn oldest(&self) -> EventId {
         self.oldest
     }
 
-    /// No event is after this position.
+    /// Returns a position after which there are no events.
     #[inline]
     pub fn newest(&self) -> EventId {
         self.newest
     }
 
-    /// The size of its events. It exceeds the limit by one segment or one event at most.
+    /// Returns the total size of the events, which exceeds the limit by at most one segment or one
+    /// event.
     pub fn bytes(&self) -> u64 {
         let first = self.sealed.front().map(|first| first.end - first.events.len() as u64);
         first.map_or(0, |first| self.sealed_bytes - first) + self.open.len() as u64
     }
 
-    /// The limit in force, in bytes. With 0, there are no watches.
+    /// Returns the current size limit in bytes. A limit of 0 disables watches.
     #[inline]
     pub fn limit_bytes(&self) -> u64 {
         self.limit_bytes
     }
 
-    /// Whether the next watch must set [`WATCHED`].
+    /// Returns whether the next watch must set [`WATCHED`].
     #[inline]
     pub fn awaits_watch(&self) -> bool {
         self.awaits_watch
     }
 
-    /// Whether it is small, because the cluster has had no watch.
+    /// Returns whether the history is kept small because the cluster has never had a watch.
     #[inline]
     pub(crate) fn is_unwatched(&self) -> bool {
         self.awaits_watch && !self.has_older_events
     }
 
-    /// Positions before this one have at least three quarters of a full history after them.
+    /// Returns the position before which a watcher is at risk of falling out of the history,
+    /// because at least three quarters of a full history follow it.
     pub fn at_risk_before(&self) -> EventId {
         self.position_before(self.limit_bytes / 4 * 3)
     }
 
-    /// The end of the newest segment that has at least so many bytes after it, or the oldest position.
+    /// Returns the end of the newest segment that is followed by at least `bytes` bytes, or the
+    /// oldest position if there is none.
     fn position_before(&self, bytes: u64) -> EventId {
         let old_bytes = self.sealed_bytes.saturating_sub(bytes);
         let old = self.sealed.partition_point(|segment| segment.end <= old_bytes);
         old.checked_sub(1).map_or(self.oldest, |last| self.sealed[last].last)
     }
 
-    /// All events, encoded, in some pieces.
+    /// Iterates over all encoded events, in pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         self.pieces_after(EventId::default())
     }
 
-    /// The pieces from the one on that has the first event after `position`.
+    /// Iterates over the pieces, starting with the one that holds the first event after `position`.
     fn pieces_after(&self, position: EventId) -> impl Iterator<Item = &[u8]> {
         let first = self.sealed.partition_point(|segment| segment.last <= position);
         let sealed = self.sealed.range(first..).map(|segment| &segment.events[..]);
         sealed.chain([&self.open[..]])
     }
 
-    /// Appends one of the [pieces](History::pieces) of a checkpoint. Returns false if these bytes are
-    /// no events that follow the others.
+    /// Appends one of the [pieces](History::pieces) stored in a checkpoint. Returns `false` unless
+    /// it consists of valid events that follow the existing ones.
     #[must_use]
     pub fn restore(&mut self, piece: &[u8]) -> bool {
         let mut events = Events(piece);
@@ -179,20 +185,20 @@ impl History {
         events.0.is_empty()
     }
 
-    /// The next events belong to the entry at `index`.
+    /// Starts the entry at `index`, to which subsequent events belong.
     #[inline]
     pub(crate) fn begin(&mut self, index: u64) {
         self.next = EventId { revision: self.revision_of(index), number: 0 };
         self.versions.added_bytes = 0;
     }
 
-    /// The revision of the entry at `index`.
+    /// Returns the revision of the entry at `index`.
     #[inline]
     pub fn revision_of(&self, index: u64) -> u64 {
         index.wrapping_add(self.offset)
     }
 
-    /// Gives an event the next id, and adds it.
+    /// Assigns the next id to `event` and appends it.
     #[inline(always)]
     pub(crate) fn push(&mut self, event: Event<'_>) {
         if self.limit_bytes == 0 || self.next <= self.oldest {
@@ -207,7 +213,8 @@ impl History {
         self.next.number += 1;
     }
 
-    /// An event of the current entry is not recorded. So nothing up to its end can be read.
+    /// Notes that an event of the current entry was not recorded, which makes everything up to the
+    /// end of that entry unreadable.
     pub(crate) fn lose(&mut self) {
         if self.bytes() > 0 {
             (self.sealed, self.open) = Default::default();
@@ -216,7 +223,8 @@ impl History {
         self.newest = self.oldest;
     }
 
-    /// Begins another segment for an event of this size. Returns false if it is left out instead.
+    /// Starts a new segment for an event of `bytes` bytes. Returns `false` if the event was added
+    /// to a gap instead.
     #[cold]
     fn make_room(&mut self, bytes: usize, kind: EventKind, db: u8, key: &[u8]) -> bool {
         self.seal();
@@ -224,18 +232,19 @@ impl History {
             return false;
         }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / LEAST_SEGMENTS) as usize);
-        // Large events would leave so much of a segment empty that it is copied when it is sealed.
+        // Give a large event a segment of its own size. Otherwise so much of the segment could stay
+        // empty that sealing would copy it.
         let is_large = bytes > SEGMENT_BYTES / 8;
         self.open = Vec::with_capacity(if is_large { bytes } else { bytes.max(usual) });
         self.trim(bytes as u64);
         true
     }
 
-    /// Ends the open segment.
+    /// Seals the open segment.
     fn seal(&mut self) {
         let mut events = std::mem::take(&mut self.open);
         if events.len() < events.capacity() / 8 * 7 {
-            // Only its events count for the limit.
+            // Release the unused capacity, which the size limit does not account for.
             events = events.as_slice().into();
         }
         if !events.is_empty() {
@@ -245,7 +254,7 @@ impl History {
         }
     }
 
-    /// Drops the oldest segments, until so many more bytes are within the limit.
+    /// Drops the oldest segments until `more_bytes` more bytes fit within the limit.
     fn trim(&mut self, more_bytes: u64) {
         while self.bytes() + more_bytes > self.limit_bytes
             && let Some(dropped) = self.sealed.pop_front()
@@ -255,28 +264,28 @@ impl History {
         self.gaps.retain(|gap| gap.last > self.oldest);
     }
 
-    /// Leaves it to the sweep to free the segments that no other history shares.
+    /// Hands the segments to the sweep, which frees those that no other history shares.
     fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.sealed.into_iter(), SLOTS_PER_SEGMENT);
     }
 
-    /// Takes over a copy of itself that has more events.
+    /// Replaces this history with a copy to which more events have been added.
     pub(crate) fn replace_by(&mut self, mut copy: History, garbage: &mut Garbage) {
         // The sweep may have added versions since the copy was made.
         copy.versions = std::mem::take(&mut self.versions);
-        // The entry may have raised the format.
+        // The entry may have raised the format version since the copy was made.
         copy.defers_hashes = self.defers_hashes;
         copy.has_older_events = self.has_older_events;
         (copy.awaits_watch, copy.limit_bytes) = (self.awaits_watch, self.limit_bytes);
         std::mem::replace(self, copy).discard(garbage);
     }
 
-    /// Later events of the current entry belong to another burst.
+    /// Ends the current burst, so that later events of the same entry form a new one.
     pub(crate) fn end_burst(&mut self) {
         self.burst_from = self.next;
     }
 
-    /// Notes the format in which its events so far were written.
+    /// Notes the format version under which the events so far were recorded.
     pub(crate) fn note_version(&mut self, version: u32) {
         self.has_older_events |= version < UNWATCHED_FEEDS && self.bytes() > 0;
     }
@@ -290,7 +299,8 @@ impl History {
     ) {
         self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
         if self.oldest.revision < self.offset {
-            // Its positions are those of an earlier cluster, which may have had further events.
+            // The existing positions belong to an earlier cluster, which may have had further
+            // events.
             let History { offset, own_limit_bytes, starts_small, .. } = *self;
             let oldest = EventId::end_of(self.revision_of(at.applied));
             let new = History { offset, own_limit_bytes, starts_small, ..History::after(oldest) };
@@ -313,11 +323,11 @@ impl History {
     }
 }
 
-// Turns the changes of the keystore into events.
+// Recording the keystore's changes as events.
 
 impl History {
-    /// Records that an item was stored at the time of `stamp`, or has got another deadline. `was_shown`
-    /// says whether its key had an item that clients saw.
+    /// Records that an item was stored, or given a new deadline, at the time `stamp`. `was_shown`
+    /// says whether the key previously had an item that clients could see.
     #[inline(always)]
     pub(crate) fn stored(
         &mut self,
@@ -349,7 +359,7 @@ impl History {
         self.push(event);
     }
 
-    /// Records that an item is gone, or those of a prefix.
+    /// Records the removal of an item, or of all items under a prefix.
     pub(crate) fn removed(&mut self, kind: EventKind, db: Db, key: &[u8]) {
         if let Ok(db) = u8::try_from(db) {
             self.push(Event::new(kind, db, key));
@@ -357,23 +367,25 @@ impl History {
     }
 }
 
-// Reads the history for a watch.
+// Reading the history for a watch.
 
-/// An excerpt ends with the transaction in which it reaches this size, in bytes.
+/// The target size of an excerpt in bytes. The excerpt ends after the transaction in which it
+/// reaches this size.
 const ENOUGH_BYTES: usize = 128 * 1024;
 
-/// It also ends after examining so many events, in a fraction of a millisecond.
+/// The number of examined events after which an excerpt ends. Examining them takes a fraction of a
+/// millisecond.
 const ENOUGH_EXAMINED: usize = 8 * 1024;
 
 /// Examining an event takes about as long as copying this many bytes.
 const BYTES_PER_EXAMINED: usize = 128;
 
-/// The next events of a watch.
+/// The next batch of events for a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Excerpt {
     /// The encoded events.
     pub encoded: Vec<u8>,
-    /// It has all wanted events up to this position.
+    /// The position up to which the excerpt contains all matching events.
     pub through: EventId,
     /// Whether the history has no later event.
     pub is_last: bool,
@@ -382,10 +394,10 @@ pub struct Excerpt {
 }
 
 impl History {
-    /// The events after a position, except those in [gaps](History::gaps_after).
+    /// Iterates over the events after `position`, except those in [gaps](History::gaps_after).
     ///
     /// # Errors
-    /// Some of them are no longer there.
+    /// Fails if some of those events have already been dropped.
     pub fn events_after(
         &self,
         position: EventId,
@@ -397,14 +409,14 @@ impl History {
         Ok(pieces.flat_map(Events).skip_while(move |event| event.id <= position))
     }
 
-    /// The oldest position after which it has all events that a poll wants.
+    /// Returns the oldest position after which the history has all events that match `poll`.
     fn oldest_for(&self, poll: &EventsPoll) -> EventId {
         let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
         gaps.last().map_or(self.oldest, |gap| gap.last)
     }
 
-    /// What `XINFO STREAM` tells. It examines no more than a history of the default size, in some
-    /// milliseconds.
+    /// Computes the summary that `XINFO STREAM` reports. At most a default-sized history is
+    /// examined, which takes a few milliseconds.
     pub(crate) fn summary(&self, table: &Table, db: u8, prefix: &[u8]) -> HistorySummary {
         let prefixes = vec![Bytes::copy_from_slice(prefix)];
         let poll = EventsPoll { db, prefixes, ..EventsPoll::default() };
@@ -427,7 +439,8 @@ impl History {
         summary
     }
 
-    /// The first events after `position` that a poll wants. `end` follows the last applied entry.
+    /// Returns the first events after `position` that match `poll`. `end` is the position at the
+    /// end of the last applied entry.
     pub(crate) fn excerpt(
         &self,
         table: &Table,
@@ -451,11 +464,11 @@ impl History {
             }
             let has_enough =
                 count >= most || encoded.len() >= ENOUGH_BYTES || *examined >= ENOUGH_EXAMINED;
-            // Expiries belong to no transaction.
+            // Expiries are not part of a transaction, so an excerpt may end after any of them.
             if has_enough && (is_between || is_expiry) {
                 return Ok(excerpt);
             }
-            // A long transaction may have nothing for this poll.
+            // Stop in the middle of a long transaction if none of its events has matched so far.
             if *examined >= 2 * ENOUGH_EXAMINED && wanted_revision != event.id.revision {
                 return Ok(excerpt);
             }

@@ -1,7 +1,8 @@
-//! Earlier versions of hashes and strings, by their cas tokens.
+//! Earlier versions of hashes and strings, keyed by cas token.
 //!
-//! A large tree is shared instead of copied, so `RENAME` and `DEL` take no time by its size. It counts
-//! with all its bytes, and a checkpoint has it like any other version.
+//! A large tree is shared instead of copied, so that the time of `RENAME` and `DEL` does not depend
+//! on its size. It still counts toward the limit with its full size, and a checkpoint stores it
+//! like any other version.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,21 +17,23 @@ use model::operation::{Event, EventFormat, ItemType, ItemView};
 use super::History;
 use crate::keystore::items::{ItemRef, Table, hash};
 
-/// The first byte of a version. An undo goes on with the token of the next version.
+/// The tags that a version starts with. An undo tag is followed by the token of the next version.
 const PACKED: u8 = 0;
 const TREE: u8 = 1;
-/// Then `front:number back:number`, and the bytes between these ends of the next version.
+/// Continues with `front:number back:number`, and the bytes that go between the first `front` and
+/// the last `back` bytes of the next version.
 const PACKED_UNDO: u8 = 2;
-/// Then splices.
+/// Continues with the splices that undo the change.
 const TREE_UNDO: u8 = 3;
 
-/// A smaller tree is copied, because a clone of the history takes time for each shared one.
+/// The minimum size of a tree that is shared instead of copied. Each shared tree adds to the time
+/// needed to clone the history.
 const LEAST_SHARED_BYTES: usize = 16 * 1024;
 
-/// The most bytes of an entry before its version.
+/// The maximum size of the header that precedes a version in a packed entry.
 const HEAD_BYTES: usize = 16;
 
-/// The big-endian bytes of a token. So the oldest versions come first.
+/// A cas token in big-endian order, so that the oldest versions sort first.
 type Key = [u8; 8];
 
 pub(super) enum Version<'a> {
@@ -39,7 +42,7 @@ pub(super) enum Version<'a> {
     Undo(&'a [u8]),
 }
 
-/// See the top of this file.
+/// The earlier versions of items from which the values of deferred events are reconstructed.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Versions {
     copied: Tree,
@@ -47,12 +50,13 @@ pub(crate) struct Versions {
     shared_bytes: usize,
     /// The splices of the change that is being applied.
     pub(super) expected: Vec<u8>,
-    /// The bytes that were added since the last entry began.
+    /// The number of bytes added during the current entry.
     pub(super) added_bytes: usize,
 }
 
 impl Versions {
-    /// Notes the change that the next version is replaced by.
+    /// Remembers the splices that are about to replace the current version, so that they can be
+    /// inverted.
     pub(crate) fn expect(&mut self, splices: Splices<'_>) {
         self.expected = splices.0.to_vec();
     }
@@ -69,7 +73,7 @@ impl Versions {
         })
     }
 
-    /// Adds the version that has these parts, with one copy of them. Returns its length.
+    /// Adds a version that is the concatenation of `parts`, copying them once. Returns its length.
     pub(super) fn insert(&mut self, token: u64, parts: &[&[u8]]) -> usize {
         let key = token.to_be_bytes();
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
@@ -83,7 +87,7 @@ impl Versions {
         bytes
     }
 
-    /// Adds a whole tree. Returns the length of what it has copied.
+    /// Adds a complete tree as a version. Returns the number of bytes copied.
     fn insert_tree(&mut self, token: u64, tree: &Tree) -> usize {
         let (key, bytes) = (token.to_be_bytes(), tree.totals().bytes);
         if bytes < LEAST_SHARED_BYTES {
@@ -97,12 +101,13 @@ impl Versions {
         0
     }
 
-    /// The number of copied versions before a key that has no version yet.
+    /// Returns the position in `copied` at which to insert `key`, or `None` if it already has a
+    /// version.
     fn free_rank(&self, key: Key) -> Option<usize> {
         self.copied.search(&key).err().filter(|_| !self.shared.contains_key(&key))
     }
 
-    /// Drops the oldest versions if there are more bytes than these.
+    /// Drops the oldest versions until at most `most_bytes` remain.
     pub(super) fn trim(&mut self, most_bytes: usize) -> Remains {
         let mut remains = Remains::default();
         let Versions { copied, shared, shared_bytes, .. } = self;
@@ -123,7 +128,7 @@ impl Versions {
         remains
     }
 
-    /// All versions as packed entries in the order of their keys, in some pieces.
+    /// Iterates over all versions as packed entries in key order, in pieces.
     pub(super) fn pieces(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
         let (mut leaves, mut leaf) = (self.copied.pieces(), Entries::default());
         let mut shared = self.shared.iter().peekable();
@@ -140,7 +145,7 @@ impl Versions {
         })
     }
 
-    /// Appends one of those pieces.
+    /// Appends a piece that `pieces` produced.
     pub(super) fn restore(&mut self, piece: &[u8]) {
         self.copied.append(piece);
     }
@@ -150,7 +155,7 @@ fn parts_of(tree: &Tree) -> Vec<&[u8]> {
     [&[TREE][..]].into_iter().chain(tree.pieces()).collect()
 }
 
-/// The packed entry of the version that has these parts.
+/// Builds the packed entry for a version that is the concatenation of `parts`.
 fn pack(key: Key, parts: &[&[u8]]) -> Vec<u8> {
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
     let mut entry = Vec::with_capacity(HEAD_BYTES + bytes);
@@ -160,33 +165,36 @@ fn pack(key: Key, parts: &[&[u8]]) -> Vec<u8> {
     entry
 }
 
-// The event of a hash has all its fields, but costs the history only what has changed.
+// Deferred events. A watcher receives all fields of a hash, but the history stores only what has
+// changed.
 //
-// The history records the event of a longer hash without its fields, as *deferred*. They are found
-// when a watcher asks, by the event's cas token:
+// The event of a large hash is recorded without its fields, and is called *deferred*. When a
+// watcher asks for the event, the fields are looked up by the event's cas token:
 //
 // ```text
 // events     set h, token 7      set h, token 9       set h, token 12
 // versions   7: undo from 9      9: undo from 12      the table has token 12
 // ```
 //
-// When such a hash changes, its old *version* is kept as the undoing of that change. It is kept whole
-// when the hash goes, and now and then, so that no chain gets long. Versions have as much room as the
-// events. A watcher that needs a lost one is too old.
+// When such a hash changes, its old *version* is kept as an undo record for the change. The version
+// is kept in full when the hash is removed, and occasionally otherwise, so that undo chains stay
+// short. Versions have the same size limit as events. A watcher that needs a dropped version is
+// told that its position is too old.
 //
-// All this also holds for a string in chunks that is within the item size.
+// The same applies to a chunked string that is within the item size limit.
 
-/// The value of a deferred event. It is no packed hash. A string also has [`Event::omits_value`].
+/// The placeholder value of a deferred event, which is not a valid packed hash. The event of a
+/// string also sets [`Event::omits_value`].
 const DEFERRED: &[u8] = &[0xff];
 
-/// The event of a hash up to this size has its fields.
+/// The maximum size of a hash whose fields are stored directly in its event.
 const SHORT_BYTES: usize = LEAF_BYTES;
 
-/// Whole versions cost about so many bytes for each change.
+/// The approximate amortized cost, in bytes per change, of occasionally keeping a full version.
 const WHOLE_BYTES_PER_CHANGE: usize = 128;
 
-/// The value that watchers get for an item: the bytes of a string or the packed fields of a hash,
-/// unless it is a tree above `most_bytes`, and else nothing.
+/// Returns the value that watchers receive for an item: the bytes of a string or the packed fields
+/// of a hash. The value is empty for other types and for trees larger than `most_bytes`.
 pub(crate) fn event_value(item: ItemView<'_>, most_bytes: usize) -> Cow<'_, [u8]> {
     match (item.item_type, item.tree) {
         (ItemType::String | ItemType::Hash, None) => item.value.into(),
@@ -196,7 +204,8 @@ pub(crate) fn event_value(item: ItemView<'_>, most_bytes: usize) -> Cow<'_, [u8]
     }
 }
 
-/// The size of a hash, or of a string in chunks, whose value watchers get.
+/// Returns the size of a hash or chunked string, or `None` if the item is neither or is too large
+/// for watchers to receive its value.
 fn deferrable_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
     match (item.item_type, item.tree) {
         (ItemType::String, Some(_)) => Some(item.string().len()).filter(|it| *it <= most_bytes),
@@ -209,7 +218,7 @@ fn deferrable_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
 }
 
 impl History {
-    /// The value that it records for a collection, or for a string in chunks.
+    /// Returns the value to record in the event of a collection or a chunked string.
     #[inline(never)]
     pub(super) fn recorded_value<'a>(&self, item: ItemView<'a>) -> Cow<'a, [u8]> {
         if self.defers(item) { DEFERRED.into() } else { event_value(item, self.most_value_bytes) }
@@ -221,8 +230,8 @@ impl History {
                 .is_some_and(|bytes| bytes > SHORT_BYTES)
     }
 
-    /// Whether it may have a deferred event of this item. Then it must [keep](History::keep_version)
-    /// the item's version.
+    /// Returns whether the history may hold a deferred event for `item`. If so, the caller must
+    /// [keep](History::keep_version) the item's version before changing it.
     #[inline(always)]
     pub(crate) fn needs(&self, item: ItemRef<'_>) -> bool {
         !item.has_short_header() && self.needs_other(item)
@@ -238,8 +247,8 @@ impl History {
             && self.defers(item.view())
     }
 
-    /// Keeps the version of an item that leaves the table. `token` is that of the item in its place, and
-    /// `next` is that item if it is complete. Returns the work, as bytes.
+    /// Keeps the version of an item that is being removed or replaced. `token` is the replacement's
+    /// cas token, and `next` is the replacement if it is complete. Returns the work done, in bytes.
     #[cold]
     pub(crate) fn keep_version(
         &mut self,
@@ -249,10 +258,10 @@ impl History {
     ) -> usize {
         let (old, splices) = (old.view(), std::mem::take(&mut self.versions.expected));
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
-        // A client of memcached may choose the old token for a new value, which is in one piece.
+        // A memcached client may reuse the old token for a new value, which is always contiguous.
         let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
         let is_same = old.cas == token && !has_lost_tree;
-        // Further versions would only push out those of the same entry.
+        // Beyond the limit, further versions would only push out those of the same entry.
         if is_same || self.versions.added_bytes > most_bytes {
             return 0;
         }
@@ -272,20 +281,20 @@ impl History {
         LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
     }
 
-    /// The versions of hashes, encoded, in some pieces.
+    /// Iterates over the encoded versions, in pieces.
     pub fn version_pieces(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
         self.versions.pieces()
     }
 
-    /// Appends one of those pieces from a checkpoint. Returns false if these bytes are none.
+    /// Appends a piece of versions from a checkpoint. Returns `false` if the piece is malformed.
     #[must_use]
     pub fn restore_versions(&mut self, piece: &[u8]) -> bool {
         self.versions.restore(piece);
         Entries(piece).are_whole()
     }
 
-    /// Appends an event of the history as watchers get it. Returns the work as bytes, or `None` if its
-    /// value is no longer known.
+    /// Appends `event` to `out` in the form that watchers receive. Returns the work done in bytes,
+    /// or `None` if the event's value is no longer available.
     pub(crate) fn encode_event(
         &self,
         table: &Table,
@@ -302,10 +311,12 @@ impl History {
         Some(4 * value.len() + undone * LEAF_BYTES)
     }
 
-    /// The value of a deferred event, and the number of changes that were undone for it.
+    /// Reconstructs the value of a deferred event. Also returns the number of changes that had to
+    /// be undone.
     fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
         let Event { db, key, item_type, cas: mut token, .. } = event;
-        // It may be flushed or expired, but it has left no version before it is swept.
+        // Include flushed and expired items, because their versions are only kept once they are
+        // swept.
         let stored = table.get_in(db.into(), key).map(ItemRef::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
         });
@@ -340,7 +351,8 @@ impl History {
     }
 }
 
-/// The version that leads from `next` back to `old`. `splices` have led there, if both are trees.
+/// Builds the undo record that turns `next` back into `old`. If both are trees, `splices` must be
+/// the change from `old` to `next`.
 fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<Vec<u8>> {
     let mut version = vec![if old.tree.is_some() { TREE_UNDO } else { PACKED_UNDO }];
     put_number(next.cas, &mut version);
@@ -352,7 +364,8 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         }
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
             let (mut tree, mut undoings) = (tree.clone(), Vec::new());
-            // A splice that ends before these finds the same entries without them.
+            // Apply splices lazily: a splice that ends before the unapplied ones finds the same
+            // entries without them.
             let mut unapplied: Vec<Splice<'_>> = Vec::new();
             for splice @ Splice { at, removed, inserted } in splices {
                 let (end, mut lost) = (at.saturating_add(removed), Vec::new());
