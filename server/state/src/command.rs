@@ -632,7 +632,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_format_keeps_its_bits_and_others_are_refused() {
+    fn stamp_kinds_are_stable_and_unknown_kinds_are_rejected() {
         let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62];
         for (version, kind) in (1..).zip(kinds) {
             let command = Command::new(Stamp { version, ..Stamp::from(7) }, None, Action::Clock);
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_keeps_its_bytes_and_yields_its_transactions() {
+    fn bundle_encoding_is_stable_and_unbundles() {
         let removal =
             Effects { guard: Some(3), flushes: Flushes::NONE, reply: b"r", changes: b"\0\0\x01k" };
         let command = |version, sequence, action| {

@@ -16,7 +16,7 @@ pub use history::{Excerpt, Gap, History};
 pub use ring::Ring;
 
 /// While nobody watches, an entry with more expiries than this records none of them.
-const MOST_UNWATCHED_EXPIRIES: usize = 1024;
+const MAX_UNWATCHED_EXPIRIES: usize = 1024;
 
 pub(crate) struct Feeds {
     pub(crate) history: History,
@@ -58,7 +58,7 @@ impl Feeds {
         let dues = source.deadlines.after(source.keyspace.clock_ms());
         match self.history.is_unwatched() && !self.keyspace_events.is_on() {
             true => {
-                dues.take_while(|due| due.ms <= clock_ms).nth(MOST_UNWATCHED_EXPIRIES).is_none()
+                dues.take_while(|due| due.ms <= clock_ms).nth(MAX_UNWATCHED_EXPIRIES).is_none()
             }
             false => self.has_expiry_events(),
         }

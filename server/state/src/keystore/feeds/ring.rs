@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_goes_on_after_any_message_also_in_a_restored_ring() {
+    fn restored_ring_resumes_reads_after_any_message() {
         let mut ring = Ring::default();
         (0..100).for_each(|n| publish(&mut ring, 1 + n / 7, &[0; 500]));
         let mut restored = Ring::after(ring.oldest());
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ring_refuses_a_place_whose_next_message_is_gone() {
+    fn read_fails_once_the_next_message_was_dropped() {
         let mut ring = Ring::default();
         let payload = vec![0; MESSAGE_RING_BYTES / 4];
         (1..=5).for_each(|index| publish(&mut ring, index, &payload));

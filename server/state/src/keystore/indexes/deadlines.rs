@@ -192,7 +192,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_equals_an_ordered_set(changes in vec((0..3_u64, 0..12_u64, 0..6_u64), 0..400)) {
+        fn deadlines_behave_like_an_ordered_set(changes in vec((0..3_u64, 0..12_u64, 0..6_u64), 0..400)) {
             let (mut halves, mut twin) = (<[Deadlines; 2]>::default(), BTreeSet::new());
             for (era, ms, key) in changes {
                 // Generate times on both sides of era boundaries.

@@ -28,7 +28,7 @@ const LEAF_KEYS: usize = 256;
 
 /// The minimum number of keys by which an index may grow before it is abandoned. This applies to
 /// small keystores.
-const LEAST_GROWTH: usize = 64 * 1024;
+const MIN_GROWTH: usize = 64 * 1024;
 
 /// The costs of the index's operations, in units of the time needed to examine one table slot.
 const SLOTS_PER_ADDED: usize = 2;
@@ -113,7 +113,7 @@ impl KeyIndex {
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
         // This limit amortizes the cost of a rebuild to a few slots per added key.
-        let most_keys = self.keys + LEAST_GROWTH.max(keyspace.len() as usize);
+        let most_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {
             SHARDS => IndexState::Complete { most_keys },
             next_shard => IndexState::Building { next_shard },

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_that_come_and_go_are_no_conflict() {
+    fn churn_of_other_keys_causes_no_false_conflicts() {
         let mut removals = Removals::default();
         for key in 0..250_000 {
             removals.note(hash(key), 1000 + key);

@@ -15,11 +15,11 @@ use crate::keystore::items::{Garbage, ItemRef};
 
 /// The maximum number of cached scripts, which is the same as in Valkey. The newest script is kept
 /// even if it exceeds the size limit.
-const MOST_SCRIPTS: usize = 500;
-const MOST_BYTES: u64 = 8 * 1024 * 1024;
+const MAX_SCRIPTS: usize = 500;
+const MAX_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The maximum number of scripts that one entry evicts.
-const MOST_AT_A_TIME: usize = 1024;
+const MAX_EVICTED_PER_ENTRY: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct ScriptCache {
@@ -98,7 +98,7 @@ impl ScriptCache {
 
     #[inline]
     pub(crate) fn needs_eviction(&self) -> bool {
-        is_too_much(self.scripts, self.bytes) && !self.is_evicting
+        exceeds_limits(self.scripts, self.bytes) && !self.is_evicting
     }
 
     /// Packs the keys of the scripts to evict into `keys`, and returns their total memory.
@@ -106,8 +106,8 @@ impl ScriptCache {
         let mut bytes = 0;
         self.is_evicting = true;
         let order = self.order();
-        for (chosen, (_, sha)) in order.by_use.iter().take(MOST_AT_A_TIME).enumerate() {
-            if !is_too_much(self.scripts - chosen, self.bytes - bytes) {
+        for (chosen, (_, sha)) in order.by_use.iter().take(MAX_EVICTED_PER_ENTRY).enumerate() {
+            if !exceeds_limits(self.scripts - chosen, self.bytes - bytes) {
                 break;
             }
             bytes += order.by_sha[sha].1;
@@ -117,6 +117,6 @@ impl ScriptCache {
     }
 }
 
-fn is_too_much(scripts: usize, bytes: u64) -> bool {
-    scripts > MOST_SCRIPTS || (bytes > MOST_BYTES && scripts > 1)
+fn exceeds_limits(scripts: usize, bytes: u64) -> bool {
+    scripts > MAX_SCRIPTS || (bytes > MAX_BYTES && scripts > 1)
 }

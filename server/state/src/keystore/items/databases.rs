@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_form_with_each_id_once_is_valid() {
+    fn decode_requires_each_id_exactly_once() {
         let mut databases = Databases::default();
         assert_eq!(databases.encode(), None);
         databases.swap(Swap::NONE.then([0, 2]).view(), 258);

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_totals_tell_the_length() {
+    fn detached_bytes_derives_the_length_from_totals() {
         for length in [DETACHED_FROM_BYTES, (1 << 21) - 1, 1 << 21, model::limits::MAX_ITEM_BYTES] {
             assert_eq!(detached_bytes(detach(&vec![0; length]).totals()), length);
         }

@@ -19,9 +19,9 @@ use super::item_ref::ItemRef;
 use super::usage::UsageCell;
 
 /// The size of the largest slot. A read copies a value that is in a slab, but shares a boxed one.
-const MOST_SLOT_BYTES: usize = 4096;
+const MAX_SLOT_BYTES: usize = 4096;
 
-const CLASSES: usize = class_of(MOST_SLOT_BYTES).0 + 1;
+const CLASSES: usize = class_of(MAX_SLOT_BYTES).0 + 1;
 
 /// The slab number that denotes boxed items.
 const BOXED: usize = 127;
@@ -76,7 +76,7 @@ impl Handle {
 /// Returns whether an item without a tree is small enough for a slab.
 #[inline]
 pub(super) fn fits(item: ItemRef<'_>) -> bool {
-    needed_bytes(item) <= MOST_SLOT_BYTES
+    needed_bytes(item) <= MAX_SLOT_BYTES
 }
 
 #[inline]
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn each_size_has_one_class_whose_spare_bytes_fit_into_seven_bits() {
         let mut sizes = [0; CLASSES];
-        for bytes in 1..=MOST_SLOT_BYTES {
+        for bytes in 1..=MAX_SLOT_BYTES {
             let (class, slot_bytes) = class_of(bytes);
             assert!(slot_bytes - bytes < (bytes / 16).clamp(4, 128), "{bytes}");
             assert!([0, slot_bytes].contains(&std::mem::replace(&mut sizes[class], slot_bytes)));

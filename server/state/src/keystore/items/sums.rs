@@ -21,7 +21,7 @@ use super::due::Due;
 use super::item_ref::ItemRef;
 
 /// The maximum number of steps with sums. They take about a megabyte and cover more than two hours.
-const MOST_STEPS: usize = 16 * 1024;
+const MAX_STEPS: usize = 16 * 1024;
 
 /// Totals over a set of items.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -95,7 +95,7 @@ impl DatabaseSums {
 impl Default for Sums {
     fn default() -> Self {
         let (databases, steps, frontier, first_ms) = Default::default();
-        Sums { databases, steps, most_steps: MOST_STEPS, frontier, first_ms }
+        Sums { databases, steps, most_steps: MAX_STEPS, frontier, first_ms }
     }
 }
 

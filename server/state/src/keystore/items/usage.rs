@@ -12,13 +12,13 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const USES_SHIFT: u32 = 1;
-const MOST_USES: u32 = 31;
+const MAX_USES: u32 = 31;
 const SECOND_SHIFT: u32 = 6;
 const SECONDS: u32 = 1 << (u32::BITS - SECOND_SHIFT);
 
 /// The maximum idle time. A last use that appears to be up to a month in the future means that the
 /// clock was set back, not that the item has been idle for almost two years.
-const MOST_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
+const MAX_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
 
 const HALF_LIFE_S: u32 = 256;
 
@@ -33,7 +33,7 @@ impl Usage {
     /// Returns the usage after one more read or write.
     #[inline]
     pub(crate) fn after_use(self, now_ms: u64, is_read: bool) -> Usage {
-        let uses = (self.uses(now_ms) + 1).min(MOST_USES);
+        let uses = (self.uses(now_ms) + 1).min(MAX_USES);
         Usage(second_of(now_ms) << SECOND_SHIFT | uses << USES_SHIFT | u32::from(is_read))
     }
 
@@ -47,13 +47,13 @@ impl Usage {
     #[inline]
     pub(crate) fn idle_s(self, now_ms: u64) -> Option<u32> {
         let idle_s = second_of(now_ms).wrapping_sub(self.0 >> SECOND_SHIFT) % SECONDS;
-        (self != Usage::UNKNOWN).then_some(if idle_s > MOST_IDLE_S { 0 } else { idle_s })
+        (self != Usage::UNKNOWN).then_some(if idle_s > MAX_IDLE_S { 0 } else { idle_s })
     }
 
     /// Returns the use count as of the last use, including that use.
     #[inline]
     pub(crate) fn uses_at_last_use(self) -> u32 {
-        self.0 >> USES_SHIFT & MOST_USES
+        self.0 >> USES_SHIFT & MAX_USES
     }
 
     /// Returns the use count after applying the halvings up to `now_ms`.
@@ -115,10 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uses_are_counted_and_fade_and_the_second_wraps_around() {
+    fn use_count_decays_and_the_timestamp_wraps() {
         let wraps_ms = 27 * u64::from(SECONDS) * 1000;
         let used = (0..99).fold(Usage::UNKNOWN, |it, _| it.after_use(wraps_ms - 2000, true));
-        assert_eq!((used.uses(wraps_ms - 1000), used.was_read()), (MOST_USES, true));
+        assert_eq!((used.uses(wraps_ms - 1000), used.was_read()), (MAX_USES, true));
         let later = [0, 255, 256, 1024, 1_000_000].map(|seconds| wraps_ms + seconds * 1000);
         assert_eq!(later.map(|now_ms| used.uses(now_ms)), [15, 15, 7, 0, 0]);
         assert_eq!(used.idle_s(wraps_ms + 3000), Some(5));

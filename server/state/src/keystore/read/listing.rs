@@ -105,7 +105,7 @@ const SLOTS_PER_LINE: usize = 2;
 
 /// The number of keys without an item after which a page ends, if it is allowed to end early. After
 /// a flush, there may be millions of such keys.
-const MOST_SKIPPED: usize = 64 * 1024;
+const MAX_SKIPPED: usize = 64 * 1024;
 
 struct Walk {
     cursor: Cursor,
@@ -137,7 +137,7 @@ impl Walk {
             let Some(item) = item.filter(|item| item.is_plain()) else {
                 self.skipped += 1;
                 let ends =
-                    self.skipped >= MOST_SKIPPED && list.may_end_early && is_plain_key(0, key);
+                    self.skipped >= MAX_SKIPPED && list.may_end_early && is_plain_key(0, key);
                 if ends {
                     key.clone_into(&mut self.last);
                 }

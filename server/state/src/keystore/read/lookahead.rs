@@ -44,11 +44,11 @@ use crate::keystore::sessions::Known;
 
 /// Applied changes are dropped once the lookahead exceeds twice its size after the last drop, plus
 /// this many bytes.
-const LEAST_GROWTH: u64 = 16 * 1024;
+const MIN_GROWTH_BYTES: u64 = 16 * 1024;
 
 /// The lookahead is rebuilt once its copied leaves exceed twice their size after the last rebuild,
 /// plus this many bytes.
-const LEAST_COPIED: u64 = 4 * 1024 * 1024;
+const MIN_COPIED_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The effects of the entries that the leader has proposed, but not applied yet.
 #[derive(Default)]
@@ -118,7 +118,7 @@ impl Lookahead {
     pub fn follow(&mut self, keystore: &Keystore, most_bytes: u64) {
         let applied = keystore.applied();
         let first_bytes = *self.first_copied_bytes.get_or_insert(self.copied_bytes);
-        let has_drifted = self.copied_bytes > 2 * first_bytes + LEAST_COPIED
+        let has_drifted = self.copied_bytes > 2 * first_bytes + MIN_COPIED_BYTES
             || (self.copied_bytes > 0 && self.bytes() > most_bytes);
         // Rebuild only after an entry has been applied, because the prediction must not change
         // within a batch.
@@ -136,7 +136,7 @@ impl Lookahead {
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
         let limit =
-            if is_behind { 0 } else { most_bytes.min(2 * self.pruned_bytes + LEAST_GROWTH) };
+            if is_behind { 0 } else { most_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
         if self.bytes > limit {
             self.wipes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);

@@ -31,7 +31,7 @@ const CURSOR_BITS: u32 = 53;
 const WORK_PER_BYTE: usize = 4;
 
 /// The size, in parts, above which a single change is split into fragments.
-const MOST_PARTS: usize = 5;
+const MAX_PARTS_PER_CHANGE: usize = 5;
 
 /// The state that a transaction reads: the keystore, and on a leader optionally the entries that
 /// are not yet applied.
@@ -118,7 +118,7 @@ impl View<'_> {
         let (mut last, swap) = (*effects, effects.swap().unwrap_or(Swap::NONE));
         let (mut bytes, mut work_bytes) = (0, 0);
         for (effect, length) in effects.sized() {
-            let is_large = length > MOST_PARTS * part_bytes && self.now.version >= LARGE_VALUES;
+            let is_large = length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
             let is_full = bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes;
             if is_full || (is_large && bytes > 0) {
                 let changes = &last.changes[..bytes];

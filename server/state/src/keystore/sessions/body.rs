@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_keeps_a_reply_of_any_length() {
+    fn body_round_trips_short_and_long_replies() {
         for length in 0..2 * SHORT_BYTES as u8 {
             let reply: Vec<u8> = (1..=length).collect();
             assert_eq!(Body::from(&reply[..]).to_bytes(), reply);

@@ -13,7 +13,7 @@ fn open() -> Sessions {
 }
 
 #[test]
-fn a_write_is_new_once_and_then_repeats_its_reply() {
+fn recorded_write_returns_its_outcome_on_retry() {
     let mut sessions = open();
     assert_eq!(sessions.look(id(1, 1), NOW, NOW), Known::New);
     sessions.record(id(1, 1), Outcome::Number(42), NOW, 2);
@@ -22,13 +22,13 @@ fn a_write_is_new_once_and_then_repeats_its_reply() {
 }
 
 #[test]
-fn an_unknown_session_applies_nothing() {
+fn write_in_an_unknown_session_is_rejected() {
     let other = RequestId { session: 8, ..id(1, 1) };
     assert_eq!(open().look(other, NOW, NOW), Known::NoSession);
 }
 
 #[test]
-fn a_session_expires_by_the_clock_and_lives_by_use() {
+fn session_expires_unless_it_is_used() {
     let mut sessions = open();
     let later = NOW + SESSION_TTL_MS;
     assert_eq!(sessions.look(id(1, 1), later, later), Known::New);
@@ -41,7 +41,7 @@ fn a_session_expires_by_the_clock_and_lives_by_use() {
 }
 
 #[test]
-fn an_old_entry_brings_no_session_back() {
+fn stale_entry_cannot_reopen_an_expired_session() {
     let mut sessions = open();
     let dead = NOW + SESSION_TTL_MS + 1;
     assert!(!sessions.open(7, NOW, dead, 1), "the delayed duplicate of the entry that opened it");
@@ -58,7 +58,7 @@ fn opening_again_keeps_the_replies() {
 }
 
 #[test]
-fn answered_replies_go_and_are_not_applied_again() {
+fn acknowledged_outcomes_are_dropped_but_not_reapplied() {
     let mut sessions = open();
     for sequence in 1..=5 {
         sessions.record(id(sequence, 1), Outcome::Stored, NOW, 2);
@@ -73,7 +73,7 @@ fn answered_replies_go_and_are_not_applied_again() {
 }
 
 #[test]
-fn numbers_may_come_in_any_order() {
+fn sequence_numbers_may_arrive_out_of_order() {
     let mut sessions = open();
     for sequence in [5, 2, 9, 3] {
         assert_eq!(sessions.look(id(sequence, 1), NOW, NOW), Known::New);
@@ -117,7 +117,7 @@ fn ids(sessions: &Sessions) -> Vec<u64> {
 }
 
 #[test]
-fn the_session_unused_for_longest_goes_though_the_clock_stands_still() {
+fn lru_session_is_evicted_while_the_clock_stands_still() {
     let mut sessions = table(3, 100);
     for (index, session) in [(1, 2), (2, 1), (3, 3)] {
         assert!(sessions.open(session, NOW, NOW, index));
@@ -133,7 +133,7 @@ fn the_session_unused_for_longest_goes_though_the_clock_stands_still() {
 }
 
 #[test]
-fn the_session_unused_for_longest_goes_though_it_is_of_a_later_time() {
+fn session_eviction_follows_log_order_not_time() {
     let mut sessions = table(2, 100);
     let jumped = NOW + SESSION_TTL_MS - 1;
     // Session 2 has the later time of use, because a use within the same second does not update the
@@ -147,7 +147,7 @@ fn the_session_unused_for_longest_goes_though_it_is_of_a_later_time() {
 }
 
 #[test]
-fn there_is_room_for_as_many_as_are_not_spared() {
+fn room_counts_free_and_unprotected_sessions() {
     let mut sessions = table(4, 100);
     for session in 1..=3 {
         assert!(sessions.open(session, NOW, NOW, 10 * session));
@@ -182,7 +182,7 @@ fn replies_of_all_sessions_are_bounded_together() {
 }
 
 #[test]
-fn a_use_copies_nothing_that_is_frozen() {
+fn using_a_shared_session_does_not_copy_it() {
     let mut sessions = open();
     let frozen = sessions.clone();
     assert!(sessions.open(7, NOW, NOW, 2));
@@ -191,7 +191,7 @@ fn a_use_copies_nothing_that_is_frozen() {
 }
 
 #[test]
-fn a_copy_is_one_instant() {
+fn clone_does_not_see_later_writes() {
     let mut sessions = open();
     sessions.record(id(1, 1), Outcome::Stored, NOW, 2);
     let frozen = sessions.clone();
@@ -201,7 +201,7 @@ fn a_copy_is_one_instant() {
 }
 
 #[test]
-fn the_table_survives_its_bytes_and_nothing_else_does() {
+fn table_round_trips_and_rejects_wrong_lengths() {
     let mut sessions = open();
     assert!(sessions.open(9, NOW, NOW, 1));
     for (sequence, reply) in (1..).zip([Outcome::Stored, Outcome::Number(u64::MAX)]) {

@@ -46,7 +46,7 @@ fn watched(keystore: &Keystore, prefix: &str, mut place: EventId) -> Result<usiz
 }
 
 #[test]
-fn expiries_over_several_turns_have_the_same_events_and_show_only_at_the_end() {
+fn prepared_expiries_match_direct_ones_and_stay_invisible_until_applied() {
     for slots in [4, 8, 12, 100, 4800] {
         let [mut at_once, mut in_turns] =
             [1, 2].map(|seed| Keystore::seeded(KeystoreLimits::default(), seed));
@@ -91,7 +91,7 @@ fn a_burst_beyond_the_history_ends_only_the_watches_of_its_keys() {
 }
 
 #[test]
-fn a_poll_passes_a_long_transaction_of_other_keys_in_steps() {
+fn excerpt_skips_a_long_unrelated_transaction_in_steps() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     store_many(&mut keystore, 20_000);
     for (prefix, is_last) in [("config/", false), ("a/0", true)] {

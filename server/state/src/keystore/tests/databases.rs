@@ -89,7 +89,7 @@ fn each_database_has_its_own_keys_of_any_length() {
 }
 
 #[test]
-fn memcached_misses_a_hash_or_replaces_it() {
+fn memcached_treats_a_hash_as_absent() {
     let mut keystore = keystore();
     let hash = Put { item_type: ItemType::Hash, ..put(b"\x01a\x01b") };
     change(&mut keystore, &[], &[(0, b"h", Edit::Put(hash))]);
@@ -118,7 +118,7 @@ fn eviction_takes_items_of_all_databases_but_no_scripts() {
 }
 
 #[test]
-fn a_key_that_came_and_went_is_noticed_among_many_others() {
+fn was_stored_after_detects_a_removed_key_among_many_others() {
     let mut keystore = keystore();
     let come_and_go = |keystore: &mut Keystore, key: &[u8]| {
         change(keystore, &[], &[(1, key, Edit::Put(put(b"v")))]);
@@ -177,7 +177,7 @@ fn a_swap_ends_only_the_watches_of_its_databases_also_after_a_restart() {
 }
 
 #[test]
-fn a_swap_outdates_the_choice_of_victims() {
+fn swap_invalidates_chosen_victims() {
     let mut keystore = keystore();
     let mortal = Put { deadline_ms: NOW.clock_ms + 9000, ..put(b"cached") };
     change(&mut keystore, &[], &[(0, b"k", Edit::Put(mortal)), (1, b"k", Edit::Put(put(b"kept")))]);
@@ -213,7 +213,7 @@ fn a_scan_skips_flushed_items_and_other_databases() {
 }
 
 #[test]
-fn the_cursor_of_another_server_begins_anew() {
+fn cursor_from_another_server_restarts_the_scan() {
     let [one, other] = [1, 2].map(|seed| {
         let mut keystore = Keystore::seeded(KeystoreLimits::default(), seed);
         (0..=255).for_each(|key| {
@@ -233,7 +233,7 @@ fn the_cursor_of_another_server_begins_anew() {
 }
 
 #[test]
-fn a_repeat_gets_its_whole_reply_while_the_budget_lasts() {
+fn retry_gets_the_original_reply_within_the_reply_budget() {
     let mut keystore = keystore();
     keystore.limit_sessions(sessions::Limits { reply_bytes: 2500, ..Default::default() });
     let run = |keystore: &mut Keystore, session, text: &[u8]| {

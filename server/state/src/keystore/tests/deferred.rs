@@ -17,7 +17,7 @@ fn first_leaf(view: &View<'_>) -> *const u8 {
 }
 
 #[test]
-fn a_change_that_nothing_reads_early_is_computed_once_and_in_place() {
+fn unread_deferred_change_is_computed_once_and_in_place() {
     let mut leader = keystore();
     let mut lookahead = Lookahead::default();
     apply(&mut leader, &repeated("rpush l", 2000, |_| "old".into()));
@@ -46,7 +46,7 @@ fn proposed(id: Option<RequestId>, action: Action<'_>) -> Proposed {
 }
 
 #[test]
-fn the_leader_foresees_what_a_follower_computes_after_wrong_guards_and_lost_entries() {
+fn lookahead_matches_a_follower_despite_wrong_guards_and_lost_entries() {
     let mut random = StdRng::seed_from_u64(1);
     let [mut leader, mut follower] = [keystore(), keystore()];
     let mut lookahead = Lookahead::default();

@@ -123,7 +123,7 @@ fn left(keystore: &Keystore, prefix: &str) -> usize {
 }
 
 #[test]
-fn each_policy_keeps_what_its_name_says() {
+fn each_policy_retains_the_expected_keys() {
     for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.evicts()) {
         let mut keystore = cache(policy);
         flood(&mut keystore, 0..20_000);
@@ -143,7 +143,7 @@ fn each_policy_keeps_what_its_name_says() {
 }
 
 #[test]
-fn recent_uses_count_after_a_restart() {
+fn restored_usages_protect_hot_keys_after_a_restart() {
     let mut before = cache(EvictionPolicy::Lru);
     flood(&mut before, 0..9000);
     before.see_time(before.now_ms() + 5000);
@@ -163,7 +163,7 @@ fn recent_uses_count_after_a_restart() {
 }
 
 #[test]
-fn room_is_counted_for_what_a_set_would_add() {
+fn excess_after_includes_the_proposed_growth() {
     let cost = |value: usize| item_bytes(1 + value, false);
     let memory_bytes = Some(cost(10) + cost(20));
     let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });

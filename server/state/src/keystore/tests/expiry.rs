@@ -8,7 +8,7 @@ use crate::keystore::dataset::rules::WriteTarget;
 use crate::keystore::items::HashedKey;
 
 #[test]
-fn postponed_items_live_on_by_the_new_time() {
+fn postponed_items_expire_at_their_new_deadline() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let key = |name: &'static str| name.as_bytes();
     for (name, exptime) in [("ever", 0), ("short", 10), ("long", 100)] {

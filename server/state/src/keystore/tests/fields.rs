@@ -25,7 +25,7 @@ pub(super) fn run(keystore: &mut Keystore, line: &str) -> Reply {
 }
 
 #[test]
-fn the_index_follows_the_hashes_and_comes_back_from_a_checkpoint() {
+fn field_deadline_index_tracks_changes_and_survives_checkpoints() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for (line, first) in [
         ("hset a x 1 y 2 z 3; hpexpire a 50 fields 1 x", Some(51)),

@@ -162,7 +162,7 @@ proptest! {
 
     /// The second replica has a different hash seed, and is also swept, frozen and restarted.
     #[test]
-    fn replicas_have_the_same_events_and_these_make_the_items(steps in steps()) {
+    fn replicas_emit_identical_events_that_reproduce_the_items(steps in steps()) {
         let (mut one, mut other, mut copy) = (keystore(1), keystore(2), Items::new());
         let mut frozen = None;
         for (step, upset) in &steps {
@@ -189,7 +189,7 @@ proptest! {
     }
 
     #[test]
-    fn a_small_history_has_all_events_after_its_oldest_place(steps in steps(), limit in 0..2000u64) {
+    fn small_history_is_complete_after_its_oldest_position(steps in steps(), limit in 0..2000u64) {
         let (mut whole, mut small) = (keystore(1), keystore(1));
         small.limit_history(limit);
         for (step, _) in &steps {
@@ -237,7 +237,7 @@ fn told(keystore: &mut Keystore, step: &Step) -> String {
 }
 
 #[test]
-fn each_change_has_its_kind() {
+fn each_change_emits_the_expected_events() {
     let mut keystore = keystore(1);
     for (step, expected) in [
         (Step::Store(StoreVerb::Set, "b", 2), "set b"),
@@ -263,7 +263,7 @@ fn each_change_has_its_kind() {
 }
 
 #[test]
-fn a_poll_from_the_future_gets_nothing_before_its_place() {
+fn excerpt_from_a_future_position_is_empty() {
     let mut keystore = keystore(1);
     play(&mut keystore, &Step::Store(StoreVerb::Set, "b", 0));
     let poll = EventsPoll { prefixes: vec!["".into()], ..EventsPoll::default() };

@@ -24,7 +24,7 @@ const DEADLINES: [u64; 11] = [
 ];
 
 #[test]
-fn every_field_is_kept() {
+fn all_item_fields_round_trip() {
     let (mut scratch, mut other) = (Scratch::default(), None::<(Item, u64)>);
     let long = [b'k'; 250];
     for (at, index) in numbers().enumerate() {

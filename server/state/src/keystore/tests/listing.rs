@@ -114,7 +114,7 @@ fn numbered(keys: usize) -> Keystore {
 }
 
 #[test]
-fn a_page_is_of_one_moment() {
+fn page_reflects_a_single_snapshot() {
     for is_indexed in [false, true] {
         let mut keystore = numbered(5000);
         if is_indexed {
@@ -135,7 +135,7 @@ fn a_page_is_of_one_moment() {
 }
 
 #[test]
-fn a_page_begins_anew_when_a_snapshot_replaces_the_keystore() {
+fn page_restarts_when_a_snapshot_replaces_the_keystore() {
     let mut keystore = numbered(5000);
     index(&mut keystore, b"");
     let mut snapshot = Some(numbered(2));
@@ -148,7 +148,7 @@ fn a_page_begins_anew_when_a_snapshot_replaces_the_keystore() {
 }
 
 #[test]
-fn keys_that_come_and_go_do_not_let_the_index_grow_for_ever() {
+fn key_churn_does_not_grow_the_index_without_bound() {
     let mut keystore = numbered(1);
     index(&mut keystore, b"");
     for number in 0..66_000u32 {
@@ -163,7 +163,7 @@ fn keys_that_come_and_go_do_not_let_the_index_grow_for_ever() {
 }
 
 #[test]
-fn a_page_ends_early_among_deleted_keys_and_the_next_listing_does_not_meet_them() {
+fn page_ends_early_among_deleted_keys_and_prunes_them() {
     let mut keystore = numbered(66_000);
     index(&mut keystore, b"");
     flush(&mut keystore);

@@ -140,7 +140,7 @@ proptest! {
     /// The log starts in format 1 and is upgraded partway. One replica never sweeps, while the
     /// other always sweeps and sometimes restarts.
     #[test]
-    fn only_locks_stay_and_only_in_format_2(steps in steps(), upgrade_at in 0..20usize) {
+    fn only_locks_survive_flushes_and_only_from_format_2(steps in steps(), upgrade_at in 0..20usize) {
         let [mut lazy, mut busy] = [(); 2].map(|()| Keystore::new(KeystoreLimits::default()));
         let (mut plain, mut clock_ms) = (Plain::default(), START_MS);
         for (number, step) in steps.iter().enumerate() {
@@ -173,7 +173,7 @@ proptest! {
 }
 
 #[test]
-fn reads_see_a_lock_when_a_flush_is_due_that_the_log_cannot_take() {
+fn hide_until_spares_locks_from_a_due_flush() {
     for version in [1, 2] {
         let (mut keystore, stamp) =
             (Keystore::new(KeystoreLimits::default()), Stamp { version, ..START_MS.into() });

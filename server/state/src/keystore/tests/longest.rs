@@ -28,7 +28,7 @@ fn lengths_follow_the_items() {
 }
 
 #[test]
-fn the_longest_of_many_are_known_at_once_and_the_next_ones_after_a_walk() {
+fn longest_queues_are_found_immediately_and_displaced_ones_after_a_walk() {
     let mut keystore = Keystore::seeded(KeystoreLimits::default(), 1);
     for length in (0..600).map(|number| 1 + number * 7 % 600) {
         run(&mut keystore, &format!("rpush l{length}{}", " element".repeat(length)));

@@ -204,7 +204,7 @@ fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
 }
 
 #[test]
-fn the_lookahead_shows_what_will_be_or_its_guard_differs() {
+fn lookahead_predicts_the_state_unless_its_guard_differs() {
     let mut outdated = 0;
     for seed in 0..12 {
         let mut world = World::new(seed);

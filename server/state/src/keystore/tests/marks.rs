@@ -9,7 +9,7 @@ use crate::keystore::{Applied, Keystore, KeystoreLimits};
 
 /// An item's marks must also survive a restore from a checkpoint.
 #[test]
-fn items_know_who_makes_their_new_value() {
+fn first_refresh_claims_a_stale_item() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     set(&mut keystore, b"k", b"old");
     assert!(!keystore.may_be_stale());
@@ -43,7 +43,7 @@ fn items_know_who_makes_their_new_value() {
 }
 
 #[test]
-fn a_server_knows_when_items_were_used() {
+fn look_reports_idle_time_and_earlier_reads() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let begin = 1_800_000_000_000;
     keystore.see_time(begin);

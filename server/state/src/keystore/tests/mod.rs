@@ -255,7 +255,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
     #[test]
-    fn it_does_what_a_plain_map_does(steps in steps()) {
+    fn keystore_matches_a_plain_map(steps in steps()) {
         let mut keystore = Keystore::new(KeystoreLimits::default());
         let mut model = Model::default();
         let mut frozen: Vec<(Frozen, Twin)> = Vec::new();
@@ -354,7 +354,7 @@ fn set(keystore: &mut Keystore, key: &[u8], value: &[u8]) -> Applied {
 }
 
 #[test]
-fn a_frozen_keystore_stays_while_another_thread_reads_it() {
+fn frozen_keystore_is_unaffected_by_concurrent_writes() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..5000u32 {
         set(&mut keystore, &number.to_le_bytes(), b"old value");
@@ -393,7 +393,7 @@ fn defragmenting_moves_items_but_changes_none() {
 }
 
 #[test]
-fn append_and_prepend_heed_the_limit_that_came_with_them() {
+fn append_and_prepend_respect_the_limit_in_their_entry() {
     let mut keystore =
         Keystore::new(KeystoreLimits { memory_bytes: Some(1), ..KeystoreLimits::default() });
     set(&mut keystore, b"k", &[b'x'; 99]);
@@ -413,7 +413,7 @@ fn append_and_prepend_heed_the_limit_that_came_with_them() {
 }
 
 #[test]
-fn replicas_with_other_seeds_and_another_past_have_the_same_digest() {
+fn digest_is_independent_of_seeds_and_restarts() {
     let mut replicas = [(); 2].map(|()| Keystore::new(KeystoreLimits::default()));
     for number in 0..500u32 {
         let value = vec![number as u8; number as usize % 50];
@@ -458,7 +458,7 @@ fn sessions_and_their_replies_belong_to_the_digest() {
 }
 
 #[test]
-fn the_session_that_opens_another_one_stays() {
+fn opening_a_session_does_not_evict_the_sending_session() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     keystore.limit_sessions(sessions::Limits { sessions: 2, ..sessions::Limits::default() });
     let mut open = |index, by: Option<u64>, session| {
@@ -477,7 +477,7 @@ fn the_session_that_opens_another_one_stays() {
 }
 
 #[test]
-fn what_is_kept_for_a_frozen_keystore_is_counted_and_given_back_in_parts() {
+fn memory_kept_by_a_frozen_keystore_is_counted_and_released_per_group() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..2000u32 {
         set(&mut keystore, &number.to_le_bytes(), b"0123456789");

@@ -38,7 +38,7 @@ fn tombstones_are_bounded_however_fast_they_come() {
 }
 
 #[test]
-fn a_delete_is_seen_whole_while_it_is_swept() {
+fn prefix_delete_is_atomic_while_it_is_swept() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let key =
         |number: u32| format!("{}/{number}", if number.is_multiple_of(3) { "old" } else { "kept" });
@@ -59,7 +59,7 @@ fn a_delete_is_seen_whole_while_it_is_swept() {
 }
 
 #[test]
-fn a_digest_does_not_depend_on_who_has_swept_how_far() {
+fn digest_is_independent_of_sweep_progress() {
     let limits = KeystoreLimits::default();
     let mut replicas = [0, 700, usize::MAX].map(|slots| (slots, Keystore::seeded(limits, 7)));
     let mut digests: Vec<Vec<(u64, u64)>> = vec![Vec::new(); 3];

@@ -7,7 +7,7 @@ const START_MS: u64 = 1_700_000_000_000;
 
 proptest! {
     #[test]
-    fn few_steps_give_the_same_state_as_all(
+    fn limiting_summed_steps_does_not_change_the_state(
         most_steps in 1..6_usize,
         writes in prop::collection::vec((0..40_u8, 0..60_i64, 0..4000_u64, any::<bool>()), 0..120),
     ) {

@@ -124,7 +124,7 @@ fn small_changes_cost_a_server_and_its_history_little() {
 }
 
 #[test]
-fn entries_of_format_4_make_no_tree() {
+fn format_4_entries_never_turn_a_string_into_a_tree() {
     let mut keystore = keystore();
     let long = [b'v'; 50_000];
     for write in

@@ -131,7 +131,7 @@ fn replicas_and_the_lookahead_agree_through_restarts() {
 }
 
 #[test]
-fn each_event_of_a_hash_has_its_fields_of_that_time() {
+fn hash_events_carry_the_fields_as_of_their_revision() {
     let mut keystore = keystore();
     let mut expected = Vec::new();
     let short = repeated("hset h-packed", 300, |n| format!("field-{n} 0"));
@@ -201,7 +201,7 @@ fn a_long_hash_moves_without_a_copy_and_watchers_get_each_version() {
 }
 
 #[test]
-fn a_watcher_whose_version_is_lost_is_too_old_and_no_other() {
+fn lost_version_fails_only_the_watches_that_need_it() {
     let mut keystore = keystore();
     keystore.limit_history(64 << 10);
     apply(&mut keystore, "set other 1");

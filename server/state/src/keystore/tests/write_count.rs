@@ -23,6 +23,6 @@ fn a_transaction_counts_once_if_it_changes_a_key() {
 }
 
 #[test]
-fn the_mark_of_housekeeping_is_a_valid_reply() {
+fn housekeeping_reply_decodes_as_a_status() {
     assert_eq!(Reply::decode(HOUSEKEEPING_REPLY), Some(Reply::Status("HOUSEKEEPING".into())));
 }

@@ -38,10 +38,10 @@ const SLOTS_PER_EVICTED: usize = 8;
 
 /// The maximum amount of needed memory that one entry frees. This bounds the size of the entry's
 /// key list.
-const MOST_AT_A_TIME: u64 = 1 << 20;
+const MAX_BYTES_PER_ENTRY: u64 = 1 << 20;
 
 /// The maximum amount of memory freed beyond what is needed.
-const MOST_IN_ADVANCE: u64 = 64 * 1024;
+const MAX_EXTRA_BYTES: u64 = 64 * 1024;
 
 /// The limits of this server's keystore. The leader checks them before proposing an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -145,8 +145,8 @@ impl Eviction {
             data.budget.spend(self.saved_usages.restore_some(&data.keyspace));
             return None;
         }
-        let needed = missing_bytes.min(MOST_AT_A_TIME);
-        let at_most = needed + (limit / 64).min(MOST_IN_ADVANCE);
+        let needed = missing_bytes.min(MAX_BYTES_PER_ENTRY);
+        let at_most = needed + (limit / 64).min(MAX_EXTRA_BYTES);
         let percent = victim_percent(order);
         let wanted_bytes = at_most * 100 / percent as u64;
         let mut sample = sample::collect(data, self, order, needed, wanted_bytes, stored);

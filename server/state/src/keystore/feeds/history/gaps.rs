@@ -26,13 +26,13 @@ use crate::keystore::items::Databases;
 
 /// The maximum number of stems in a gap. Beyond this, the stems are shortened so that some of them
 /// merge.
-const MOST_STEMS: usize = 1024;
+const MAX_STEMS: usize = 1024;
 
 const LONGEST_STEM_BYTES: usize = 128;
 
 /// The minimum history size for using gaps. In a smaller history, any transaction would count as
 /// too large.
-const LEAST_HISTORY_BYTES: u64 = 16 * 1024;
+const MIN_HISTORY_BYTES: u64 = 16 * 1024;
 
 /// A run of consecutive events that the history has not recorded.
 #[derive(Clone, Debug)]
@@ -64,12 +64,12 @@ impl Gap {
     fn add(&mut self, id: EventId, db: u8, key: &[u8]) {
         self.last = id;
         self.stems.insert(self.stem(db, key));
-        if self.stems.len() > MOST_STEMS {
+        if self.stems.len() > MAX_STEMS {
             // Truncating to the median common prefix makes at least half of the stems equal to a
             // neighbor.
             let pairs = self.stems.iter().zip(self.stems.iter().skip(1));
             let mut shared: Vec<_> = pairs.map(|(a, b)| common_prefix(a, b).len()).collect();
-            self.stem_bytes = *shared.select_nth_unstable(MOST_STEMS / 2).1;
+            self.stem_bytes = *shared.select_nth_unstable(MAX_STEMS / 2).1;
             self.stems = self.stems.iter().map(|stem| self.stem(stem[0], &stem[1..])).collect();
         }
     }
@@ -121,7 +121,7 @@ impl History {
     /// Adds the next event to a gap if its burst has used up its share of the history, and returns
     /// whether it did so. All segments must be sealed.
     pub(super) fn leave_out(&mut self, kind: EventKind, db: u8, key: &[u8]) -> bool {
-        if kind.is_of_prefix() || self.limit_bytes < LEAST_HISTORY_BYTES {
+        if kind.is_of_prefix() || self.limit_bytes < MIN_HISTORY_BYTES {
             return false;
         }
         let from = self.burst_from.max(EventId { number: 0, ..self.next });

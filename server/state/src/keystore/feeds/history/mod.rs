@@ -43,7 +43,7 @@ const SEGMENT_BYTES: usize = 32 * 1024;
 
 /// The minimum number of segments in a small history, which matters because an entire segment is
 /// dropped at a time.
-const LEAST_SEGMENTS: u64 = 16;
+const MIN_SEGMENTS: u64 = 16;
 
 /// The factor by which the history is smaller until the first watch.
 const UNWATCHED_SHARE: u64 = 32;
@@ -231,7 +231,7 @@ impl History {
         if self.leave_out(kind, db, key) {
             return false;
         }
-        let usual = SEGMENT_BYTES.min((self.limit_bytes / LEAST_SEGMENTS) as usize);
+        let usual = SEGMENT_BYTES.min((self.limit_bytes / MIN_SEGMENTS) as usize);
         // Give a large event a segment of its own size. Otherwise so much of the segment could stay
         // empty that sealing would copy it.
         let is_large = bytes > SEGMENT_BYTES / 8;

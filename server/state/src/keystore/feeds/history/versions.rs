@@ -28,7 +28,7 @@ const TREE_UNDO: u8 = 3;
 
 /// The minimum size of a tree that is shared instead of copied. Each shared tree adds to the time
 /// needed to clone the history.
-const LEAST_SHARED_BYTES: usize = 16 * 1024;
+const MIN_SHARED_BYTES: usize = 16 * 1024;
 
 /// The maximum size of the header that precedes a version in a packed entry.
 const HEAD_BYTES: usize = 16;
@@ -90,7 +90,7 @@ impl Versions {
     /// Adds a complete tree as a version. Returns the number of bytes copied.
     fn insert_tree(&mut self, token: u64, tree: &Tree) -> usize {
         let (key, bytes) = (token.to_be_bytes(), tree.totals().bytes);
-        if bytes < LEAST_SHARED_BYTES {
+        if bytes < MIN_SHARED_BYTES {
             return self.insert(token, &parts_of(tree));
         }
         if self.free_rank(key).is_some() {
