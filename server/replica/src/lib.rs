@@ -1,10 +1,10 @@
-//! A server's loop, without a socket, a file, a thread or a clock. The crate `server` runs it on real
-//! devices, and the simulator on virtual ones.
+//! A server's event loop, written without sockets, files, threads or clocks. The `server` crate
+//! runs it on real devices, and the simulator on virtual ones.
 //!
-//! | room | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`requests`] | the way of a request: propose, read, forward, answer |
-//! | [`control`] | the decisions around that: membership, checkpoints, snapshots, handing over |
+//! | [`requests`] | request processing: proposing writes, reading, forwarding and replying |
+//! | [`control`] | everything around that: membership, checkpoints, snapshots and leadership transfers |
 
 pub mod control;
 pub mod requests;

@@ -1,4 +1,4 @@
-//! Decides who writes the next scheduled backup, and when.
+//! Decides which server writes the next scheduled backup, and when.
 //!
 //! ```text
 //! srv-1 leads    "my newest is of 12:00, each hour one"  <-  srv-2, srv-3
@@ -6,14 +6,14 @@
 //!                "I am writing", ..., "of 13:00"         <-  srv-3
 //! ```
 //!
-//! The leader chooses, because it knows who is alive and up to date. It takes a follower if it can,
-//! as it has the most to do itself. It gives the next order only while nobody writes. If the chosen
-//! server dies or fails, the leader chooses again after [`AGAIN_AFTER`], and then prefers a server
-//! that has not failed. Nothing of this is replicated: a new leader hears from the others what they
-//! know, and waits for that ([`HEARD_AFTER`]).
+//! The leader chooses, because it knows which servers are alive and up to date. It prefers a
+//! follower, since the leader is the busiest server, and it orders a backup only while no other
+//! backup is in progress. If the chosen server dies or fails, the leader chooses again after
+//! [`AGAIN_AFTER`] and prefers a server that has not failed. This state is not replicated. Instead,
+//! a new leader waits for [`HEARD_AFTER`] to collect the other servers' reports.
 //!
-//! A server that is cut off while it writes finishes its backup. Only then may two be written at
-//! the same time, and both are complete.
+//! A server that is partitioned from the cluster while writing a backup still finishes it. Two
+//! backups may then be written concurrently, and both are complete.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,36 +29,37 @@ use super::shutdown::Shutdown;
 use super::{BackupStore, Links, Settings, elapsed};
 use crate::requests::{Driver, Now};
 
-/// Servers tell their leader what they know as often as this, and at once if it changes.
+/// How often followers report their backup state to the leader. Changes are reported immediately.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// A server that was silent for longer writes no backup, as far as the leader knows.
+/// The leader assumes that a server is not writing a backup if it has not reported for this long.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
-/// After this time, a new leader has heard from all servers that are alive.
+/// How long a new leader waits for reports from all live servers before it orders a backup.
 const HEARD_AFTER: Duration = Duration::from_secs(3);
 
-/// If no backup has come of an order, the next one follows after this time.
+/// How long the leader waits before it replaces an order that has not produced a backup.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// A server that writes for longer than this, and than the time between two backups, may hang, for
-/// example on a mount that is gone. Others write then.
+/// A backup that takes longer than both this and the backup interval may be stuck, for example on a
+/// lost mount. It then no longer prevents other servers from writing backups.
 const HANGS_AFTER: Duration = Duration::from_secs(3600);
 
-/// What a server remembers to plan backups. Its own part is in the driver, for its reports.
+/// The state of the backup scheduler. This server's own backup state is kept in the driver, which
+/// includes it in status reports.
 #[derive(Default)]
 pub(super) struct Backups {
-    /// When it told the leader last.
+    /// When this server last reported to the leader.
     told: Option<Time>,
-    /// As the leader: since when, what the others said, and the last order.
+    /// When this server became leader, or `None` if it is not the leader.
     leads_since: Option<Time>,
     others: BTreeMap<NodeId, (Time, control::Backups)>,
-    /// Since when these servers write one.
+    /// The servers that are writing a backup, and when the leader first noticed each of them.
     writers: BTreeMap<NodeId, Time>,
     ordered: Option<Order>,
-    /// The newest backup, and since when this leader knows it.
+    /// The timestamp of the newest backup, and when this leader first learned of it.
     newest: Option<(Option<u64>, Time)>,
-    /// The next backup does not wait for its time.
+    /// Whether the next backup should start without waiting for its scheduled time.
     is_wanted: bool,
     shipping: Shipping,
 }
@@ -66,16 +67,17 @@ pub(super) struct Backups {
 #[derive(Clone, Copy)]
 struct Order {
     at: Time,
-    /// The newest backup at that time. A newer one has come of the order.
+    /// The timestamp of the newest backup when the order was given. A newer backup means that the
+    /// order was carried out.
     newest_ms: Option<u64>,
-    /// Who was to write it, and the newest one that this server knew.
+    /// The server that received the order. `known_ms` is the newest backup that it knew of then.
     chosen: NodeId,
     known_ms: Option<u64>,
 }
 
 impl Backups {
-    /// Takes over the schedule in the cluster's settings. Work for the earlier one ends first, as its
-    /// result says nothing about another place.
+    /// Adopts the backup schedule from the cluster settings. Work for the previous schedule must
+    /// finish first, because its result would not apply to a different backup location.
     pub(super) fn follow_plan(
         &mut self,
         driver: &mut Driver,
@@ -96,7 +98,8 @@ impl Backups {
         }
     }
 
-    /// As the leader, has a backup written if one is due. Otherwise tells the leader what there is.
+    /// On the leader, orders a backup if one is due. On other servers, reports the backup state to
+    /// the leader.
     pub(super) fn tick(
         &mut self,
         now: Now,
@@ -142,8 +145,8 @@ impl Backups {
         }
     }
 
-    /// Has a backup written before the next one is due, as an operator wants. One that is being
-    /// written may lack the latest writes, so another one follows it.
+    /// Orders an unscheduled backup for an operator. A backup that is already in progress may lack
+    /// the latest writes, so the request stays pending until a new backup can start.
     pub(super) fn back_up_now(
         &mut self,
         now: Now,
@@ -179,16 +182,18 @@ impl Backups {
         }
     }
 
-    /// Takes a follower's message.
+    /// Records a follower's report of its backup state.
     pub(super) fn told_of_backups(&mut self, now: Now, from: NodeId, backups: control::Backups) {
         self.others.insert(from, (now.mono_us, backups));
     }
 
-    /// The time of the newest backup, if another one is due.
+    /// If a backup is due, returns the timestamp of the newest existing backup, which may be
+    /// `None`.
     ///
-    /// That time is by the clock of the server that wrote it. If that clock is a day ahead, the next
-    /// backup does not wait for a day, and if it is behind, the next one does not follow at once: this
-    /// leader's monotonic clock counts, too.
+    /// That timestamp comes from the clock of the server that wrote the backup, so the leader also
+    /// checks its own monotonic clock. A writer whose clock is a day ahead therefore does not delay
+    /// the next backup by a day, and one whose clock is behind does not trigger the next backup
+    /// immediately.
     fn due_after(&mut self, now: Now, driver: &Driver) -> Option<Option<u64>> {
         let own = driver.published().backups.as_ref();
         let others = self.others.values();
@@ -202,7 +207,8 @@ impl Backups {
         let every = Duration::from_secs(all.every_secs);
         let has_come = self.ordered.is_some_and(|order| {
             let known_ms = self.known_to(order.chosen, driver).and_then(|known| known.last_ms);
-            // A server that has restarted knows what others wrote, too, to the second.
+            // Compare whole seconds. A restarted server also knows of the backups that other
+            // servers wrote, but only to the second.
             let second = |ms: Option<u64>| ms.map(|ms| ms / 1000);
             let is_new = |before| known_ms.is_some() && second(known_ms) != second(before);
             is_new(order.known_ms) && is_new(order.newest_ms) && elapsed(now, order.at) < every
@@ -212,7 +218,7 @@ impl Backups {
         (!waits && is_due).then_some(all.last_ms)
     }
 
-    /// What a server has told about backups, or this one knows.
+    /// Returns the last known backup state of `server`, which may be this server.
     fn known_to<'a>(&'a self, server: NodeId, driver: &'a Driver) -> Option<&'a control::Backups> {
         match server == driver.node().id() {
             true => driver.published().backups.as_ref(),
@@ -233,7 +239,7 @@ impl Backups {
         }
     }
 
-    /// Whether a server that is alive writes a backup, and does not seem to hang.
+    /// Returns whether a live server is writing a backup and does not appear to be stuck.
     fn is_one_written(&self, now: Now, driver: &Driver) -> bool {
         self.writers.iter().any(|(writer, since)| {
             let every_secs = self.known_to(*writer, driver).map_or(0, |known| known.every_secs);
@@ -241,8 +247,9 @@ impl Backups {
         })
     }
 
-    /// Chooses a server that has a schedule: one that is free, has not failed last, rather a follower
-    /// than the leader or a standby, and the one that is furthest along.
+    /// Chooses the server to write a backup, among those that have a schedule. In order of
+    /// priority, it prefers a server that is idle, whose last attempt did not fail, that is a
+    /// follower rather than the leader or a standby, and that has the longest log.
     fn choose_for_backup(&self, now: Now, driver: &Driver) -> Option<NodeId> {
         let peers = driver.node().status().peers;
         let followers = peers.iter().filter_map(|peer| {
@@ -259,7 +266,8 @@ impl Backups {
         followers.chain(own).min().map(|(_, _, _, id)| id)
     }
 
-    /// Writes a backup, on the leader's order. One at a time.
+    /// Starts a backup on the leader's order, unless this server is already writing one or is
+    /// shutting down.
     pub(super) fn begin_backup(
         &mut self,
         driver: &mut Driver,
@@ -273,7 +281,8 @@ impl Backups {
         }
     }
 
-    /// The repository was read, or a backup was written to it: it has this newest one.
+    /// Handles the result of reading the backup repository or writing a backup to it. On success,
+    /// `result` holds the repository's newest backup.
     pub(super) fn backed_up(
         &mut self,
         result: Result<Option<WrittenBackup>, String>,
@@ -296,11 +305,11 @@ impl Backups {
         });
     }
 
-    /// The log beside the backups was continued, or the attempt failed.
+    /// Handles the result of a log shipping attempt. `None` means that the attempt failed.
     pub(super) fn shipped(&mut self, shipped: Option<Shipped>, driver: &mut Driver) {
         let Some((shipped, begun)) = self.shipping.ended(shipped) else { return };
         self.change_own(driver, |own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
-        // Only a backup closes a gap in the log.
+        // Only a new backup can close a gap in the shipped log.
         self.is_wanted |= shipped.has_gap;
     }
 
@@ -313,36 +322,37 @@ impl Backups {
     }
 }
 
-// Decides when the log beside the scheduled backups is continued.
+// Log shipping appends committed entries to a log that is stored with the scheduled backups.
 //
-// The leader does that, as one more follower that is sent everything a minute late. A new leader
-// looks how far the log there goes.
+// The leader ships the log, treating the backup location like an extra follower that receives
+// everything a minute late. A new leader first checks where the shipped log ends.
 
-/// The newest entries are added as often as this, or as often as backups are due.
+/// How often new entries are shipped, unless the backup interval is shorter.
 const SHIP_EVERY: Duration = Duration::from_secs(60);
 
-/// With a log beside the backups, a server keeps at least this much of its own. So the place can be
-/// out of reach for some minutes, even under load.
+/// The minimum log tail that a server keeps while log shipping is enabled. It lets the backup
+/// location be unreachable for a few minutes, even under load.
 const TAIL_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// How much of its log a server keeps behind a checkpoint. Slow servers need `least_bytes`.
+/// Returns how many bytes of log to keep after writing a checkpoint. `least_bytes` is the amount
+/// that lagging servers need.
 pub(crate) fn tail_bytes(driver: &Driver, least_bytes: u64) -> u64 {
     let keeps_log = driver.published().backups.as_ref().is_some_and(|own| own.log_ms.is_some());
     if keeps_log { least_bytes.max(TAIL_BYTES) } else { least_bytes }
 }
 
-/// What a leader remembers of the log beside the backups.
+/// The leader's log shipping state.
 #[derive(Default)]
 pub(crate) struct Shipping {
-    /// Its last entry. `None`: unknown.
+    /// The index of the last shipped entry, or `None` if it is unknown.
     last: Option<Index>,
-    /// When the newest attempt began.
+    /// When the most recent attempt began.
     begun: Option<Now>,
     pub(crate) is_busy: bool,
 }
 
 impl Shipping {
-    /// As the leader, has the newest entries added if that is due.
+    /// Ships the newest committed entries if an attempt is due. Only the leader calls this.
     fn tick(&mut self, now: Now, driver: &Driver, devices: &mut impl BackupStore) {
         let own = driver.published().backups.as_ref();
         let Some(own) = own.filter(|own| own.log_ms.is_some()) else { return };
@@ -353,12 +363,12 @@ impl Shipping {
         }
     }
 
-    /// Another server leads, and continues the log.
+    /// Forgets where the shipped log ends, because another leader may extend it.
     fn forget(&mut self) {
         self.last = None;
     }
 
-    /// The attempt has ended. If it has succeeded, returns its result and when it began.
+    /// Records the end of an attempt. If it succeeded, returns its result and start time.
     fn ended(&mut self, shipped: Option<Shipped>) -> Option<(Shipped, Now)> {
         self.is_busy = false;
         let (shipped, begun) = shipped.zip(self.begun)?;

@@ -1,9 +1,12 @@
-//! Moves leadership to the host of the load balancer that sentinels name. A write then takes one round trip
-//! between hosts instead of two. The master does not move instead, because that would drop its clients.
+//! Moves leadership to the host of the *master*, the load balancer that is advertised to Sentinel
+//! clients. A write then takes one round trip between hosts instead of two. Moving the master
+//! instead would disconnect its clients.
 //!
-//! Leadership stays if a server that still runs has handed it over: an operator wanted that, or the server
-//! was unwell. That holds until there is another master, or only for a while if the server was merely slow.
-//! And each move waits twice as long as the one before, so a host that keeps losing leadership soon stops getting it.
+//! Leadership does not move if the previous leader handed it over and is still running, because
+//! that means an operator requested the transfer or the previous leader was unhealthy. This
+//! exception lasts until the master changes, or only for a limited time if the previous leader was
+//! merely slow. Each move also waits twice as long as the previous one, so a host that keeps losing
+//! leadership soon stops receiving it.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +16,25 @@ use raft::{NodeId, PeerState, Suffrage, Term, Time};
 use crate::requests::{Driver, Now};
 
 const SECOND_US: Time = 1_000_000;
-/// A server gets leadership once it has been fit for this long.
+/// How long a server must be continuously eligible before it receives leadership.
 const STEADY_US: Time = 3 * SECOND_US;
-/// Leadership stays for this long where a slow leader has put it.
+/// How long leadership stays on the server that a slow leader handed it to.
 const AFTER_SLOWNESS_US: Time = 20 * SECOND_US;
-/// Earlier moves are forgotten after this time, which is also the longest wait.
+/// The maximum backoff between moves. The backoff also resets after this long without a move.
 const CALM_US: Time = 600 * SECOND_US;
 
 #[derive(Default, Debug)]
 pub(super) struct Colocation {
-    /// The term in which this server leads, since when, and the master's epoch at that time.
+    /// The term in which this server leads, when it became leader, and the master's epoch at that
+    /// time.
     leading: (Term, Time, u64),
-    /// When a link to each peer was last lost.
+    /// When the link to each peer was last lost.
     lost_at: BTreeMap<NodeId, Time>,
-    /// The last term that a slow leader has offered to this server.
+    /// The most recent term that a slow leader offered to this server.
     offered: Term,
-    /// The server that should lead, and since when.
+    /// The server that should lead, and when it became the candidate.
     candidate: Option<(NodeId, Time)>,
-    /// The time of the last move, and how many have come shortly after each other.
+    /// The time of the last move, and the number of moves made in close succession.
     moved: (Time, u32),
 }
 
@@ -39,12 +43,14 @@ impl Colocation {
         self.lost_at.insert(peer, now.mono_us);
     }
 
-    /// The leader of `term` hands over to this server because it is slow.
+    /// Records that the leader of `term` is handing leadership to this server because that leader
+    /// is slow.
     pub(super) fn note_slow_leader(&mut self, term: Term) {
         self.offered = term.saturating_add(1);
     }
 
-    /// Regular work, several times a second. `is_fit` says whether a peer is well enough to lead.
+    /// Transfers leadership if a move is due. Called several times a second. `is_fit` returns
+    /// whether a peer is healthy enough to lead.
     pub(super) fn tick(&mut self, now: Now, driver: &mut Driver, is_fit: impl Fn(NodeId) -> bool) {
         let candidate = self.candidate_of(now.mono_us, driver).filter(|peer| is_fit(*peer));
         if let Some(to) = self.due(now.mono_us, candidate)
@@ -54,7 +60,8 @@ impl Colocation {
         }
     }
 
-    /// A voter on the master's host, if this server leads elsewhere, and nobody has wanted that.
+    /// Returns an up-to-date voter on the master's host, if this server leads from a different host
+    /// and did not receive leadership through a deliberate transfer.
     fn candidate_of(&mut self, now: Time, driver: &Driver) -> Option<NodeId> {
         let node = driver.node();
         let list = driver.published().lb_list.as_ref().filter(|_| node.is_leader())?;
@@ -72,7 +79,7 @@ impl Colocation {
         let peers = node.status().peers.into_iter();
         let follows =
             peers.filter(|it| it.suffrage == Suffrage::Voter && it.state == PeerState::Replicate);
-        // One whose next entry is no longer in memory is still catching up.
+        // A follower whose next entry is no longer in memory is still catching up.
         let near = follows
             .filter(|it| it.matched == node.last_index() || node.entry(it.matched + 1).is_some());
         near.map(|it| it.id)
@@ -89,7 +96,7 @@ impl Colocation {
         epoch == first_epoch && lost_at.is_none_or(|at| at + SECOND_US < since)
     }
 
-    /// The candidate, once it has been the same for long enough.
+    /// Returns the candidate once it has remained unchanged for the current backoff period.
     fn due(&mut self, now: Time, candidate: Option<NodeId>) -> Option<NodeId> {
         self.candidate.take_if(|(known, _)| Some(*known) != candidate);
         let (to, since) = *self.candidate.get_or_insert((candidate?, now));

@@ -1,8 +1,9 @@
-//! What a replica asks of its server: a trait for each device. A part of the loop names those that
-//! it needs.
+//! The traits through which a replica performs I/O, one for each *device* that its server provides.
+//! Each part of the event loop requires only the traits that it uses.
 //!
-//! No call waits for a disk or a peer. Long work happens beside the loop, and its result returns as
-//! an [`Input`]. There is no clock among the devices: each call of the loop brings the time.
+//! No method waits for a disk or a peer. Slow work runs in the background, and its result comes
+//! back as an [`Input`]. There is no clock device, because every call into the loop passes the
+//! current time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,71 +27,77 @@ use super::{CHUNK_BYTES, Input};
 /// The leader that a replica follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
-    /// Its id.
+    /// The leader's node ID.
     pub id: NodeId,
-    /// The term in which it leads.
+    /// The leader's term.
     pub term: Term,
-    /// Its address for clients.
+    /// The address on which the leader accepts clients.
     pub client: SocketAddr,
 }
 
-/// How a thread has used the processors since its start.
+/// A thread's cumulative CPU usage since it started.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ProcessorUse {
-    /// For how long it ran, in microseconds.
+    /// The time spent running, in microseconds.
     pub ran: Time,
-    /// For how long it could have run, but waited for a processor, in microseconds.
+    /// The time spent runnable but waiting for a CPU, in microseconds.
     pub queued: Time,
-    /// How often it got a processor.
+    /// The number of times the thread was scheduled onto a CPU.
     pub runs: u64,
 }
 
 /// The open links to peers and load balancers.
 pub trait Links {
-    /// Sends a Raft message. If it cannot leave now, it is dropped, because Raft repeats it.
+    /// Sends a Raft message. A message that cannot be sent immediately is dropped, because Raft
+    /// retransmits it.
     fn send(&mut self, envelope: &Envelope<Payload>);
 
-    /// Sends a frame to a server, or to a load balancer over its link for requests. Returns false
-    /// if there is no such link, or if its queue is full.
+    /// Sends a frame to a server, or to a load balancer over its request link. Returns `false` if
+    /// the link does not exist or its queue is full.
     fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool;
 
-    /// Like [`Links::say`], for a frame with many megabytes of requests.
+    /// Like [`Links::say`], but for a frame that carries many megabytes of requests.
     fn say_long(&mut self, to: Forwarder, frame: impl Buf + Send + 'static) -> bool {
         self.say(to, Lane::Request, |out| out.put(frame))
     }
 
-    /// Sends a short frame that may be lost, by the quickest way.
+    /// Sends a short frame over the fastest path, without guaranteeing delivery.
     fn say_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
         self.say(to, Lane::Urgent, write);
     }
 
-    /// The way for the replies of a forwarded batch. `None`: the sender is gone.
+    /// Returns the reply path for a forwarded batch, or `None` if the forwarder is gone.
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>>;
 
-    /// Closes a link, without an [`Input::LinkLost`]. Returns false if there was none.
+    /// Closes a link without producing an [`Input::LinkLost`]. Returns `false` if there was no such
+    /// link.
     fn close_link(&mut self, to: Forwarder, why: &str) -> bool;
 
-    /// The measurements of the link to a server. `None` if there is no link.
+    /// Returns the statistics of the link to `peer`, or `None` if there is no link.
     fn path(&self, peer: NodeId) -> Option<PathStats>;
 }
 
-/// Which servers this one keeps links with, where they are, and whose process it watches.
+/// Manages which servers this server connects to, their addresses, and the watch on the leader's
+/// process.
 pub trait Peers {
-    /// Takes over the membership in force and the committed one. Links to their members are kept or
-    /// made, and all others are closed. Returns the members whose links were closed.
+    /// Keeps or opens links to the members of both the effective and the committed membership, and
+    /// closes all other links. Returns the servers whose links were closed.
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId>;
 
-    /// Closes the link to a removed server once the core no longer supplies it with entries. Called
+    /// Closes the link to a removed server once the Raft core stops replicating to it. Called
     /// several times a second.
     fn prune_links(&mut self, driver: &Driver);
 
-    /// Takes the members' addresses from a load balancer, and looks for them there.
+    /// Adopts the member addresses that a load balancer reported, and tries to reach the members
+    /// there.
     fn set_whereabouts(&mut self, members: &[(cluster::ids::ServerId, SocketAddr)]);
 
-    /// Dials an address once. If a rival is there, [`Input::Rival`] follows at both ends.
+    /// Dials an address once. If a server of a rival cluster is there, both ends receive
+    /// [`Input::Rival`].
     fn seek_rival(&mut self, _address: SocketAddr) {}
 
-    /// Watches the process of this leader, and of no other. [`Input::LeaderGone`] reports its end.
+    /// Watches the process of `leader`, replacing any previous watch. [`Input::LeaderGone`] reports
+    /// that the process has exited.
     fn watch(&mut self, leader: Option<Leader>);
 }
 
@@ -103,58 +110,61 @@ pub trait LoadBalancers {
     fn report(&mut self, driver: &Driver);
 }
 
-/// The port for clients.
+/// The port on which this server accepts clients.
 pub trait ClientPort {
-    /// Admits clients by these settings. Until they are confirmed, no client gets at the data.
+    /// Sets the settings that govern client access. Clients cannot access data until the settings
+    /// are confirmed.
     fn set_client_rules(&mut self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
         let _ = (settings, are_confirmed);
     }
 
-    /// Stops taking requests from clients.
+    /// Stops accepting requests from clients.
     fn close_to_clients(&mut self);
 }
 
-/// What is measured of this process, and what it shows to those who watch it.
+/// Provides measurements of this process and exposes its state to observers.
 pub trait Monitor {
-    /// The loop's use of the processors so far.
+    /// Returns the event loop's cumulative CPU usage.
     fn processor(&self) -> ProcessorUse;
 
     /// Reports progress to the command that started the server.
     fn tell(&mut self, step: Progress);
 
-    /// Shows the core and its output, for example to check invariants.
+    /// Exposes the Raft core and its output to an observer, for example to check invariants.
     fn observe(&mut self, node: &Node, output: &Output<Payload>) {
         let _ = (node, output);
     }
 }
 
-/// The log-file.
+/// Access to the log-file.
 pub trait LogStore {
-    /// Writes and syncs a batch beside the loop; [`Input::Synced`] follows. Also notes in the log
-    /// that it is committed up to `commit`. The next call comes after that, or after
-    /// [`Input::Syncing`]. Batches become durable in their order.
+    /// Writes and syncs a batch in the background, then produces [`Input::Synced`]. Also records in
+    /// the log that entries up to `commit` are committed. The replica does not call this again
+    /// until it has received that input or [`Input::Syncing`]. Batches become durable in order.
     fn write(&mut self, persist: Persist<Payload>, commit: Index);
 
-    /// Notes the commit index in the log, for readers of the files. Returns false if there is no
-    /// room for that now.
+    /// Records the commit index in the log, for tools that read the files. Returns `false` if there
+    /// is currently no space for it.
     fn note_commit(&mut self, commit: Index) -> bool;
 
-    /// Reads old entries; [`Input::Fetched`] follows.
+    /// Reads old entries from the log, then produces [`Input::Fetched`].
     fn fetch(&mut self, fetch: Fetch);
 
-    /// Removes the log before the entry `first`.
+    /// Removes the entries before index `first`.
     fn compact(&mut self, first: Index);
 
-    /// From now on, segments have at most this size. Much larger ones give their room back.
+    /// Sets the maximum size of future segments. Much larger segments release their space.
     fn limit_segments(&mut self, _bytes: u64) {}
 
-    /// The last measurement of the disk. `None`: it counts as endless.
+    /// Returns the latest measurement of the disk, or `None` if its space should be treated as
+    /// unlimited.
     fn disk_space(&self) -> Option<DiskSpace> {
         None
     }
 
-    /// Keeps some room in reserve, and gives it to the log once it `is_needed`. Returns whether the log lives on
-    /// that. Called several times a second while the disk has little room.
+    /// Maintains a reserve of disk space, and releases it to the log once `is_needed` is set.
+    /// Returns whether the log is using the reserve. Called several times a second while the disk
+    /// is low on space.
     fn tend_reserve(&mut self, _is_needed: bool) -> bool {
         false
     }
@@ -162,79 +172,82 @@ pub trait LogStore {
 
 /// The writer of the keystore-file.
 pub trait CheckpointStore {
-    /// Writes `dump` as Redis's snapshot, and then a checkpoint; [`Input::Checkpointed`] follows.
+    /// Writes `dump`, if present, as a Redis snapshot, and then writes a checkpoint. Produces
+    /// [`Input::Checkpointed`].
     fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>);
 
-    /// The checkpoint that is being written goes on at full speed.
+    /// Lets the checkpoint in progress continue at full speed.
     fn hurry_checkpoint(&mut self);
 }
 
-/// The files of snapshots that travel to peers or to this server.
+/// Access to the files of snapshots that are being sent to peers or received from them.
 pub trait SnapshotStore {
-    /// Reads up to [`CHUNK_BYTES`] of the checkpoint at `index` for a peer; [`Input::ChunkRead`]
-    /// follows. If that checkpoint no longer exists, reads the beginning of the newest one. A
-    /// checkpoint that is being sent stays readable until [`SnapshotStore::forget_snapshot`].
+    /// Reads up to [`CHUNK_BYTES`] of the checkpoint at `index` for a peer, then produces
+    /// [`Input::ChunkRead`]. If that checkpoint no longer exists, reads the beginning of the newest
+    /// checkpoint instead. A checkpoint that is being sent stays readable until
+    /// [`SnapshotStore::forget_snapshot`] is called.
     fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64);
 
-    /// This peer needs no more chunks.
+    /// Releases the checkpoint that was being sent to `peer`.
     fn forget_snapshot(&mut self, peer: NodeId);
 
-    /// Writes a received chunk of a snapshot beside the keystore-file. [`Input::ChunkWritten`]
-    /// follows. After the last chunk, [`Input::Arrived`] follows if the snapshot is whole and
-    /// durable.
+    /// Writes a received snapshot chunk to a file next to the keystore-file, then produces
+    /// [`Input::ChunkWritten`]. After the last chunk, produces [`Input::Arrived`] if the snapshot
+    /// is intact and durable.
     fn write_chunk(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool);
 
-    /// The progress of an arriving snapshot, if there is one.
+    /// Returns the progress of the snapshot being received, if any.
     fn arriving(&self) -> Option<Arriving>;
 
-    /// Makes the snapshot that has arrived the keystore-file, and starts the log anew after it;
-    /// [`Input::Placed`] follows. Never called while a batch is being written.
+    /// Replaces the keystore-file with the received snapshot and resets the log to start after it,
+    /// then produces [`Input::Placed`]. Never called while a batch is being written.
     fn place_snapshot(&mut self, meta: &SnapshotMeta);
 
-    /// Removes the part of a snapshot whose transfer was abandoned.
+    /// Removes the partial snapshot left by an abandoned transfer.
     fn remove_leftover(&mut self);
 
-    /// Frees a state that was replaced, on another thread: with millions of items, that takes
-    /// longer than a heartbeat.
+    /// Frees a replaced keystore on another thread. With millions of items, freeing takes longer
+    /// than a heartbeat interval.
     fn let_go(&mut self, state: Keystore);
 }
 
-/// The threads for long transactions.
+/// The threads that run long transactions.
 pub trait Threads {
-    /// Runs a task beside the loop and beside all others; [`Input::Ran`] follows.
+    /// Runs a task concurrently with the event loop and all other tasks, then produces
+    /// [`Input::Ran`].
     fn run(&mut self, task: Task);
 }
 
-/// The place of scheduled backups.
+/// The location that scheduled backups are written to.
 pub trait BackupStore {
-    /// Takes the schedule of backups from these settings, and returns whether that is another one.
-    /// Then `known` starts anew, and [`Input::BackedUp`] follows if there is a schedule.
+    /// Adopts the backup schedule from `settings` and returns whether it changed. If it did,
+    /// `known` is reset, and [`Input::BackedUp`] follows unless the schedule was removed.
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
         let _ = (settings, known);
         false
     }
 
-    /// Writes a scheduled backup; [`Input::BackedUp`] follows. Only called if the driver has a
-    /// schedule ([`Driver::published`]).
+    /// Writes a scheduled backup, then produces [`Input::BackedUp`]. Only called if the driver has
+    /// a schedule ([`Driver::published`]).
     fn back_up(&mut self) {}
 
-    /// Adds the committed entries up to `commit` to the log beside the backups; [`Input::Shipped`]
-    /// follows. `shipped` is the last entry there, if that is known.
+    /// Appends the committed entries up to `commit` to the log stored with the backups, then
+    /// produces [`Input::Shipped`]. `shipped` is the last entry in that log, if known.
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
         let _ = (shipped, commit);
     }
 }
 
-/// The notes in the server's folder about the folder itself.
+/// The metadata that the server's data directory holds about itself.
 pub trait ServerFolder {
-    /// The incarnations of the folder, oldest first.
+    /// Returns the directory's incarnations, oldest first.
     fn incarnations(&self) -> Vec<Incarnation>;
 
-    /// The cluster has recorded this incarnation.
+    /// Records that the cluster has stored `incarnation` in its membership.
     fn confirm_incarnation(&mut self, incarnation: Incarnation);
 
-    /// Notes on disk that the next start must fetch all data from the other servers. Returns false
-    /// until the note is durable: call it again.
+    /// Records on disk that the next start must fetch all data from the other servers. Returns
+    /// `false` if the record is not durable yet, in which case the caller must try again.
     fn want_refetch(&mut self, why: &str) -> bool;
 }
 

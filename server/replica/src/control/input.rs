@@ -23,31 +23,31 @@ use crate::requests::Ran;
 pub enum Input {
     /// A client's batch of requests.
     Client(Batch),
-    /// A frame from a member, over the current link to it.
+    /// A frame received over the current link to a member.
     Frame {
-        /// The member.
+        /// The member that sent the frame.
         from: NodeId,
-        /// The lane that it came by.
+        /// The lane on which the frame arrived.
         lane: Lane,
         /// The frame's contents.
         frame: Bytes,
     },
-    /// A load balancer forwards requests of its clients.
+    /// A frame of client requests forwarded by a load balancer.
     Routed {
-        /// The number of its link.
+        /// The number that identifies the load balancer's link.
         link: u64,
-        /// The newest version that it speaks.
+        /// The newest protocol version that the load balancer supports.
         newest: u32,
         /// The frame's contents.
         frame: Bytes,
     },
-    /// The load balancer in this process forwards requests, without a frame.
+    /// Requests forwarded by the load balancer in this process, without being encoded into a frame.
     Direct {
-        /// The number of its link.
+        /// The number that identifies the load balancer's link.
         link: u64,
-        /// Its number for this sending.
+        /// The load balancer's number for this attempt.
         number: u64,
-        /// The ids of the writes.
+        /// The IDs of the writes in the batch.
         ids: WriteIds,
         /// The requests.
         batch: Box<Batch>,
@@ -59,62 +59,65 @@ pub enum Input {
         /// The message.
         message: ToServer,
     },
-    /// The server registers with this many load balancers from now on.
+    /// The number of load balancers that this server registers with has changed to this value.
     LbCount(usize),
-    /// The other members of a fixed cluster, with the addresses that their names have now.
+    /// The other members of a fixed cluster, with the addresses that their names currently resolve
+    /// to.
     LookedUp(Vec<MemberRecord>),
-    /// A new link to a member.
+    /// A link to a member was established.
     LinkUp {
-        /// The member.
+        /// The member at the other end of the link.
         peer: NodeId,
-        /// The incarnation that the member claims for its folder.
+        /// The incarnation that the member claims for its data directory.
         incarnation: Option<Incarnation>,
-        /// The newest version that its program speaks.
+        /// The newest protocol version that the member supports.
         newest: u32,
-        /// The link replaces another one, for which no [`Input::LinkLost`] comes.
+        /// Whether the link replaces an existing one. No [`Input::LinkLost`] is produced for the
+        /// old link.
         replaces: bool,
     },
-    /// The link to a member is gone.
+    /// The link to a member was lost.
     LinkLost(NodeId),
-    /// A member refuses this server's participation, for this reason.
+    /// A member refused to let this server participate, for the given reason.
     TurnedAway(String),
-    /// A server of this other cluster is at the other end of a new link. Its release makes no claims.
+    /// A new link reached a server of the given other cluster, whose release does not send claims.
     Met(cluster::ids::ClusterId),
-    /// A server of a rival cluster has made this claim.
+    /// A claim received from a server of a rival cluster.
     Rival(Box<cluster::rivals::Claim>),
-    /// The process of the leader of this term has ended.
+    /// The leader's process has exited.
     LeaderGone {
-        /// The server that led.
+        /// The server that was the leader.
         leader: NodeId,
-        /// Its term.
+        /// The term in which it was the leader.
         term: Term,
     },
-    /// The batch with this mark is written. The log takes the next one, although its sync still runs.
+    /// The batch with this mark is written but still being synced. The log can accept the next
+    /// batch.
     Syncing(DurableMark),
-    /// The oldest batch that was written beside the loop is durable.
+    /// The oldest batch that was being written in the background is durable.
     Synced {
         /// The end of the durable log.
         mark: DurableMark,
         /// The time that writing and syncing took.
         took: Duration,
     },
-    /// The log cannot be written for now. The devices report each failed attempt, and make the next
-    /// one after [`RETRY_LOG_AFTER`](super::RETRY_LOG_AFTER).
+    /// The log is temporarily not writable. The devices report each failed attempt and retry after
+    /// [`RETRY_LOG_AFTER`](super::RETRY_LOG_AFTER).
     NotLogged {
         /// The kind of trouble.
         trouble: Trouble,
-        /// The operating system's message.
+        /// The operating system's error message.
         error: String,
     },
-    /// The log cannot be written any more, for this reason.
+    /// The log has failed permanently, for the given reason.
     LogFailed(String),
     /// An old entry of the log is damaged.
     LogDamaged,
-    /// Entries for a slow peer were read. An empty list means that they could not be.
+    /// Entries for a lagging peer were read from the log.
     Fetched {
-        /// The peer.
+        /// The peer that needs the entries.
         peer: NodeId,
-        /// The entries.
+        /// The entries, or an empty list if they could not be read.
         entries: Vec<Entry<Payload>>,
     },
     /// The checkpoint up to this index was written, or the attempt failed.
@@ -126,33 +129,34 @@ pub enum Input {
         /// The chunk, or the error.
         chunk: Result<Chunk, Unread>,
     },
-    /// A chunk of an arriving snapshot was written.
+    /// A received snapshot chunk was written.
     ChunkWritten {
         /// The last index in the snapshot.
         index: Index,
-        /// The snapshot's length so far. 0: it was given up.
+        /// The number of bytes written so far, or 0 if the snapshot was abandoned.
         next_offset: u64,
     },
-    /// A whole snapshot lies beside the keystore-file, and is about to be read. The old state is
-    /// sent here first, to be freed: there may be no memory for both.
+    /// A complete snapshot is stored next to the keystore-file and is about to be loaded. The
+    /// replica must first send its old state to this channel to be freed, because memory may not
+    /// hold both.
     ReleaseState(Sender<Keystore>),
-    /// A whole snapshot has arrived.
+    /// A complete snapshot was received.
     Arrived(Box<Arrived>),
-    /// The snapshot that arrived is now the keystore-file, and the log begins after it.
+    /// The received snapshot has replaced the keystore-file, and the log now starts after it.
     Placed,
-    /// The newest backup of this cluster in the repository, after looking there or writing one.
+    /// The result of reading the backup repository or writing to it: this cluster's newest backup.
     BackedUp(Result<Option<WrittenBackup>, String>),
-    /// The log beside the backups was continued. `None`: that failed.
+    /// The result of a log shipping attempt, or `None` if it failed.
     Shipped(Option<Shipped>),
-    /// A long transaction has run.
+    /// A long transaction has finished running on its thread.
     Ran(Box<Ran>),
     /// This server's options have changed.
     Options(Options),
-    /// The process is asked to stop.
+    /// The process was asked to stop.
     Stop,
 }
 
-/// The result of writing a batch that a turn has waited for.
+/// The result of a log write that the event loop performed synchronously during a turn.
 #[derive(Debug)]
 pub enum Wrote {
     /// The batch is durable.
@@ -162,9 +166,9 @@ pub enum Wrote {
         /// The time that writing and syncing took.
         took: Duration,
     },
-    /// The disk accepts no writes for now. The devices keep trying beside the loop, and
+    /// The disk temporarily rejects writes. The devices keep retrying in the background, and
     /// [`Input::Synced`] reports success.
     Waits,
-    /// The log cannot be written any more, for this reason.
+    /// The log has failed permanently, for the given reason.
     Failed(String),
 }

@@ -1,7 +1,8 @@
-//! Progress reports of a server to the command that started it: it is a member, it catches up,
-//! it votes.
+//! Reports a server's progress to the command that started it: becoming a member, catching up, and
+//! becoming a voter.
 //!
-//! Nothing else depends on these reports. They end when the server votes, or is a standby in sync.
+//! Nothing else depends on these reports. They end once the server is in sync as a voter or a
+//! standby.
 
 use std::time::Duration;
 
@@ -15,19 +16,19 @@ use crate::control::progress::Progress;
 use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
 
-/// The shortest pause between two progress reports.
+/// The minimum interval between progress reports.
 const OFTEN: Duration = Duration::from_millis(100);
 
-/// The pause is also at least this part of the time so far. So there are at most some hundreds of
-/// reports. A pipe can hold them all even if nobody reads it, and the server never waits for the
-/// reader.
+/// The interval between reports is also at least the elapsed time divided by this. That limits the
+/// reports to a few hundred, which fit into a pipe even if nobody reads it, so the server never
+/// blocks on the reader.
 const PART: u32 = 64;
 
-/// How far this server is on the way to its vote.
+/// Tracks this server's progress toward becoming a voter.
 #[derive(Debug)]
 pub(crate) struct Joining {
     began: Time,
-    /// The highest commit index that a leader has told.
+    /// The highest commit index received from a leader.
     heard: Index,
     told_member: bool,
     told_progress: Option<(Time, Progress)>,
@@ -47,8 +48,8 @@ impl Joining {
         }
     }
 
-    /// Takes the leader's commit index from a peer's message, and the members that this server
-    /// replaces: the same message may already remove them.
+    /// Extracts the leader's commit index from a peer's message. Also records the members that this
+    /// server replaces, because the same message may already remove them.
     pub(crate) fn hear(&mut self, own: NodeId, message: &Message<Payload>) {
         if self.is_over {
             return;
@@ -91,8 +92,9 @@ impl Joining {
         let own = members.iter().find(|member| member.id == id);
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
-        // Heartbeats do not show what is missing: they carry no more than this server is known to have.
-        // A new leader knows the earlier commits only once it has committed an entry of its own.
+        // Heartbeats do not reveal how much is missing, because their commit index is capped at
+        // what this server is known to have. A new leader learns the earlier commits only after
+        // committing an entry of its own.
         let node = driver.node();
         let needed = match role == Role::Leader {
             true => node.has_committed_own_term().then(|| node.commit()),
@@ -116,8 +118,8 @@ impl Joining {
         }
     }
 
-    /// Notes members with this server's address or name, and a lower id. Each of them was a server here
-    /// whose data are lost.
+    /// Records the members that have this server's address or name and a lower ID. They are
+    /// predecessors of this server whose data was lost.
     fn note_replaced(&mut self, own: ServerId, members: &[MemberRecord]) {
         let Some(own) = members.iter().find(|member| member.id == own) else { return };
         let gone =
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
     use crate::requests::info_bytes;
 
-    /// An entry with these members, each an id and the port of its address.
+    /// Returns a membership entry for the given pairs of server ID and port.
     fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
         let voters = members.iter().map(|&(id, port)| {
             let (folder, name, peer) =

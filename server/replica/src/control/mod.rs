@@ -1,16 +1,17 @@
-//! The loop of a server that is a member of a cluster.
+//! The event loop of a server that is a member of a cluster.
 //!
-//! A [`Replica`] owns the [driver](crate::requests) and makes the decisions around it: when to write
-//! a checkpoint, how much of the log to keep, how snapshots travel, how to live with a full disk,
-//! when to hand leadership over, how to stop. It has no socket, file, thread or clock of its own.
-//! It asks its [`Devices`], and their results return as an [`Input`].
+//! A [`Replica`] owns the [driver](crate::requests) and makes the decisions around it: when to
+//! write a checkpoint, how much of the log to keep, how to transfer snapshots, how to cope with a
+//! full disk, when to transfer leadership, and how to stop. It has no socket, file, thread or clock
+//! of its own. It requests I/O from its [`Devices`], and each result comes back as an [`Input`].
 //!
-//! The product implements [`Devices`] with QUIC, files and threads, the simulator with a virtual
-//! network, virtual disks and virtual clocks. So the simulator runs the product's own loop.
+//! The server implements [`Devices`] with QUIC, files and threads. The simulator implements it with
+//! a virtual network, disks and clocks, and so runs the same loop as production.
 //!
 //! # A turn
 //!
-//! Inputs go in by the methods `handle_*`, and what the caller must do comes out of `poll_*`:
+//! A *turn* is one pass of the loop. The caller passes inputs to the `handle_*` methods, and learns
+//! what to do next from the `poll_*` methods:
 //!
 //! ```text
 //! take everything that has arrived    Replica::handle_input, once for each
@@ -22,33 +23,33 @@
 //! wait for the next input             at most until Replica::poll_timeout
 //! ```
 //!
-//! The timer comes after everything that has arrived. So a pause of this process does not look like
-//! silence of the others.
+//! The timer is handled after all pending inputs, so that a pause of this process is not mistaken
+//! for silence of its peers.
 //!
-//! A leader's batches go to a thread beside the loop, and [`Input::Synced`] reports when they are
-//! durable. A follower waits for its disk instead: it gets the batch as [`Turn::Sync`], and passes
-//! the result to [`Replica::handle_wrote`]. Before much is applied, [`Turn::Send`] lets the links
-//! send what they were given. So the other servers work meanwhile.
+//! A leader's log batches are written by a background thread, and [`Input::Synced`] reports when
+//! they are durable. A follower blocks on its disk instead: the caller receives the batch as
+//! [`Turn::Sync`] and passes the result to [`Replica::handle_wrote`]. Before applying many entries,
+//! the replica returns [`Turn::Send`] so that the links can flush their queues and the other
+//! servers can work in the meantime.
 //!
-//! # The parts
+//! # Components
 //!
-//! Each part owns the state of its subject, and borrows the other parts and the devices that it
-//! needs. The replica itself only calls them in order, here and in `network/messages.rs` and
-//! `orders.rs`.
+//! Each component owns its state, and borrows the other components and the devices that it needs.
+//! The replica itself only calls them in order, here and in `network/messages.rs` and `orders.rs`.
 //!
-//! | room | decides |
+//! | Module | Responsibility |
 //! | --- | --- |
-//! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
-//! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
-//! | `membership/` | who is admitted, promoted and removed; standbys; this server's own place; the load balancers' master |
-//! | `pending_member`, `joining`, `shutdown` | the wait for a cluster; progress until the server votes; hand-over and stop |
-//! | `health/` | whether this server is slow, or its data differ from the others' |
-//! | `colocation.rs` | when leadership moves to the host that sentinels name |
-//! | `backups` | who writes the next scheduled backup; when the log beside them is continued |
-//! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
-//! | `orders.rs` | who carries out an order of a load balancer or an operator |
-//! | `rivals.rs` | whether this cluster gives way to one that a recovery has split off |
-//! | `reporter.rs` | when load balancers get a report, and which trouble it names |
+//! | `disk/` | log writes, checkpoints, snapshots, and disks that reject writes |
+//! | `network/` | which side dials, frames between servers, and detecting that the leader has exited |
+//! | `membership/` | admission, promotion, removal, standbys, and the load balancers' master |
+//! | `pending_member`, `joining`, `shutdown` | waiting for a cluster, reporting progress, and stopping |
+//! | `health/` | detecting that this server is slow or that its data diverges |
+//! | `colocation.rs` | moving leadership to the host that is advertised to Sentinel clients |
+//! | `backups` | scheduling backups and log shipping |
+//! | `settings.rs` | the effective cluster settings, and the adoption of servers' options |
+//! | `orders.rs` | executing or forwarding orders from load balancers and operators |
+//! | `rivals.rs` | whether this cluster yields to one that a recovery has split off |
+//! | `reporter.rs` | when load balancers receive a report, and which trouble it names |
 
 mod backups;
 mod colocation;
@@ -114,35 +115,35 @@ pub use input::{Input, Wrote};
 pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
 pub use shutdown::{Ending, NeedsRestart};
 
-/// The longest time between two checks of request deadlines, while requests wait.
+/// The maximum interval between two checks of request deadlines while requests are waiting.
 const LONGEST_SLEEP: Duration = Duration::from_millis(50);
 
 /// Settings of a replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// This server, as leader, removes a member after a silence of this length. Zero: never.
+    /// How long a member may be silent before this server, as leader, removes it. Zero means never.
     pub dead_after: Duration,
     /// A checkpoint is due when the log has grown by this many bytes, or by the size of the data if
-    /// that is more. This many bytes of the log are also kept for slow servers.
+    /// that is larger. This many bytes of the log are also kept for lagging servers.
     pub checkpoint_after_bytes: u64,
-    /// The number of load balancers that it registers with: see [`Input::LbCount`].
+    /// The number of load balancers that the server registers with. See [`Input::LbCount`].
     pub lbs: usize,
-    /// The cluster comes from a configuration: no server can join it, or return to it.
+    /// Whether the membership is fixed by configuration, so that no server can join or rejoin.
     pub is_fixed: bool,
 }
 
-/// The contents of the disk at the start.
+/// A summary of what was found on disk at startup.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Found {
-    /// The last index in the newest checkpoint.
+    /// The index of the last entry in the newest checkpoint.
     pub checkpoint: Index,
-    /// Size of the data in it.
+    /// The size of the data in the newest checkpoint.
     pub data_bytes: u64,
-    /// The checkpoint is lost, and the state was rebuilt from the log.
+    /// Whether the checkpoint was lost and the state was rebuilt from the log.
     pub checkpoint_lost: bool,
-    /// Bytes of the log after the checkpoint.
+    /// The size of the log after the checkpoint.
     pub replayed_bytes: u64,
-    /// Bytes of the whole log, roughly.
+    /// The approximate size of the entire log.
     pub log_bytes: u64,
 }
 
@@ -161,21 +162,21 @@ impl Found {
     }
 }
 
-/// What the caller must do for a turn.
+/// What the caller of `Replica::poll_turn` must do next.
 #[derive(Debug)]
 pub enum Turn {
-    /// Nothing, until an input arrives or [`Replica::poll_timeout`] is reached.
+    /// Wait until an input arrives or [`Replica::poll_timeout`] is reached.
     Rest,
-    /// The caller must first write and sync this batch, with this commit index, call
-    /// [`Replica::handle_wrote`], and poll again.
+    /// Write and sync this batch with this commit index, call [`Replica::handle_wrote`], and poll
+    /// again.
     Sync(Persist<Payload>, Index),
-    /// The caller must first let the links send, and then poll again.
+    /// Let the links flush their queues, and poll again.
     Send,
-    /// The replica has ended.
+    /// The replica has shut down for the given reason.
     Ended(Ending),
 }
 
-/// A server in its cluster; see the module's page.
+/// The state machine of a server that is a cluster member. See the module documentation.
 pub struct Replica {
     config: Settings,
     driver: Driver,
@@ -197,19 +198,20 @@ pub struct Replica {
     joining: Joining,
     rivals: Rivals,
     shutdown: Shutdown,
-    /// The next time of the regular work.
+    /// When the periodic work is next due.
     rings_at: Time,
-    /// Whether more than a load balancer's messages has arrived since the last time.
+    /// Whether any input other than a load balancer's control message has arrived since the
+    /// periodic work last ran.
     had_input: bool,
-    /// The turn has paused with [`Turn::Send`], and continues by applying entries.
+    /// Whether the turn paused with [`Turn::Send`] and must resume by applying entries.
     applies_next: bool,
 }
 
 impl Replica {
-    /// A replica around `driver`. `found` describes the disk's contents at the start.
+    /// Creates a replica around `driver`. `found` describes the disk's contents at startup.
     pub fn new(now: Now, mut driver: Driver, config: Settings, found: Found) -> Self {
-        // A report may leave before the first input. A load balancer that took its empty settings for
-        // confirmed ones would admit clients by them.
+        // A report may be sent before the first input. Mark the settings as pending, or a load
+        // balancer would treat the empty settings as confirmed and admit clients accordingly.
         driver.published_mut().settings.is_pending = true;
         let after_bytes = config.checkpoint_after_bytes;
         Replica {
@@ -242,29 +244,29 @@ impl Replica {
         }
     }
 
-    /// The driver, for reading its state.
+    /// Returns the driver, for inspecting its state.
     pub fn driver(&self) -> &Driver {
         &self.driver
     }
 
-    /// The driver, for orders that do not come as messages.
+    /// Returns the driver mutably, so that tests can issue orders without sending messages.
     #[cfg(any(test, feature = "simulation"))]
     pub fn driver_mut(&mut self) -> &mut Driver {
         &mut self.driver
     }
 
-    /// The log position up to which a member has acknowledged entries to this server. Its disk has
-    /// at least these.
+    /// Returns the log position that `peer` has acknowledged to this server, which its disk must
+    /// therefore have reached.
     pub fn acknowledged(&self, peer: NodeId) -> Option<Reached> {
         self.members.acknowledged(&self.driver, peer)
     }
 
-    /// The settings in force, and whether a leader has confirmed them.
+    /// Returns the effective cluster settings, and whether a leader has confirmed them.
     pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
         (self.in_force.settings(), self.in_force.is_confirmed())
     }
 
-    /// What this server tells a rival.
+    /// Returns the claim that this server presents to a rival cluster.
     pub fn claim(&self) -> Claim {
         rivals::claim(&self.driver, &self.in_force)
     }
@@ -285,7 +287,7 @@ impl Replica {
         Switchover { settings, lags, hand_overs }
     }
 
-    /// Takes an input. The next turn does the resulting work.
+    /// Handles an input. The resulting work is done by the next call to `poll_turn`.
     pub fn handle_input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
         if !matches!(input, Input::FromLb { .. }) && !std::mem::replace(&mut self.had_input, true) {
             self.rings_at = self.rings_at.min(now.mono_us + LONGEST_SLEEP.as_micros() as Time);
@@ -361,7 +363,7 @@ impl Replica {
         }
     }
 
-    /// Begins a turn with the work that is due by now, if there is any.
+    /// Begins a turn by running any timed work that is due.
     pub fn handle_timeout<D: Devices>(&mut self, now: Now, devices: &mut D) {
         if now.mono_us >= self.rings_at {
             self.health.woke(now.mono_us, self.rings_at, devices.processor());
@@ -376,7 +378,7 @@ impl Replica {
         self.driver.work_in_background(now);
     }
 
-    /// Whether it serves as the leader of a cluster that has no other member.
+    /// Returns whether this server is serving as the leader of a single-member cluster.
     #[inline]
     pub fn is_alone(&self) -> bool {
         let node = self.driver.node();
@@ -385,14 +387,15 @@ impl Replica {
             && self.driver.local.obstacles.to_all().is_none()
     }
 
-    /// Whether nothing needs the timer before the next report: no peer, no request, and no item that expires.
+    /// Returns whether the timer can sleep until the next report, because there are no peers, no
+    /// pending requests, and no items about to expire.
     fn may_rest(&self) -> bool {
         let keystore = self.driver.keystore();
         let soon_ms = keystore.now_ms() + 2 * REPORT_INTERVAL.as_millis() as u64;
         self.is_alone() && self.driver.is_idle() && keystore.stays_until(soon_ms)
     }
 
-    /// Takes the result of a [`Turn::Sync`].
+    /// Handles the result of a [`Turn::Sync`].
     pub fn handle_wrote<D: Devices>(&mut self, now: Now, wrote: Wrote, devices: &mut D) {
         self.health.waited(now.mono_us);
         match wrote {
@@ -402,13 +405,13 @@ impl Replica {
         }
     }
 
-    /// The latest time for the next turn, as [`Now::mono_us`]. Until then, inputs can only make it
-    /// earlier.
+    /// Returns the deadline for the next turn, on the scale of [`Now::mono_us`]. Inputs that arrive
+    /// before then can only move it earlier.
     pub fn poll_timeout(&self) -> Time {
         self.rings_at.min(self.driver.poll_timeout())
     }
 
-    /// Does the work that results from the inputs, until the turn ends or needs the caller.
+    /// Does the work that results from the inputs, until the turn ends or the caller has to act.
     pub fn poll_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         if self.applies_next {
             self.applies_next = false;
@@ -443,7 +446,7 @@ impl Replica {
         }
     }
 
-    /// Applies committed entries. Returns whether that has led to more work for this turn.
+    /// Applies committed entries. Returns whether that produced more work for this turn.
     fn apply(&mut self, now: Now) -> bool {
         self.driver.apply(now);
         self.driver.wants_poll(&self.actions)
@@ -472,7 +475,7 @@ impl Replica {
         }
     }
 
-    /// Carries out the actions of the driver, except the log's batch.
+    /// Carries out all of the driver's actions except for writing the log batch.
     fn send<D: Devices>(&mut self, now: Now, devices: &mut D) {
         for envelope in self.actions.send.drain(..) {
             devices.send(&envelope);
@@ -512,7 +515,7 @@ impl Replica {
         }
     }
 
-    /// A batch is durable.
+    /// Handles a log batch becoming durable.
     fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
         let pause = self.health.pause_in_write(now.mono_us, self.rings_at);
         self.files.log.done(took.saturating_sub(pause));
@@ -524,7 +527,7 @@ impl Replica {
         self.files.synced(now, &mut self.driver, devices);
     }
 
-    /// Regular work, several times a second.
+    /// Runs the periodic work of all components, several times a second.
     fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
         let Replica { driver, files, reporter, .. } = self;
         driver.handle_tick(now);
@@ -558,18 +561,18 @@ impl Replica {
         files.tick_checkpoints(now, driver, devices);
     }
 
-    /// Answers all forwarded batches, because this server starts anew. That may take long, and the
-    /// links to load balancers stay open meanwhile.
+    /// Rejects all pending forwarded batches before this server restarts. The restart may take a
+    /// long time, during which the links to load balancers stay open.
     pub fn abandon(&mut self, now: Now, devices: &mut impl Links) {
         for refused in self.driver.abandon_forwarded(now) {
             devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
         }
     }
 
-    /// The last step of a replica that has ended.
+    /// Performs the final step for a replica that has ended.
     ///
-    /// It notes the commit index in the log, so that readers of the files see everything that was
-    /// acknowledged. It returns a last checkpoint to write, if there is anything new. Without it,
+    /// Records the commit index in the log, so that tools reading the files see every acknowledged
+    /// write. Returns a final checkpoint to write if anything has changed. Without that checkpoint,
     /// the next start replays the log.
     pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(Frozen, SnapshotMeta)> {
         self.files.note_commit(&self.driver, devices);
@@ -577,7 +580,7 @@ impl Replica {
     }
 }
 
-/// The time since `then`, which is a time of [`Now::mono_us`].
+/// Returns the time elapsed since `then`, which is on the scale of [`Now::mono_us`].
 fn elapsed(now: Now, then: Time) -> Duration {
     Duration::from_micros(now.mono_us.saturating_sub(then))
 }

@@ -1,8 +1,8 @@
-//! Orders of load balancers and operators.
+//! Executes or forwards *orders*, the administrative requests of load balancers and operators.
 //!
-//! The leader carries out an order, and the other servers pass it on to the leader. They keep no
-//! record of it, because the answer names the load balancer that it is for. If an order gets lost,
-//! the load balancer repeats it.
+//! The leader executes an order, and other servers forward it to the leader. They keep no record of
+//! it, because the reply names the load balancer that it is meant for. If an order is lost, the
+//! load balancer repeats it.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use super::{Devices, Replica};
 use crate::requests::Now;
 
 impl Replica {
-    /// Carries out an order of the load balancer at `lb`, or passes it to the leader.
+    /// Executes an order from the load balancer at `lb`, or forwards it to the leader.
     pub(super) fn order<D: Devices>(
         &mut self,
         now: Now,
@@ -24,7 +24,8 @@ impl Replica {
         devices: &mut D,
     ) {
         let answer = match self.driver.local.other_leader() {
-            // An earlier release would drop the flag, and give the server a vote.
+            // A leader of an earlier release would ignore the standby flag and make the server a
+            // voter.
             Some(leader)
                 if matches!(&order, ToServer::Admit { info, .. } if info.standby)
                     && !self.driver.local.versions.shares(leader, STANDBYS) =>
@@ -43,7 +44,7 @@ impl Replica {
         }
     }
 
-    /// Carries out an order, or refuses it. Returns the answer, if there is one already.
+    /// Executes or refuses an order on this server. Returns the reply if it is already available.
     pub(super) fn carry_out<D: Devices>(
         &mut self,
         now: Now,
@@ -77,8 +78,8 @@ impl Replica {
         }
     }
 
-    /// Carries out an operator's order, unless it concerns the members. A cluster without a load
-    /// balancer takes these orders, too.
+    /// Executes an operator's order, or returns `None` if the order concerns the membership. A
+    /// cluster without a load balancer accepts these orders too.
     pub fn handle_order<D: Devices>(
         &mut self,
         now: Now,

@@ -1,8 +1,8 @@
-//! A server that is not a member yet. It has registered with its load balancers, and waits until one of
-//! them names its place in a cluster.
+//! The state of a server that is not a member yet. It has registered with its load balancers, and
+//! waits for one of them to assign it to a cluster.
 //!
-//! Like a [replica](crate::control), this code is pure. The runtime passes on what arrives and
-//! carries out what follows, and so does the simulator.
+//! Like a [replica](crate::control), this code performs no I/O. The runtime or the simulator passes
+//! in messages and acts on the results.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use model::response::{Refusal, Response, Statistics};
 
 use crate::control::membership::Assignment;
 
-/// The reaction to a load balancer's message.
+/// What a pending member must do in response to a load balancer's message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Heard {
     /// The server is registered.
@@ -26,39 +26,39 @@ pub enum Heard {
         lb: String,
         /// The reason why the server is not a member yet.
         waiting_for: Option<Waiting>,
-        /// Whether the [report](PendingMember::report) has changed. All load balancers get the new one.
+        /// Whether the [report](PendingMember::report) has changed and must be sent to all load
+        /// balancers.
         is_news: bool,
     },
-    /// The server stops for this reason.
+    /// The server must stop, for the given reason.
     Stops(String),
-    /// The server stops because an operator has removed it: its incarnation was recorded as
-    /// removed.
+    /// The server must stop because an operator has removed its incarnation from the cluster.
     Dismissed(String),
-    /// The server becomes a member at this place.
+    /// The server becomes a member with this assignment.
     Joins(Assignment),
-    /// The message does not concern the server.
+    /// The message requires no action.
     Nothing,
 }
 
-/// A server without a cluster. Reports give its role as `fresh`.
+/// A server that does not belong to a cluster yet. Its reports give its role as `fresh`.
 #[derive(Clone, Debug)]
 pub struct PendingMember {
     report: Report,
 }
 
 impl PendingMember {
-    /// A server that says this about itself at first. `report.unheard` are the load balancers that it
-    /// must hear before one of them may found a cluster.
+    /// Creates a pending member with its initial report. `report.unheard` lists the load balancers
+    /// that the server must hear from before any of them may found a cluster.
     pub fn new(report: Report) -> Self {
         PendingMember { report }
     }
 
-    /// What the load balancers should know about this server now.
+    /// Returns the current report for the load balancers.
     pub fn report(&self) -> &Report {
         &self.report
     }
 
-    /// Takes a message of the load balancer at `lb`.
+    /// Handles a message from the load balancer at `lb`.
     pub fn hear(&mut self, lb: SocketAddr, message: ToServer) -> Heard {
         match message {
             ToServer::Registered { lb: name, cluster, waiting_for } => {
@@ -92,8 +92,9 @@ impl PendingMember {
         }
     }
 
-    /// Notes that a load balancer has answered, and its cluster. The others are told the cluster, so
-    /// that none of them founds a second one. Returns whether that is news for them.
+    /// Records that a load balancer has replied, and which cluster it belongs to. The report passes
+    /// that cluster on to the other load balancers, so that none of them founds a second one.
+    /// Returns whether the report changed.
     fn note(&mut self, lb: SocketAddr, cluster: Option<ClusterId>) -> bool {
         let report = &mut self.report;
         let unheard = report.unheard.len();
@@ -105,8 +106,9 @@ impl PendingMember {
         !is_known || report.unheard.len() != unheard
     }
 
-    /// Answers requests of a client. Nothing can be read or written without a cluster. If a member may
-    /// have executed a batch before, its outcome is unknown.
+    /// Replies to a client's batch. Nothing can be read or written without a cluster, so such
+    /// requests are refused. If a member may have executed the batch earlier, its outcome is
+    /// reported as unknown.
     pub fn answer(&self, mut batch: Batch) {
         let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
         for position in 0..batch.requests.len() {
@@ -141,8 +143,8 @@ impl PendingMember {
     }
 }
 
-/// The refusal of a frame with requests that a load balancer forwards to a server that is no member.
-/// Returns the number of the batch, too.
+/// Returns the batch number and the rejection for a frame of requests that a load balancer
+/// forwarded to a non-member. Returns `None` for other frames.
 pub fn refusal(frame: &Bytes) -> Option<(u64, Rejection)> {
     match forward::decode_forward(frame) {
         Ok(ForwardFrame::Requests { number, .. } | ForwardFrame::Reads { number, .. }) => {

@@ -1,4 +1,4 @@
-//! The progress reports of a server's start.
+//! The progress reports that a server sends while it starts.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,27 +6,27 @@ use std::path::PathBuf;
 use cluster::control::{Role, Waiting};
 use cluster::ids::{ClusterId, ServerId};
 
-/// A snapshot on its way to this server.
+/// The progress of a snapshot that this server is receiving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Arriving {
-    /// Bytes that have arrived.
+    /// The number of bytes received so far.
     pub bytes: u64,
-    /// The arrived part in thousandths. It is an estimate, since the total size is only known at
-    /// the end.
+    /// The fraction received, in thousandths. This is an estimate, because the total size is known
+    /// only at the end.
     pub permille: u16,
 }
 
-/// Steps of a start, in the order in which they happen.
+/// The steps of a server's startup, in the order in which they happen.
 #[derive(Clone, PartialEq, Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "step")]
 pub enum Progress {
-    /// The server has read its disk and serves on its sockets.
+    /// The server has read its disk and is listening on its sockets.
     Serving {
-        /// For clients.
+        /// The address for clients.
         client: SocketAddr,
-        /// For servers and load balancers.
+        /// The address for other servers and load balancers.
         peer: SocketAddr,
-        /// Entries that were replayed from the log-file.
+        /// The number of entries replayed from the log-file.
         replayed: u64,
         /// The format of the replayed data. Releases before format 8 do not report it.
         #[serde(default)]
@@ -34,52 +34,52 @@ pub enum Progress {
     },
     /// A load balancer has accepted the registration.
     Registered {
-        /// The load balancer.
+        /// The load balancer's address.
         lb: SocketAddr,
         /// The reason why a fresh server has no cluster yet.
         waiting_for: Option<Waiting>,
     },
     /// The server is a member of a cluster and knows its role.
     Member {
-        /// The cluster.
+        /// The cluster's ID.
         cluster: ClusterId,
         /// The server's id.
         id: ServerId,
         /// The server's role.
         role: Role,
     },
-    /// The cluster had removed the server and has admitted it again under another id. The server
-    /// keeps its data.
+    /// The cluster had removed the server and has readmitted it under a new ID. The server keeps
+    /// its data.
     Rejoins {
-        /// The id before.
+        /// The previous ID.
         before: ServerId,
-        /// The id from now on.
+        /// The new ID.
         id: ServerId,
     },
-    /// The server receives the data that it lacks. This step repeats, less often the longer it
-    /// takes.
+    /// The server is receiving the data that it lacks. This step is reported repeatedly, at
+    /// increasing intervals.
     Syncing {
-        /// The last applied entry.
+        /// The index of the last applied entry.
         applied: u64,
-        /// The highest commit index that the leader has told.
+        /// The highest commit index received from the leader.
         commit: u64,
-        /// The arriving snapshot, if there is one.
+        /// The snapshot being received, if any.
         snapshot: Option<Arriving>,
     },
-    /// The server votes, and has everything that the leader had committed. The start is over.
+    /// The server is a voter and has everything that the leader had committed. Startup is complete.
     Voter {
         /// The server's id.
         id: ServerId,
         /// The server's role.
         role: Role,
-        /// Members with this server's addresses, which it replaces. They can no longer be reached
-        /// there.
+        /// The former members with this server's addresses, which it has replaced.
         replaces: Vec<ServerId>,
         /// The cluster's format. Releases before format 8 do not report it.
         #[serde(default)]
         format: u32,
     },
-    /// The server is a standby, and has everything that the leader had committed. The start is over.
+    /// The server is a standby and has everything that the leader had committed. Startup is
+    /// complete.
     Standby {
         /// The server's id.
         id: ServerId,
@@ -87,28 +87,28 @@ pub enum Progress {
         #[serde(default)]
         format: u32,
     },
-    /// The disk is damaged. The other servers send what is missing.
+    /// The data on disk is damaged, and the other servers will send what is missing.
     Repairing {
-        /// The damage, and its consequences.
+        /// A description of the damage and its consequences.
         what: String,
     },
-    /// The disk is so damaged that the server must not return under its old id. Its data were set
-    /// aside, and it joins as a new server.
+    /// The data on disk is so damaged that the server must not return under its old ID. The data
+    /// was moved aside, and the server joins as a new member.
     SetAside {
-        /// The damage.
+        /// A description of the damage.
         why: String,
-        /// The folder that has the data now.
+        /// The directory that the data was moved to.
         aside: PathBuf,
     },
-    /// An operator has removed the server from the cluster, and it ends.
+    /// An operator has removed the server from the cluster, and it is shutting down.
     Removed,
-    /// The server cannot reach a load balancer for a long time, or cannot register with it. It
+    /// The server has been unable to reach or register with a load balancer for a long time. It
     /// keeps trying.
     NotRegistered {
-        /// The load balancer.
+        /// The load balancer's address.
         lb: SocketAddr,
-        /// Whether it answered and does not fit: it has another key or version, or is no load
-        /// balancer.
+        /// Whether the other end responded but is incompatible: it has a different key or version,
+        /// or is not a load balancer.
         refuses: bool,
         /// The reason, and what to do about it.
         why: String,

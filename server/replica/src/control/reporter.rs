@@ -1,4 +1,4 @@
-//! Decides when load balancers get a report, and which trouble this server names in it.
+//! Decides when load balancers receive a report, and which trouble the report names.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use raft::Time;
 use super::{LoadBalancers, elapsed};
 use crate::requests::{Driver, Now};
 
-/// What a part of the loop has found out.
+/// A change in this server's condition, as detected by a component of the loop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Condition {
-    /// The data differ from those of the other servers. That lasts until the replica ends.
+    /// The data differs from the other servers'. This lasts until the replica ends.
     DataDiffer,
-    /// Why the log cannot be written. `None`: it can again.
+    /// The reason why the log cannot be written, or `None` if it is writable again.
     Log(Option<Trouble>),
     /// The outcome of the last attempt to write a checkpoint.
     Checkpoint { has_failed: bool },
-    /// What makes this server slow. `None`: nothing does any more.
+    /// The reason why this server is slow, or `None` if it has recovered.
     Slow(Option<Trouble>),
 }
 
@@ -43,12 +43,13 @@ impl Reporter {
         devices.report(driver);
     }
 
-    /// Whether the regular report is due.
+    /// Returns whether the periodic report is due.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         elapsed(now, self.reported) >= REPORT_INTERVAL - Duration::from_millis(25)
     }
 
-    /// Takes a condition, gives the worst trouble to the driver, and reports at once.
+    /// Records a condition, passes the most severe current trouble to the driver, and sends a
+    /// report immediately.
     pub(crate) fn note(
         &mut self,
         now: Now,

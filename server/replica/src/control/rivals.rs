@@ -1,8 +1,9 @@
-//! Looks for [rivals](cluster::rivals), gives way to them, or records that they have given way.
+//! Searches for [rivals](cluster::rivals), yields to them, or records that they have yielded. A
+//! rival is a cluster that a recovery has split off from this one, or the reverse.
 //!
-//! The servers of a lost cluster dial the recovered one, because they still count its server as a
-//! member. Two recovered copies would never meet, so the leader of a recovered cluster dials its
-//! former peers.
+//! The servers of a lost cluster dial the recovered one, because they still consider its server a
+//! member. Two recovered copies would never meet that way, so the leader of a recovered cluster
+//! also dials its former peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,28 +20,28 @@ use super::shutdown::Shutdown;
 use super::{Links, Peers, elapsed};
 use crate::requests::{Driver, Now};
 
-/// The pause between two searches at the addresses of former peers.
+/// The interval between searches at the addresses of former peers.
 const SEARCH_EVERY: Duration = Duration::from_secs(3);
 
 /// How long a rival's claim stays valid while the leader waits for its own log to be applied.
 const CLAIM_HOLDS: Duration = Duration::from_secs(1);
 
-/// What a server remembers about rivals.
+/// A server's state regarding rival clusters.
 #[derive(Default)]
 pub(super) struct Rivals {
     searched_at: Option<Time>,
     /// The last rival about which this server has logged a warning.
     logged: Option<ClusterId>,
-    /// The rival to which this leader gives way, unless the leader's unapplied entries turn out to
-    /// contain a write. The time is that of the claim's arrival.
+    /// The claim of a rival to which this leader will yield unless its unapplied entries contain a
+    /// write, and the time at which the claim arrived.
     undecided: Option<(Time, Claim)>,
-    /// The rivals that have given way, but are not recorded in the settings yet.
+    /// The rivals that have yielded but are not recorded in the settings yet.
     unrecorded: Vec<StoppedRival>,
-    /// The last entry in which this leader has proposed to record such rivals.
+    /// The term and index of the last entry in which this leader proposed to record stopped rivals.
     proposed: (Term, Index),
 }
 
-/// This server's claim: the facts by which rivals decide which of them gives way.
+/// Returns this server's claim: the facts that rivals compare to decide which of them yields.
 pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
     let node = driver.node();
     let members = driver.roster().linked();
@@ -63,7 +64,7 @@ pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
     }
 }
 
-/// [`Rivals`], with the parts of the loop that it needs.
+/// [`Rivals`], bundled with the other components that it needs.
 pub(super) struct RivalsHandler<'a> {
     pub(super) rivals: &'a mut Rivals,
     pub(super) in_force: &'a InForce,
@@ -72,13 +73,13 @@ pub(super) struct RivalsHandler<'a> {
 }
 
 impl RivalsHandler<'_> {
-    /// Takes a rival's claim from the rival itself.
+    /// Handles a claim received directly from a rival.
     pub(super) fn meet(&mut self, now: Now, rival: Claim, links: &mut impl Links) {
         let own = claim(self.driver, self.in_force);
         if self.rivals.logged.replace(rival.cluster) != Some(rival.cluster) {
             tracing::warn!(cluster = %rival.cluster, server = rival.name, "met a rival cluster that a recovery has split off");
         }
-        // The rival's last word may be lost, so a certain verdict is recorded without it.
+        // The rival's final claim may be lost, so record a certain verdict without waiting for it.
         if (rival.has_stopped || rival.verdict(&own) == Verdict::GivesWay)
             && let Some(loss) = rival.loss_for(&own)
         {
@@ -93,8 +94,8 @@ impl RivalsHandler<'_> {
         self.judge(now.mono_us, rival, false, links);
     }
 
-    /// Gives way if the rival's claim demands it. `at`: when the claim arrived. `is_decided`: a
-    /// peer has already given way.
+    /// Yields if the rival's claim requires it. `at` is when the claim arrived, and `is_decided` is
+    /// whether a peer has already yielded.
     pub(super) fn judge(
         &mut self,
         at: Time,
@@ -114,7 +115,8 @@ impl RivalsHandler<'_> {
         }
     }
 
-    /// Shuts this server down, and tells its peers, which may not reach the rival themselves.
+    /// Shuts this server down and notifies its peers, which may not be able to reach the rival
+    /// themselves.
     fn give_way(&mut self, rival: Claim, links: &mut impl Links) {
         self.driver.local.obstacles.stopping = true;
         self.shutdown.give_way(rival.cluster, Some(rival.peer));
@@ -125,7 +127,7 @@ impl RivalsHandler<'_> {
         }
     }
 
-    /// Remembers a rival that has given way, until it is recorded in the settings.
+    /// Remembers a rival that has yielded, until it is recorded in the settings.
     pub(super) fn note_stopped(&mut self, rival: StoppedRival) {
         merge(&mut self.rivals.unrecorded, rival);
     }
@@ -173,7 +175,7 @@ impl RivalsHandler<'_> {
         let node = self.driver.node();
         let applied = self.driver.keystore().applied();
         let term = node.term();
-        // A list that is made from outdated settings would drop a rival.
+        // A list built from outdated settings could drop a rival.
         let is_current = node.least_term_at(applied) == term && *proposed <= (term, applied);
         if unrecorded.is_empty() || !node.is_leader() || !is_current {
             return;

@@ -1,5 +1,5 @@
-//! Keeps this server at its cluster's [settings](model::settings), and lets the cluster adopt the
-//! options of its servers.
+//! Applies the cluster's [settings](model::settings) to this server, and lets the cluster adopt the
+//! options that its servers were started with.
 //!
 //! ```text
 //! follower   "I have version 7, and my options differ from it: memory-limit 64m"   each second
@@ -7,13 +7,14 @@
 //! leader     "these are the settings"      to a server that has just started, or is behind
 //! ```
 //!
-//! **A server serves no data until a leader has confirmed its settings.** Its own state may be empty
-//! or old, while it could already pass requests on. The leader confirms them once it has applied
-//! all that earlier leaders committed, and has decided on the options of a majority. So a cluster
-//! that is restarted with other options has them from its first answer on.
+//! **A server serves no data until a leader has confirmed its settings.** The server could already
+//! forward requests, but its own state may be empty or outdated. The leader confirms the settings
+//! once it has applied everything that earlier leaders committed and has acted on the options of a
+//! majority. A cluster that is restarted with different options therefore uses them from its very
+//! first reply.
 //!
-//! The settings in force are the newest that this server has applied or was told. Both are committed,
-//! so they never go back.
+//! The effective settings are the newest that this server has applied or received from a leader.
+//! Both kinds are committed, so the settings never roll back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,50 +35,50 @@ use super::reporter::Reporter;
 use super::{ClientPort, Links, LoadBalancers, Settings, elapsed};
 use crate::requests::{Driver, Now};
 
-/// A follower tells its options as often as this.
+/// How often a follower reports its options to the leader.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// The same while its settings are not confirmed.
+/// How often a follower reports its options while its settings are unconfirmed.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// The options of a server count for this long after it has told them.
+/// How long a server's reported options remain valid.
 const COUNT_FOR: Duration = Duration::from_secs(3);
 
-/// A leader waits at most this long for the options of a majority, or for the commit of a change,
-/// before it confirms the settings that there are.
+/// The maximum time that a leader waits for the options of a majority, or for a change to commit,
+/// before it confirms the existing settings.
 const UNDECIDED: Duration = Duration::from_secs(1);
 
-/// The settings in force at this server, and how they come about.
+/// This server's effective settings, and the state used to determine them.
 pub(super) struct InForce {
     settings: Arc<ClusterSettings>,
     is_confirmed: bool,
     options: Options,
-    /// What counts where the cluster has no value.
+    /// This server's own limits, used where the cluster settings have no value.
     own_limits: KeystoreLimits,
     own_lease_reads: bool,
-    /// Whom this follower has told its options last, and when.
+    /// The leader to which this follower last reported its options, and when.
     told: Option<(NodeId, Time)>,
     leading: Leading,
-    /// They were put in force since the last [`InForce::take_change`].
+    /// Whether the settings were reapplied since the last [`InForce::take_change`].
     has_changed: bool,
 }
 
-/// What a leader remembers during its term.
+/// The state that a leader keeps for the duration of its term.
 #[derive(Default)]
 struct Leading {
     term: Term,
     since: Time,
     heard: BTreeMap<NodeId, Heard>,
-    /// The last change that it has proposed, and when.
+    /// The index of the last proposed change, and when it was proposed.
     proposed: Option<(Index, Time)>,
-    /// The last order among these changes.
+    /// The source of the last proposed change that came from an operator's order.
     order: Option<Source>,
 }
 
 struct Heard {
     at: Time,
     options: Options,
-    /// The version that the follower has, if that is confirmed.
+    /// The version of the follower's settings, if they are confirmed.
     confirmed: Option<u64>,
     is_answered: bool,
 }
@@ -100,24 +101,24 @@ impl InForce {
         &self.settings
     }
 
-    /// Whether a leader has confirmed the settings.
+    /// Returns whether a leader has confirmed the settings.
     pub(super) fn is_confirmed(&self) -> bool {
         self.is_confirmed
     }
 
-    /// Whether the settings or the options may have changed since the last call.
+    /// Returns whether the settings or the options may have changed since the last call.
     pub(super) fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Whether [`SettingsHandler::tick`] has something to do that must not wait for the timer.
+    /// Returns whether [`SettingsHandler::tick`] has work that must not wait for the timer.
     #[inline]
     pub(super) fn is_due(&self, driver: &Driver) -> bool {
         !self.is_confirmed || driver.keystore().settings().version() > self.settings.version()
     }
 }
 
-/// The settings in force, with the parts of the loop that obey them.
+/// The effective settings, bundled with the components that they configure.
 pub(super) struct SettingsHandler<'a> {
     pub(super) in_force: &'a mut InForce,
     pub(super) config: &'a Settings,
@@ -127,7 +128,7 @@ pub(super) struct SettingsHandler<'a> {
 }
 
 impl SettingsHandler<'_> {
-    /// Takes this server's options, at its start and whenever its file of users changes.
+    /// Sets this server's options. Called at startup and whenever its users file changes.
     pub(super) fn set_options(
         &mut self,
         now: Now,
@@ -142,7 +143,8 @@ impl SettingsHandler<'_> {
         self.obey(now, devices);
     }
 
-    /// Follows the applied settings, and talks about them as a leader or as a follower.
+    /// Adopts newly applied settings. A leader then acts on the followers' options, and a follower
+    /// reports its own.
     pub(super) fn tick(
         &mut self,
         now: Now,
@@ -152,7 +154,8 @@ impl SettingsHandler<'_> {
         self.take_settings(now, applied, false, devices);
         match self.driver.node().leader() {
             Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
-            // No entry with settings is written while such a server is a member.
+            // The leader's release has no cluster settings, and no settings entry is written while
+            // such a server is a member.
             Some(leader) if self.driver.local.lacks_settings(leader) => {
                 self.take_settings(now, Arc::default(), true, devices);
             }
@@ -161,7 +164,8 @@ impl SettingsHandler<'_> {
         }
     }
 
-    /// Puts committed settings in force if they are newer. `confirms`: they come from a leader.
+    /// Makes committed settings effective if they are newer. `confirms` is whether they come from a
+    /// leader.
     pub(super) fn take_settings(
         &mut self,
         now: Now,
@@ -185,7 +189,7 @@ impl SettingsHandler<'_> {
         }
     }
 
-    /// Gives the settings in force to the parts of this server that they concern.
+    /// Passes the effective settings to the components that they affect.
     fn obey(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
         let InForce { settings, is_confirmed, options, own_limits, own_lease_reads, .. } =
             &self.in_force;
@@ -212,7 +216,8 @@ impl SettingsHandler<'_> {
         if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
             let mut differing = settings.adoptable(options);
-            // An older leader would adopt the rules, and go on to admit their users.
+            // An older leader would adopt the rules but keep admitting the users that they
+            // restrict.
             differing.retain(|name, _| {
                 name != REDIS_CONF || self.driver.local.versions.shares(leader, ACLS)
             });
@@ -228,7 +233,7 @@ impl SettingsHandler<'_> {
         }
     }
 
-    /// Takes a follower's options.
+    /// Records the options that a follower reported.
     pub(super) fn told_options(
         &mut self,
         now: Now,
@@ -264,7 +269,7 @@ impl SettingsHandler<'_> {
         if is_free && self.driver.local.version() >= SINCE_VERSION {
             is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
             if let Some(change) = self.more_voters(now) {
-                // Otherwise the next call tries again.
+                // If this fails, the next call retries.
                 let _ = self.propose(now, &change);
             }
         }
@@ -296,7 +301,8 @@ impl SettingsHandler<'_> {
         2 * voters().filter(is_heard).count() > voters().count()
     }
 
-    /// The options that a majority of the voters have, and that the cluster does not have yet.
+    /// Returns the change that adopts the options which a majority of the voters have and the
+    /// cluster does not.
     fn adoption(&self) -> Option<Change> {
         let InForce { settings, options, leading, .. } = &self.in_force;
         let membership = self.driver.node().membership();
@@ -316,7 +322,8 @@ impl SettingsHandler<'_> {
         is_due.then(|| settings.adoption(won)).or_else(|| self.password_reset())
     }
 
-    /// Stored state never removes a password that the start of a server gives.
+    /// Returns a password reset if a starting server's options provide a password. Stored settings
+    /// must never remove such a password.
     fn password_reset(&self) -> Option<Change> {
         let InForce { settings, options, leading, is_confirmed, .. } = &self.in_force;
         let waiting = leading.heard.values().filter(|it| !it.is_answered).map(|it| &it.options);
@@ -324,7 +331,8 @@ impl SettingsHandler<'_> {
         starting.any(|it| it.contains_key(GIVES_PASSWORD)).then(|| settings.password_reset())?
     }
 
-    /// A cluster wants as many voters as it has had alive at the same time, except in a switchover.
+    /// Returns a change that raises the desired number of voters to the highest number that were
+    /// alive at once. Does nothing during a switchover.
     fn more_voters(&self, now: Now) -> Option<Change> {
         if self.in_force.settings.entry(SWITCHOVER).is_some() {
             return None;
@@ -337,17 +345,17 @@ impl SettingsHandler<'_> {
         (live > wanted).then(|| Change::of(Source::Membership, VOTERS, Some(live.to_string())))
     }
 
-    /// An operator has just removed a voter, and so accepts one less.
+    /// Lowers the desired number of voters by one after an operator has removed a voter.
     pub(super) fn want_fewer_voters(&mut self, now: Now) {
         let left = self.driver.node().membership().voters().count();
         if let Some(wanted) = self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > left) {
             let change = Change::of(Source::Membership, VOTERS, Some((wanted - 1).to_string()));
-            // If this fails, `store status` says how to accept it.
+            // If this fails, `store status` explains how to accept the lower number.
             let _ = self.propose(now, &change);
         }
     }
 
-    /// Whether this server leads, and has applied every change of the settings in its log.
+    /// Returns whether this server is the leader and has applied every settings change in its log.
     pub(super) fn are_settled(&mut self, now: Now) -> bool {
         leads_with_all_applied(self.driver) && self.leading(now).proposed.is_none()
     }
@@ -359,7 +367,7 @@ impl SettingsHandler<'_> {
         Ok(())
     }
 
-    /// Carries out an operator's change. The command repeats it until it is done.
+    /// Executes an operator's settings change. The command repeats the order until it is done.
     pub(super) fn configure(&mut self, now: Now, change: &Change) -> OrderOutcome {
         if self.driver.keystore().settings().has_applied(change) {
             return OrderOutcome::Done(change.in_words());
@@ -382,7 +390,7 @@ impl SettingsHandler<'_> {
         OrderOutcome::Pending("the change is being committed".to_owned())
     }
 
-    /// Tells an operator the settings as JSON, with the format that the cluster writes.
+    /// Returns the settings as JSON for an operator, including the format that the cluster writes.
     pub(super) fn read_settings(&self) -> OrderOutcome {
         self.must_lead().err().unwrap_or_else(|| {
             let mut json = serde_json::json!(**self.driver.keystore().settings());
@@ -403,7 +411,8 @@ fn audit(change: &Change) {
     tracing::info!(target: base::telemetry::audit::TARGET, by, "{}", change.in_words());
 }
 
-/// Whether this server leads, and has applied everything that earlier leaders have committed.
+/// Returns whether this server is the leader and has applied everything that earlier leaders
+/// committed.
 fn leads_with_all_applied(driver: &Driver) -> bool {
     let node = driver.node();
     node.is_leader() && node.least_term_at(driver.keystore().applied()) == node.term()

@@ -1,8 +1,9 @@
-//! The end of a replica: on request, or for another reason.
+//! Shuts a replica down, on request or because it cannot continue.
 //!
-//! A leader that is asked to stop hands over first. Requests that arrive meanwhile wait, and then
-//! go to its successor. No server may take its process for gone while it still leads. After that,
-//! it takes nothing new and answers the waiting requests.
+//! A leader that is asked to stop transfers leadership first, so that no server sees its process
+//! exit while it still leads. Requests that arrive during the transfer wait and are then forwarded
+//! to the successor. After that, the server accepts no new requests and replies to those that are
+//! pending.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,31 +16,33 @@ use crate::control::ClientPort;
 use crate::control::disk::log::Log;
 use crate::requests::{Driver, Now};
 
-/// The longest time that a stopping server waits for its successor and its last answers.
+/// The maximum time that a stopping server waits for its successor and for its last replies.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
-/// The longest time that a stopping leader serves while it waits for its successor to lead.
+/// The maximum time that a stopping leader keeps serving while it waits for its successor to take
+/// over.
 const HAND_OVER_WITHIN: Duration = Duration::from_millis(500);
 
-/// The reason for a replica's end.
+/// The reason why a replica has shut down.
 #[derive(Debug)]
 pub enum Ending {
-    /// It was asked to stop.
+    /// The server was asked to stop.
     Stopped,
-    /// The cluster has removed it, and admits its folder again under this id.
+    /// The cluster removed the server and has readmitted its directory under this ID.
     Rejoins(ServerId),
-    /// An operator has removed it. The text says why it must not return by itself.
+    /// An operator removed the server. The text explains why it must not rejoin on its own.
     Removed(String),
-    /// Its cluster has given way to a rival. It must never serve again.
+    /// The server's cluster has yielded to a rival. The server must never serve again.
     Superseded {
-        /// The rival.
+        /// The rival cluster.
         by: ClusterId,
-        /// The rival's server that gets this one's final claim, unless its release takes none.
+        /// The address of the rival server to send the final claim to, or `None` if its release
+        /// does not accept claims.
         at: Option<SocketAddr>,
     },
-    /// Its state in memory is no longer usable.
+    /// The server's in-memory state is no longer usable.
     Restart(NeedsRestart),
-    /// It must not or cannot take part until a person has looked at it.
+    /// The server must not or cannot participate until an operator has investigated.
     Refused(String),
 }
 
@@ -49,14 +52,14 @@ impl From<NeedsRestart> for Ending {
     }
 }
 
-/// The state in memory is no longer usable. `server::run` ends with this error. The caller
-/// may call it again: the server then starts from its disk and the other servers.
+/// The error that `server::run` returns when the in-memory state is no longer usable. The caller
+/// may call it again, and the server then recovers from its disk and the other servers.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NeedsRestart(String);
 
 impl NeedsRestart {
-    /// The log-file cannot be written any more.
+    /// Creates the error for a log-file that has failed permanently.
     pub(crate) fn disk_failed(error: impl std::fmt::Display) -> Self {
         NeedsRestart(format!(
             "{error}; what a failed write left behind cannot be known, so nothing more is built on \
@@ -64,12 +67,12 @@ impl NeedsRestart {
         ))
     }
 
-    /// The state in memory is not the one that was applied.
+    /// Creates the error for an in-memory state that no longer matches the applied entries.
     pub(crate) fn memory_failed(error: impl std::fmt::Display) -> Self {
         NeedsRestart(format!("{error}; a start reads everything from the disk again"))
     }
 
-    /// The data differ from those of the other servers.
+    /// Creates the error for data that differs from the other servers'.
     pub(crate) fn data_differ(why: impl std::fmt::Display) -> Self {
         NeedsRestart(format!("{why}: a start fetches everything from the other servers"))
     }
@@ -77,54 +80,57 @@ impl NeedsRestart {
 
 #[derive(Default, Debug)]
 pub(crate) struct Shutdown {
-    /// It stops once another server leads, or at this time at the latest.
+    /// While leadership is being transferred, the deadline for stopping even if no other server
+    /// leads yet.
     hand_over_by: Option<Time>,
-    /// It takes nothing new, and ends at this time at the latest.
+    /// Once new requests are refused, the deadline for ending the replica.
     stop_by: Option<Time>,
     ending: Option<Ending>,
 }
 
 impl Shutdown {
-    /// Ends the replica with this turn. Any other reason replaces [`Ending::Rejoins`].
+    /// Ends the replica at the end of this turn. The first reason wins, except that any reason
+    /// replaces [`Ending::Rejoins`].
     pub(crate) fn end(&mut self, ending: Ending) {
         if matches!(self.ending, None | Some(Ending::Rejoins(_))) {
             self.ending = Some(ending);
         }
     }
 
-    /// Ends the replica until a person has looked at it.
+    /// Ends the replica until an operator has investigated.
     pub(crate) fn refuse(&mut self, why: String) {
         self.end(Ending::Refused(why));
     }
 
-    /// Ends the replica for good, whatever other reason it has to end.
+    /// Ends the replica permanently, overriding any other reason.
     pub(crate) fn give_way(&mut self, by: ClusterId, at: Option<SocketAddr>) {
         self.ending = Some(Ending::Superseded { by, at });
     }
 
-    /// Gives way if `met` was recovered from this cluster. That is the rule of releases without claims.
+    /// Yields if the cluster `met` was recovered from this cluster. This is the rule for releases
+    /// that do not send claims.
     pub(crate) fn end_if_superseded(&mut self, met: ClusterId, driver: &Driver) {
         if met.supersedes(driver.process().cluster) {
             self.give_way(met, None);
         }
     }
 
-    /// Whether the replica ends for another reason than to rejoin.
+    /// Returns whether the replica is ending for a reason other than rejoining.
     pub(crate) fn is_ending(&self) -> bool {
         !matches!(self.ending, None | Some(Ending::Rejoins(_)))
     }
 
-    /// Whether the replica was asked to stop.
+    /// Returns whether the replica was asked to stop.
     pub(crate) fn has_begun(&self) -> bool {
         self.hand_over_by.is_some() || self.stop_by.is_some()
     }
 
-    /// Whether the replica takes nothing new.
+    /// Returns whether the replica has stopped accepting new work.
     pub(crate) fn takes_nothing(&self) -> bool {
         self.stop_by.is_some()
     }
 
-    /// The ending, once the replica has ended.
+    /// Returns the reason for ending, once the replica has ended.
     pub(crate) fn ended(&mut self, now: Now, driver: &Driver, log: &Log) -> Option<Ending> {
         let is_stopped = || {
             let by = self.stop_by?;
@@ -135,14 +141,15 @@ impl Shutdown {
         self.ending.take().or(stopped)
     }
 
-    /// Begins to stop.
+    /// Starts a graceful shutdown.
     pub(crate) fn begin(&mut self, now: Now, driver: &mut Driver, devices: &mut impl ClientPort) {
         if self.has_begun() {
             return;
         }
-        // A server that must stop does not rejoin, even if it was told to just before.
+        // A server that must stop does not rejoin, even if it was just told to.
         self.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
-        // Requests are still taken meanwhile. This fails if the server does not lead, or is alone.
+        // Requests are still accepted during the transfer. The transfer fails if this server is not
+        // the leader or has no peers.
         let transfer = driver.local.transfer(now, None, HandOver::Stop);
         if matches!(transfer, Ok(()) | Err(TransferError::InProgress { .. })) {
             tracing::info!("asked to stop: handing over first");
@@ -166,7 +173,7 @@ impl Shutdown {
         }
     }
 
-    /// Takes nothing new from now on.
+    /// Stops accepting new requests.
     fn stop(&mut self, now: Now, driver: &mut Driver, devices: &mut impl ClientPort) {
         tracing::info!("stopping");
         self.stop_by = Some(after(now, STOP_WITHIN));

@@ -1,21 +1,21 @@
-//! Sends batches to the leader, also again if the leader changes.
+//! Forwards batches to the leader, and resends them if the leader changes.
 //!
-//! **After each sending**, the table in `common/cluster/src/forward/attempt.rs` decides what happens next,
-//! as it does in a load balancer and in the client library. A write is sent under the ids that its
-//! client has given it, else under those of this server's session. That session is opened with the
-//! first write that needs it.
+//! **After each attempt**, the table in `common/cluster/src/forward/attempt.rs` decides what
+//! happens next, as it does in a load balancer and in the client library. A write is sent under the
+//! IDs that its client assigned, or else under IDs from this server's session. That session is
+//! opened when the first write needs it.
 //!
-//! **A load balancer that does not reach the leader** sends its clients' requests to this server.
-//! They go to the leader like those of this server's own clients, under the ids that they came
-//! with. But this server neither parks them nor sends them again. It only reports how the sending
-//! ended, and the load balancer decides what comes next:
+//! **A load balancer that cannot reach the leader** sends its clients' requests to this server,
+//! which forwards them under their existing IDs. This server neither parks nor retries such
+//! batches. It only reports how the attempt ended and lets the load balancer decide, for two
+//! reasons:
 //!
-//! - A load balancer sees more servers than a server that has lost its leader.
+//! - A load balancer can reach more servers than a server that has lost its leader.
 //! - Only the load balancer knows how long its client waits. If a write were parked here beyond
-//!   that time, its outcome would count as unknown, though it was never executed.
+//!   that time, its outcome would be reported as unknown even though it never ran.
 //!
-//! **Batches from a peer** are not forwarded. The peer took this server for the leader. This server
-//! may take the peer for the leader in turn, and the batch would go back and forth.
+//! **Batches from a peer** are not forwarded. The peer believed this server to be the leader, and
+//! if this server believes the same of the peer, the batch would bounce between them.
 
 use bytes::{Buf, BufMut, BytesMut};
 use cluster::forward::{
@@ -35,14 +35,15 @@ use super::job::{ForwardId, Forwarder, Job, Jobs};
 use super::local::telemetry::ProcessInfo;
 use super::local::{LocalState, Now};
 
-/// Batches that are on their way to the leader or wait for one.
+/// The batches that were forwarded to the leader, or are parked until there is one.
 pub(super) struct Forwarding {
     pub(super) session: Session<NodeId>,
     pub(super) sent: InFlight<NodeId, Box<Job>>,
     pub(super) parked: ParkingLot<Box<Job>>,
     /// Whether parked batches should be tried again.
     pub(super) unpark: bool,
-    /// The last entry by which this server, as leader, has opened a session for itself.
+    /// The term and index of the last entry with which this server, as leader, opened its own
+    /// session.
     opening: (Term, Index),
     outgoing: Vec<Forward>,
     pub(super) refused: Vec<Refused>,
@@ -52,7 +53,7 @@ impl Forwarding {
     pub(super) fn new(process: &ProcessInfo) -> Self {
         Forwarding {
             session: Session::new(process.session_seed),
-            // Numbers that no earlier life of this server has used.
+            // Start from numbers that no earlier run of this server has used.
             sent: InFlight::new(process.started_ms << 20),
             parked: ParkingLot::default(),
             unpark: false,
@@ -62,7 +63,7 @@ impl Forwarding {
         }
     }
 
-    /// Reports to the forwarder that there are no replies to its batch.
+    /// Queues a rejection that tells the forwarder that its batch will get no replies.
     pub(super) fn refuse(&mut self, id: ForwardId, why: Rejection) {
         self.refused.push(Refused { id, why });
     }
@@ -87,13 +88,14 @@ impl Forwarding {
         }
     }
 
-    /// Sends a batch to the leader, unless there is none, or a peer has sent the batch here.
+    /// Sends a batch to the leader, unless no leader is known or the batch came from a peer.
     pub(super) fn forward(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         let Some(leader) = local.node.leader() else { return self.retry(now, local, job) };
         if job.batch.stays_here {
             return job.give_up(Refusal::NoLeader);
         }
-        // In an older version than the leader's, the newer commands of the batch would be refused.
+        // Wait until the leader's version is known. Encoding for an older version would cause the
+        // batch's newer commands to be refused.
         let Some(version) = local.versions.shared_with(leader) else {
             return self.retry(now, local, job);
         };
@@ -108,13 +110,14 @@ impl Forwarding {
         let requests = job.left().len();
         let ids = match job.forwarded.map(|id| id.from) {
             Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
-            // Only the leader with that mandate may answer it.
+            // Only the leader named by the mandate may answer the batch.
             Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
-            // It was cut to fit into the answer of this server.
+            // The batch was already split to fit into this server's reply.
             Some(_) if job.batch.has_rest() => return self.retry(now, local, job),
-            // No entry keeps the replies to its last reads, so they leave before the next write.
+            // No log entry holds the replies to the batch's latest reads, so send them before the
+            // next write runs.
             Some(_) if job.is_done_in_part() => return job.finish_in_part(),
-            // The load balancer has named its writes.
+            // The load balancer has already assigned IDs to the writes.
             Some(Forwarder::LoadBalancer(_)) => job.attempt.ids(),
             None if !job.has_writes() => self.session.name_reads(),
             None => match self.session.name(now.mono(), &mut job.attempt, requests) {
@@ -139,7 +142,7 @@ impl Forwarding {
         self.outgoing.push(Forward { to: leader, number, ids, requests });
     }
 
-    /// Takes the leader's answer to a forwarded batch.
+    /// Handles the leader's reply to a forwarded batch.
     pub(super) fn handle_reply(
         &mut self,
         now: Now,
@@ -150,7 +153,7 @@ impl Forwarding {
     ) {
         if self.session.is_opening(from, number) {
             self.session.opened(now.mono(), reply.is_ok());
-            // A refused session is not requested again at once.
+            // If the session was refused, do not request it again immediately.
             self.unpark |= reply.is_ok();
             if let Some(why) = reply.refusal_of_all_writes() {
                 let writes =
@@ -161,7 +164,8 @@ impl Forwarding {
         }
         let Some(mut job) = self.sent.take(from, number) else { return };
         match reply {
-            // The leader does not know that they are for an older load balancer.
+            // The leader does not know that the replies go to an older load balancer, which accepts
+            // only a single frame.
             ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
                 if job.batch.needs_one_frame
                     && replies.bytes.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
@@ -186,15 +190,16 @@ impl Forwarding {
         }
     }
 
-    /// Decides what follows an attempt that has ended without replies: another one, or an error.
-    /// The batch went to the leader, or into this server's own log.
+    /// Retries or fails a batch whose attempt ended without replies. The attempt went either to the
+    /// leader or into this server's own log.
     pub(super) fn ended(&mut self, now: Now, local: &LocalState, mut job: Box<Job>, how: Ended) {
         if let Some(id) = job.forwarded {
             if how == Ended::NotExecuted && job.is_done_in_part() {
                 return job.finish_in_part();
             }
             let why = match how.rejection() {
-                // Writes before the cursor were executed.
+                // The writes before the cursor were executed, so the batch cannot be reported as
+                // unexecuted.
                 Rejection::NotLeader if job.cursor > 0 => Rejection::Lost,
                 why => why,
             };
@@ -215,23 +220,24 @@ impl Forwarding {
         }
     }
 
-    /// The same for several batches, in their order.
+    /// Calls `ended` for each batch, in order.
     pub(super) fn all_ended(&mut self, now: Now, local: &LocalState, jobs: Jobs, how: Ended) {
         jobs.into_iter().for_each(|job| self.ended(now, local, job, how));
     }
 
-    /// Takes a batch that this attempt has certainly not executed.
+    /// Handles a batch that this attempt definitely did not execute.
     pub(super) fn retry(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
         self.ended(now, local, job, Ended::NotExecuted);
     }
 
-    /// Takes out the matching batches among those that were sent to a server.
+    /// Removes and returns the matching batches among those that were forwarded.
     pub(super) fn take_sent(&mut self, matches: impl Fn(NodeId, &Job) -> bool) -> Jobs {
         self.sent.take_if(|to, job| matches(to, job)).into_iter().map(|(_, job)| job).collect()
     }
 
-    /// Ends a batch that has waited for its turn in vain. If it may have been executed, it goes back to
-    /// its forwarder instead: only that knows how long the client waits for the outcome.
+    /// Fails a batch that timed out while waiting to run. If an earlier attempt may have executed
+    /// it, the batch is returned to its forwarder instead, because only the forwarder knows how
+    /// long the client will wait for the outcome.
     pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
         match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
             true => self.retry(now, local, job),
@@ -239,7 +245,7 @@ impl Forwarding {
         }
     }
 
-    /// Parks a batch of this server's clients until there is a leader.
+    /// Parks a batch from one of this server's clients until there is a leader.
     fn park(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         job.waits.begin(Wait::Leader, now.mono());
         let is_hopeless = local.progress.deadline_of(&job) <= now.mono()
@@ -265,19 +271,20 @@ impl Forwarding {
         self.give_up(now, local, overdue, why);
     }
 
-    /// Refuses batches that were parked. Those that have to learn their outcome are parked again.
+    /// Refuses batches that were parked. Batches that must learn their outcome are parked again.
     pub(super) fn give_up(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
         for job in jobs {
             if job.persists(now.mono()) { self.park(now, local, job) } else { job.give_up(why) }
         }
     }
 
-    /// As a leader, gives ids to the pop of an own client, as a forwarder does.
+    /// On a leader, assigns write IDs to a pop from one of its own clients, as a forwarder would.
     ///
-    /// Its other writes have none. If it is deposed and then gets a snapshot, their outcome is unknown.
-    /// For a pop, that would be a lost element. With ids, the next leader repeats the reply.
+    /// The leader's other writes have no IDs, so their outcome is unknown if it is deposed and then
+    /// receives a snapshot. For a pop, that would lose an element. With IDs, the next leader can
+    /// repeat the reply.
     ///
-    /// Returns false if the pop has to wait for its ids.
+    /// Returns `false` if the pop must wait for its IDs.
     pub(super) fn name_own_pop(&mut self, now: Now, local: &mut LocalState, job: &mut Job) -> bool {
         let named = self.session.name_for_own_log(now.mono(), &mut job.attempt);
         let number = self.sent.number();
@@ -293,7 +300,7 @@ impl Forwarding {
         named.is_ok()
     }
 
-    /// Notes that an entry has opened a session.
+    /// Records that an applied entry has opened a session.
     #[cold]
     pub(super) fn note_session(&mut self, now: Now, local: &LocalState, session: u64) {
         if self.session.has_asked_for(local.node.id(), session) {
@@ -302,14 +309,15 @@ impl Forwarding {
         }
     }
 
-    /// Whether pops wait for this leader's session, or are about to go on in it.
+    /// Returns whether pops are waiting for this leader's session to open, or are about to resume
+    /// in it.
     pub(super) fn opens_session(&self, local: &LocalState) -> bool {
         let (term, index) = self.opening;
         term == local.node.term() && (local.keystore.applied() < index || self.unpark)
     }
 }
 
-/// A batch of requests on its way to the leader.
+/// A batch of requests to send to the leader.
 #[derive(Debug)]
 pub struct Forward {
     /// The leader.
@@ -323,13 +331,13 @@ pub struct Forward {
 }
 
 impl Forward {
-    /// Appends the batch as a frame.
+    /// Appends the batch to `out` as a frame.
     pub fn encode(self, out: &mut BytesMut) {
         forward::encode_requests_head(self.number, &self.ids, out);
         out.put(self.requests);
     }
 
-    /// The same frame, without a copy.
+    /// Returns the batch as a frame, without copying the requests.
     pub fn into_frame(self) -> impl Buf + Send {
         let mut head = BytesMut::new();
         forward::encode_requests_head(self.number, &self.ids, &mut head);
@@ -337,12 +345,12 @@ impl Forward {
     }
 }
 
-/// A forwarded batch that was not executed, or only in part.
+/// The rejection of a forwarded batch that was not executed, or only partly executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// The sender's name for the batch.
+    /// The sender's identifier for the batch.
     pub id: ForwardId,
-    /// The reason.
+    /// The reason for the rejection.
     pub why: Rejection,
 }
 

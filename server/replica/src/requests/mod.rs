@@ -1,71 +1,75 @@
-//! The driver owns the Raft node, the keystore and all requests that wait for them. Like the core,
-//! it has no clock, socket, file or task. The [control loop](crate::control) passes inputs to the
-//! methods `handle_*`, takes [`Actions`] from `poll_*`, and carries them out.
+//! Request processing. The driver owns the Raft node, the keystore, and all requests that wait for
+//! them. Like the Raft core, it has no clock, socket, file or task. The [control
+//! loop](crate::control) passes inputs to the `handle_*` methods, takes [`Actions`] from the
+//! `poll_*` methods, and carries them out.
 //!
-//! Each room uses only those before it:
+//! Each module uses only those listed before it:
 //!
-//! | room | contents |
+//! | Module | Contents |
 //! | --- | --- |
 //! | `job` | a batch of requests, and how much of it is answered |
-//! | `local` | the log, the keystore, the cluster's time and this server's health; no requests |
-//! | `forwarding` | batches that go to the leader or wait for one; retries |
-//! | `transactions` | runs commands and scripts, on the loop or on a thread |
-//! | `reads` | batches that wait for a read index, and the answers to reads |
-//! | `polls` | parked polls of watches, blocking commands and subscribers |
-//! | `writes` | admission, proposals, and the answers to applied entries |
-//! | `driver` | owns these parts, and calls them in turn |
+//! | `local` | the log, the keystore, the cluster time and this server's health; no requests |
+//! | `forwarding` | batches that are sent to the leader or wait for one; retries |
+//! | `transactions` | runs commands and scripts, on the event loop or on a thread |
+//! | `reads` | batches that wait for a read index, and the replies to reads |
+//! | `polls` | parked long polls of watches, blocking commands and subscribers |
+//! | `writes` | admission, proposals, and the replies to applied entries |
+//! | `driver` | owns these components, and calls them in order |
 //!
-//! No part calls the driver. One that cannot finish a batch returns it in a `Step`, which tells the
-//! driver where the batch goes next.
+//! No component calls the driver. A component that cannot finish a batch returns it in a `Step`,
+//! which tells the driver where the batch goes next.
 //!
-//! One turn, in this order:
+//! A *turn*, which is one pass of the event loop, runs in this order:
 //!
-//! 1. The control loop passes the inputs: [`Driver::handle_client`], [`Driver::handle_message`],
-//!    [`Driver::handle_synced`], ...
-//! 2. [`Driver::poll_actions`] returns their results as [`Actions`]: messages to send at once, a
-//!    batch for the log-file, forwarded requests.
-//! 3. The loop sends, and hands the batch to the log-file. Disk and network now work beside the
-//!    next step.
+//! 1. The control loop passes in the inputs, through [`Driver::handle_client`],
+//!    [`Driver::handle_message`], [`Driver::handle_synced`] and so on.
+//! 2. [`Driver::poll_actions`] returns the resulting [`Actions`]: messages to send immediately, a
+//!    batch for the log-file, and requests to forward.
+//! 3. The loop sends the messages and hands the batch to the log-file. The disk and the network
+//!    then work concurrently with the next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
-//! 5. The turn continues from 2 while [`Driver::wants_poll`] returns true.
-//! 6. [`Driver::end_turn`] renews the budget for long work.
-//! 7. [`Driver::poll_timeout`] says when the next turn is due at the latest.
+//! 5. The turn repeats from step 2 while [`Driver::wants_poll`] returns true.
+//! 6. [`Driver::end_turn`] renews the budget for background work.
+//! 7. [`Driver::poll_timeout`] returns the deadline for the next turn.
 //!
-//! # The way of a batch of requests
+//! # How a batch is routed
 //!
-//! | the batch | the leader is | its way |
+//! | Batch | Leader | Handling |
 //! | --- | --- | --- |
-//! | has a write | this server | its writes are logged, unless none changes anything |
-//! | has a write | another server | the rest of it is forwarded; the leader's bytes are the reply |
+//! | has a write | this server | its writes are logged, unless none of them changes anything |
+//! | has a write | another server | the rest of it is forwarded, and the leader's reply is relayed |
 //! | only reads | any server | the core confirms one read index for all reads of the turn |
-//! | only reads, under a mandate | this server | it is answered at the commit index; its load balancer confirms that |
-//! | only reads | another server, far ahead | after 250 ms, it is forwarded like a write |
-//! | any | unknown | it is parked until there is a leader, or until its deadline |
+//! | only reads, under a mandate | this server | answered at the commit index |
+//! | only reads | another server, far ahead | forwarded like a write after 250 ms |
+//! | any | unknown | parked until there is a leader, or until its deadline |
 //!
-//! **Reads beside writes** are answered between the writes, as these are applied. They need no read
-//! round: the commit of an entry that was proposed after the read arrived proves leadership as
-//! well.
+//! A *mandate* names the leader's term and voters. A load balancer that sends reads under a mandate
+//! confirms with the followers itself that the mandate still holds.
 //!
-//! **Time.** Writes, and reads of items near their deadline, need the cluster's time (`local/time`,
-//! `reads/expiry.rs`).
+//! **Reads in a batch with writes** are answered between the writes, as those are applied. They
+//! need no heartbeat round, because committing an entry that was proposed after the read arrived
+//! also proves leadership.
 //!
-//! **Forwarded writes have ids**, so the batch can be sent again to the next leader and still takes
-//! effect once. The ids are the client's if it has named its writes, else this server's. A batch
-//! from a load balancer keeps its ids. A batch from a peer is not forwarded again
-//! (`forwarding`).
+//! **Time.** Writes, and reads of items that are about to expire, need the cluster time
+//! (`local/time`, `reads/expiry.rs`).
 //!
-//! **A leader that was cut off from the others** refuses batches at once instead of parking them
-//! (`local/health.rs`).
+//! **Forwarded writes have IDs**, so a batch can be resent to the next leader and still take effect
+//! only once. The IDs are the client's if it assigned any, and otherwise this server's. A batch
+//! from a load balancer keeps its IDs. A batch from a peer is not forwarded again (`forwarding`).
+//!
+//! **A leader that is cut off from the other servers** refuses batches immediately instead of
+//! parking them (`local/health.rs`).
 //!
 //! # When an outcome is certain
 //!
-//! A proposed entry is known not to be executed only when another entry was *committed* at its
-//! index (`writes/proposals.rs`). Until either of them is applied, the outcome is unknown. If the deadline
-//! passes before, the client is told exactly that.
+//! A proposed entry is known not to have been executed only once another entry is *committed* at
+//! its index (`writes/proposals.rs`). Until one of the two is applied, the outcome is unknown, and
+//! the client is told so if the deadline passes first.
 //!
-//! A forwarded batch is known not to be executed only if *every* sending of it was refused. Once an
-//! answer was lost and the batch is sent again, no leader may refuse it like a new one, for example
-//! for lack of room. The leader either executes the batch, or lets the forwarder try again.
+//! A forwarded batch is known not to have been executed only if *every* attempt was refused. Once a
+//! reply has been lost and the batch is resent, no leader may refuse it as if it were new, for
+//! example for lack of space. The leader must either execute the batch or let the forwarder try
+//! again.
 
 mod driver;
 mod forwarding;

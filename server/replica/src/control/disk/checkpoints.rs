@@ -11,50 +11,55 @@ use super::space::{DiskSpace, LEAST_BYTES, Space};
 use crate::control::{CheckpointStore, Found, elapsed};
 use crate::requests::{Driver, DumpState, Now};
 
-/// The pause after a checkpoint that could not be written.
+/// The delay before a failed checkpoint is retried.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Data of up to this size are written once more at the end, in some hundredths of a second.
+/// The maximum data size for which a final checkpoint is written at shutdown. Writing this much
+/// takes tens of milliseconds.
 const MOST_AT_END: u64 = 16 * 1024 * 1024;
 
-/// A checkpoint is also due once the data have shrunk to a quarter, and by this much.
+/// A checkpoint is also due once the data has shrunk to a quarter of its size in the last
+/// checkpoint, and by more than this many bytes.
 const SHRUNK_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Under a light load, a checkpoint is also due after this time, once the log has grown by so many bytes, and
-/// by four times the data. So few data need little disk, and a busy server writes hardly more.
+/// Under light load, a checkpoint is also due once this time has passed and the log has grown by
+/// both this many bytes and four times the data size. This keeps disk usage low for small data
+/// sets, and adds almost no writes on a busy server.
 const LIGHT_LOAD: (Duration, u64) = (Duration::from_secs(60), 8 * 1024 * 1024);
 
-/// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
-/// begin in so many stages, by their ids. While one of them is slower, the others are a majority.
+/// The number of stages over which servers stagger their checkpoints, by node ID. All logs grow at
+/// the same rate, so the servers would otherwise write checkpoints simultaneously. With staggering,
+/// the others still form a majority while a checkpoint slows one server down.
 const STAGES: u64 = 3;
 
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
-    /// The last index in the newest checkpoint.
+    /// The index of the last entry in the newest checkpoint.
     newest: Index,
-    /// The state of the next checkpoint, until the log on this disk reaches it.
+    /// The state for the next checkpoint, held until the local log is durable up to its index.
     frozen: Option<(Frozen, SnapshotMeta)>,
-    /// The state of Redis's snapshot, if that is written before the next checkpoint.
+    /// The state for a Redis snapshot to be written before the next checkpoint, if any.
     dump: Option<DumpState>,
     is_writing: bool,
-    /// Write a checkpoint even without new entries, because the newest one, or the log before it,
-    /// is damaged.
+    /// Whether to write a checkpoint even without new entries, because the newest checkpoint or the
+    /// log before it is damaged.
     renew: bool,
-    /// The next checkpoint replaces the whole log before it, without a tail.
+    /// Whether the next checkpoint replaces the entire log before it, leaving no tail.
     no_tail: bool,
     /// A checkpoint is due when the log has grown by this many bytes, or by the size of the last
-    /// checkpoint if that is more. So checkpoints cost at most about as much as writing the log,
-    /// and a start replays a log of limited length.
+    /// checkpoint if that is larger. Checkpoints therefore cost at most about as much as writing
+    /// the log, and the log to replay at startup is bounded.
     after_bytes: u64,
-    /// The first checkpoint waits for so many bytes more.
+    /// Additional log growth required before the first checkpoint, which staggers the servers.
     delay_bytes: u64,
     /// Size of the data in the newest checkpoint.
     data_bytes: u64,
-    /// When the newest checkpoint was begun, or else when this server first considered one.
+    /// When the newest checkpoint was started or, if none was, when this server first considered
+    /// one.
     began: Option<Time>,
     /// The time of the last attempt, if it failed.
     failed: Option<Time>,
-    /// Then a checkpoint is the only way to get room.
+    /// Whether the disk is full, in which case only a checkpoint can free space.
     pub(super) is_disk_full: bool,
     /// The last measurement of the disk.
     pub(super) disk: Option<DiskSpace>,
@@ -84,7 +89,7 @@ impl Checkpoints {
         Space::new(self.disk, driver.keystore().memory_bytes(), self.data_bytes)
     }
 
-    /// Whether the log has used up the room that it has between two checkpoints.
+    /// Returns whether the log has used up the space allotted to it between two checkpoints.
     pub(super) fn is_urgent(&self, driver: &Driver, log: &Log) -> bool {
         log.grown_bytes() >= self.space(driver).between_checkpoints()
     }
@@ -93,12 +98,12 @@ impl Checkpoints {
         self.newest
     }
 
-    /// Begins a checkpoint when one is due. Freezing the keystore takes microseconds. A thread
-    /// writes it while the server continues.
+    /// Starts a checkpoint if one is due. Freezing the keystore takes microseconds, and a thread
+    /// writes the frozen state while the server keeps running.
     ///
-    /// A leader applies entries that a majority has, perhaps before they are on its own disk. A
-    /// checkpoint ahead of the log would leave a gap between them. So it waits for the log, which
-    /// may always be a little behind.
+    /// A leader applies entries once a majority has them, possibly before they reach its own disk.
+    /// A checkpoint that is ahead of the log would leave a gap between the two. The frozen state is
+    /// therefore held until the log reaches it, which also works if the log always lags slightly.
     pub(crate) fn consider(
         &mut self,
         now: Now,
@@ -117,7 +122,8 @@ impl Checkpoints {
         if self.frozen.is_none() && self.is_due(now, driver, log) {
             self.frozen = freeze(driver);
             if self.frozen.is_some() {
-                // The arrival of a peer's snapshot may have dropped the checkpoint of an earlier save.
+                // Keep the dump of an earlier save, whose checkpoint may have been dropped when a
+                // peer's snapshot arrived.
                 self.dump = driver.take_dump_state().or(self.dump.take());
                 driver.saves().begin(self.dump.as_ref().map_or(driver.changes(), |it| it.changes));
             }
@@ -131,8 +137,8 @@ impl Checkpoints {
         }
     }
 
-    /// Leaves the history and the newest messages out if there is no room for them, or if they would be most of
-    /// a rewrite. They stay in memory.
+    /// Omits the watch history and the message ring from the checkpoint if there is no space for
+    /// them, or if they would make up most of a rewrite. They remain in memory.
     fn fitted(&self, state: Frozen, driver: &Driver) -> Frozen {
         let keystore = driver.keystore();
         let room = match () {
@@ -149,7 +155,7 @@ impl Checkpoints {
         }
     }
 
-    /// The growth of the log that makes a checkpoint due.
+    /// Returns the amount of log growth at which a checkpoint is due.
     fn due_bytes(&self, driver: &Driver) -> u64 {
         (self.after_bytes.max(self.data_bytes).saturating_add(self.delay_bytes))
             .min(self.space(driver).between_checkpoints())
@@ -165,11 +171,11 @@ impl Checkpoints {
         let makes_room =
             has_shrunk || is_light || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
         let due = match keystore.checkpoint_after() {
-            // The size of a program's state is not known.
+            // The size of an embedding program's state is unknown, so count entries instead.
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
             None => {
                 (makes_room || log.grown_bytes() >= self.due_bytes(driver)) && keystore.applied() > self.newest
-                    // Each checkpoint would write all of its parts again.
+                    // Every checkpoint would rewrite all parts of the unfinished series.
                     && !keystore.has_large_series()
             }
         };
@@ -179,8 +185,9 @@ impl Checkpoints {
         !pauses && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 
-    /// Whether a checkpoint is being written while the log has grown by a quarter of what makes the
-    /// next one due. The disk has no room for much more, as the old log goes only afterwards.
+    /// Returns whether a checkpoint is still being written although the log has already grown by a
+    /// quarter of the threshold for the next one. The disk may not hold much more, because the old
+    /// log is removed only after the checkpoint completes.
     pub(crate) fn lags_behind(&self, log: &Log, driver: &Driver) -> bool {
         let keystore = driver.keystore();
         let has_grown = match keystore.checkpoint_after() {
@@ -192,12 +199,11 @@ impl Checkpoints {
         self.is_writing && has_grown
     }
 
-    /// Whether the last attempt failed.
+    /// Returns whether the last attempt to write a checkpoint failed.
     pub(crate) fn have_failed(&self) -> bool {
         self.failed.is_some()
     }
 
-    /// Whether a checkpoint is being written.
     pub(crate) fn is_writing(&self) -> bool {
         self.is_writing
     }
@@ -207,18 +213,20 @@ impl Checkpoints {
         self.renew = true;
     }
 
-    /// Requests a checkpoint that replaces the whole log, because an old entry is damaged. Peers
-    /// that need the entry get a snapshot instead.
+    /// Requests a checkpoint that replaces the entire log, because an old entry is damaged. Peers
+    /// that need the entry receive a snapshot instead.
     pub(crate) fn replace_log(&mut self) {
         self.renew = true;
         self.no_tail = true;
     }
 
-    /// The last checkpoint of a server that ends, if there is anything new. A stop does not wait
-    /// until many data are written: the next start replays the log instead.
+    /// Returns the state for a final checkpoint at shutdown, if anything changed since the last
+    /// one. Large data sets are skipped to keep shutdown fast, and the next start replays the log
+    /// instead.
     pub(crate) fn last(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
         let keystore = driver.keystore();
-        // Only a checkpoint keeps the seed of the hashes, by which saved usages name their items.
+        // Saved usage statistics identify items by hash, and only a checkpoint persists the hash
+        // seed.
         let needs_seed = self.newest == 0 && keystore.evicts_by_usage();
         if keystore.applied() <= self.newest
             || (keystore.memory_bytes() > MOST_AT_END && !needs_seed)
@@ -228,16 +236,16 @@ impl Checkpoints {
         freeze(driver).filter(|(_, meta)| is_durable(driver, meta))
     }
 
-    /// Notes that a snapshot has replaced the newest checkpoint.
+    /// Records that a received snapshot has replaced the newest checkpoint.
     pub(crate) fn installed(&mut self, index: Index, data_bytes: u64) {
         self.newest = index;
         self.frozen = None;
         self.data_bytes = data_bytes;
     }
 
-    /// Notes that a checkpoint is written, and returns the first entry of the log to keep. Slow
-    /// servers need the tail, which begins at `tail`, and a peer that receives the snapshot at
-    /// `sent` needs the entries after it.
+    /// Records a completed checkpoint and returns the index of the first log entry to keep. Lagging
+    /// servers need the entries from `tail` onward, and a peer that is receiving the snapshot at
+    /// index `sent` needs the entries after it.
     pub(super) fn written(&mut self, index: Index, sent: Option<Index>, tail: Index) -> Index {
         self.is_writing = false;
         self.newest = index;
@@ -248,7 +256,7 @@ impl Checkpoints {
         }
     }
 
-    /// Notes that the attempt failed.
+    /// Records a failed attempt to write a checkpoint.
     pub(super) fn not_written(&mut self, now: Now, error: &WriteError) {
         self.is_writing = false;
         // Log the first failure only.
@@ -263,13 +271,13 @@ impl Checkpoints {
     }
 }
 
-/// Whether the log on this disk has everything in a checkpoint.
+/// Returns whether the local log is durable up to the checkpoint's index.
 fn is_durable(driver: &Driver, meta: &SnapshotMeta) -> bool {
     driver.node().status().durable >= meta.index
 }
 
-/// The current state of the keystore, with its index and membership. `None`: it cannot become a
-/// checkpoint now.
+/// Freezes the keystore and returns it with its index and membership, or returns `None` if the
+/// current state cannot be checkpointed.
 fn freeze(driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
     let index = driver.keystore().applied();
     if index == 0 || driver.keystore().is_half_applied() {

@@ -67,8 +67,8 @@ impl DataLimits {
     }
 }
 
-/// The highest limit that a majority of `voters` has space for. `limits` are those of the connected
-/// voters; `None` means no limit.
+/// Returns the highest limit that a majority of `voters` has space for. `limits` holds the limit of
+/// each connected voter, where `None` means unlimited.
 fn of_majority(mut limits: Vec<Option<u64>>, voters: usize) -> Option<u64> {
     limits.sort_by_key(|limit| std::cmp::Reverse(limit.unwrap_or(u64::MAX)));
     *limits.get(voters / 2).or(limits.last())?

@@ -1,5 +1,5 @@
-//! The loop's view of the log-file: how a batch is written, how long the log is, and where its tail
-//! begins.
+//! Tracks the log-file for the event loop: how batches are written, how long the log is, and where
+//! its *tail* begins. The tail is the part that a checkpoint leaves in place for lagging servers.
 //!
 //! | server | its batches are written by | reason |
 //! | --- | --- | --- |
@@ -7,8 +7,9 @@
 //! | follower | the loop | it only waits, and saves CPU: 18 instead of 25 us per set |
 //! | follower with a slow disk | a thread | the disk would stall reads and heartbeats |
 //!
-//! One batch is written at a time. The entries that are proposed meanwhile become the next batch:
-//! that is the group commit. A slow disk may take the next batch while earlier ones are being synced.
+//! Only one batch is written at a time, and the entries proposed meanwhile form the next batch
+//! (group commit). On a slow disk, the next batch may be written while earlier ones are still being
+//! synced.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -27,13 +28,14 @@ use crate::control::reporter::{Condition, Reporter};
 use crate::control::{Found, Links, LoadBalancers, elapsed};
 use crate::requests::{Driver, Now};
 
-/// If the moving average of a sync is above this, a follower does not wait for it.
+/// If the average sync time exceeds this, a follower syncs on a thread instead of blocking its
+/// loop.
 const SLOW_SYNC: Duration = Duration::from_millis(1);
 
-/// The newest sync has a weight of one in this many in the moving average.
+/// The inverse of the weight that the newest sync has in the moving average.
 const AVERAGE_OF: u32 = 8;
 
-/// A healthy disk writes at least so many bytes in a microsecond: 10 MB/s.
+/// The minimum throughput of a healthy disk, in bytes per microsecond (10 MB/s).
 const BYTES_PER_US: u64 = 10;
 
 /// A batch that is not durable yet.
@@ -41,38 +43,40 @@ const BYTES_PER_US: u64 = 10;
 struct Unsynced {
     mark: DurableMark,
     began: Time,
-    /// The time that its size explains.
+    /// The part of the write time that is attributable to the batch's size.
     allowance: Duration,
-    /// Whether only its sync is left, and the next batch need not wait for that.
+    /// Whether the batch is written and only its sync remains, so that the next batch can start.
     is_syncing: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// Oldest first.
+    /// The batches that are not durable yet, oldest first.
     unsynced: VecDeque<Unsynced>,
-    /// A snapshot replaces the log.
+    /// Whether a snapshot is currently replacing the log.
     is_placing: bool,
-    /// The moving average of a sync's time.
+    /// The moving average of the time to write and sync a batch.
     average: Duration,
-    /// The same, without what the sizes of the batches explain.
+    /// The moving average of the write and sync time, excluding the time attributable to batch
+    /// size.
     latency: Duration,
     /// Bytes written since the last checkpoint began.
     grown_bytes: u64,
-    /// While a checkpoint is written, the log takes no batch once it has grown by more.
+    /// The limit on `grown_bytes` while a checkpoint is being written. Above it, further batches
+    /// wait.
     most_grown_bytes: u64,
-    /// Bytes written since the start.
+    /// Bytes written since the server started.
     written_bytes: u64,
     tail: Tail,
-    /// The last index that is in the log-file or on its way there.
+    /// The index of the last entry that is in the log-file or being written to it.
     last: Index,
-    /// The commit index that the log-file contains.
+    /// The commit index recorded in the log-file.
     noted_commit: Index,
 }
 
 impl Log {
-    /// A log with these `entries`, of which a checkpoint has those up to `found.checkpoint`.
-    /// Checkpoints leave `tail_bytes` of the log in place.
+    /// Creates the state for a log that holds `entries`, of which those up to `found.checkpoint`
+    /// are covered by a checkpoint. Checkpoints leave `tail_bytes` of the log in place.
     pub(crate) fn new(entries: RangeInclusive<Index>, found: &Found, tail_bytes: u64) -> Self {
         let (unsynced, is_placing, average, latency, noted_commit) = Default::default();
         let (last, grown_bytes) = (*entries.end(), found.replayed_bytes);
@@ -91,23 +95,24 @@ impl Log {
         }
     }
 
-    /// From now on, checkpoints leave `tail_bytes` of the log in place.
+    /// Sets how many bytes of the log future checkpoints leave in place.
     pub(crate) fn set_tail(&mut self, tail_bytes: u64) {
         self.tail.length = tail_bytes;
     }
 
-    /// Whether anything is being written or synced, or may wait for that.
+    /// Returns whether a write or sync is in progress, or batches are waiting for a checkpoint.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_placing || !self.unsynced.is_empty() || self.awaits_checkpoint()
     }
 
-    /// Whether further batches would take the room of the checkpoint that is being written.
+    /// Returns whether further batches would use the disk space that the checkpoint in progress
+    /// needs.
     #[inline]
     fn awaits_checkpoint(&self) -> bool {
         self.grown_bytes > self.most_grown_bytes
     }
 
-    /// Whether the next batch may be written.
+    /// Returns whether the next batch may be written now.
     #[inline]
     pub(crate) fn takes_batch(&self) -> bool {
         !self.is_placing
@@ -115,14 +120,14 @@ impl Log {
             && self.unsynced.back().is_none_or(|newest| newest.is_syncing)
     }
 
-    /// Whether a thread should write the batch instead of the loop.
+    /// Returns whether the batch should be written by a thread instead of the event loop.
     pub(crate) fn prefers_thread(&self, is_leader: bool) -> bool {
         is_leader || self.average > SLOW_SYNC || self.unsynced.len() > 1
     }
 
-    /// Notes that a batch is about to be written, and returns the commit index to write with it. A
-    /// leader's commit index can be ahead of its own log-file. The file must not name entries that
-    /// it lacks.
+    /// Records that a batch is about to be written, and returns the commit index to write with it.
+    /// The index is capped at the last entry in the file, because a leader's commit index can be
+    /// ahead of its own log-file and the file must not refer to entries that it lacks.
     pub(crate) fn begin(&mut self, now: Time, persist: &Persist<Payload>) -> Index {
         assert!(self.takes_batch(), "one batch is written at a time");
         if !persist.entries.is_empty() {
@@ -132,7 +137,7 @@ impl Log {
         let bytes = persist.entries.iter().map(entry_bytes).sum::<u64>();
         self.grown_bytes += bytes;
         self.written_bytes += bytes;
-        // Its sync also waits for the bytes of the batch before it.
+        // This batch's sync also has to wait for the remaining bytes of the previous batch.
         let left = |it: &Unsynced| {
             it.allowance.saturating_sub(Duration::from_micros(now.saturating_sub(it.began)))
         };
@@ -148,14 +153,15 @@ impl Log {
         self.noted_commit
     }
 
-    /// Notes that only the sync is left of the batch with this mark. It may be durable already.
+    /// Records that the batch with this mark is written and only its sync remains. Does nothing if
+    /// the batch is already durable.
     pub(crate) fn syncing(&mut self, mark: DurableMark) {
         if let Some(newest) = self.unsynced.back_mut().filter(|it| it.mark == mark) {
             newest.is_syncing = true;
         }
     }
 
-    /// Notes that the oldest batch is durable.
+    /// Records that the oldest batch has become durable.
     pub(crate) fn done(&mut self, took: Duration) {
         let allowance = self.unsynced.pop_front().map_or(Duration::ZERO, |it| it.allowance);
         let moved = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
@@ -163,18 +169,20 @@ impl Log {
         self.latency = moved(self.latency, took.saturating_sub(allowance));
     }
 
-    /// The moving average of a write with its sync, without the time that its size explains. Clients
-    /// that store megabytes make writes long on any disk, and another leader would be no faster.
+    /// Returns the average time to write and sync a batch, excluding the time attributable to its
+    /// size. Clients that store megabytes make writes slow on any disk, so a different leader would
+    /// be no faster.
     pub(crate) fn latency(&self) -> Duration {
         self.latency
     }
 
-    /// When the oldest batch under way began, plus the time that its size explains.
+    /// Returns the start time of the oldest batch in flight, plus the time attributable to its
+    /// size.
     pub(crate) fn syncs_since(&self) -> Option<Time> {
         self.unsynced.front().map(|it| it.began + it.allowance.as_micros() as Time)
     }
 
-    /// Notes that a snapshot up to `end` is about to replace the log.
+    /// Records that a snapshot ending at index `end` is about to replace the log.
     pub(crate) fn begin_placing(&mut self, end: Index) {
         assert!(!self.is_busy(), "no batch is out");
         self.is_placing = true;
@@ -183,46 +191,47 @@ impl Log {
         self.noted_commit = self.noted_commit.max(end);
     }
 
-    /// Notes that the snapshot has replaced the log.
+    /// Records that the snapshot has replaced the log.
     pub(crate) fn placed(&mut self) {
         self.is_placing = false;
     }
 
-    /// The commit index to note in the log-file, if it is newer than the noted one and nothing else
-    /// is being written.
+    /// Returns the commit index to record in the log-file, if it is newer than the recorded one and
+    /// no other write is in progress.
     pub(crate) fn unnoted(&self, commit: Index) -> Option<Index> {
         let commit = commit.min(self.last);
         (!self.is_busy() && commit > self.noted_commit).then_some(commit)
     }
 
-    /// The log-file now contains this commit index.
+    /// Records that `commit` was written to the log-file.
     pub(crate) fn noted(&mut self, commit: Index) {
         self.noted_commit = commit;
     }
 
-    /// Bytes of the log since the last checkpoint began.
+    /// Returns the number of bytes written to the log since the last checkpoint began.
     pub(crate) fn grown_bytes(&self) -> u64 {
         self.grown_bytes
     }
 
-    /// Bytes that this process has written to the log.
+    /// Returns the number of bytes that this process has written to the log.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
-    /// Notes that a checkpoint of the whole log begins, which leaves `room_bytes` for new batches.
+    /// Records the start of a checkpoint that covers the entire log. New batches may use
+    /// `room_bytes` until it ends.
     pub(crate) fn begin_checkpoint(&mut self, room_bytes: u64) {
         self.grown_bytes = 0;
         self.most_grown_bytes = room_bytes;
     }
 
-    /// Notes that the checkpoint is written, or has failed.
+    /// Records that the checkpoint has completed or failed.
     pub(crate) fn end_checkpoint(&mut self) {
         self.most_grown_bytes = u64::MAX;
     }
 
-    /// The first index of the tail that stays for slow servers, if there is room for `most_bytes` of it. 0: the
-    /// whole log stays.
+    /// Returns the first index of the tail kept for lagging servers, limiting the tail to about
+    /// `most_bytes`. Returns 0 if the entire log should be kept.
     pub(crate) fn first_of_tail(&self, most_bytes: u64) -> Index {
         let Tail { marks, bytes, .. } = &self.tail;
         let cut = marks.iter().rfind(|(_, at)| bytes - at >= most_bytes);
@@ -230,8 +239,8 @@ impl Log {
     }
 }
 
-/// Finds the index at which the last `length` bytes of the log begin, exact to about one part in
-/// [`PARTS`].
+/// Tracks the index at which the last `length` bytes of the log begin, with a precision of about
+/// one part in [`PARTS`].
 #[derive(Debug)]
 struct Tail {
     length: u64,
@@ -246,7 +255,8 @@ struct Tail {
 const PARTS: u64 = 64;
 
 impl Tail {
-    /// The tail of a log whose `entries` take so many `bytes`, all about the same.
+    /// Estimates the tail of a log whose `entries` occupy `bytes`, assuming that all entries have
+    /// the same size.
     fn new(entries: RangeInclusive<Index>, bytes: u64, length: u64) -> Self {
         let before = entries.start().saturating_sub(1);
         let count = entries.end().saturating_sub(before);
@@ -257,13 +267,13 @@ impl Tail {
         tail
     }
 
-    /// Forgets everything up to `last`.
+    /// Discards all marks and restarts tracking after index `last`.
     fn restart(&mut self, last: Index) {
         self.marks.clear();
         self.marks.push_back((last, self.bytes));
     }
 
-    /// Notes that `bytes` were written, and that the log now ends at `last`.
+    /// Records that `bytes` were written and that the log now ends at `last`.
     fn written(&mut self, last: Index, bytes: u64) {
         self.bytes += bytes;
         while self.marks.back().is_some_and(|&(index, _)| index > last) {
@@ -278,7 +288,7 @@ impl Tail {
         }
     }
 
-    /// Whether the log after this mark is at least as long as the tail.
+    /// Returns whether the log after this mark is at least as long as the tail.
     fn is_older(&self, &(_, at): &(Index, u64)) -> bool {
         self.bytes - at >= self.length
     }
@@ -289,44 +299,48 @@ impl Tail {
     }
 }
 
-// Reactions to a disk that accepts no writes for now.
+// Handling of a disk that temporarily rejects writes.
 //
-// **The log cannot be written.** The batch waits and is tried again. Everything that needs no disk
-// continues. A leader refuses writes. It hands leadership over once it has proof that other disks
-// accept writes. A follower tells its leader, which also refuses writes while no majority can log
-// them.
+// **The log cannot be written.** The batch waits and is retried, while all work that needs no disk
+// continues. A leader refuses writes, and transfers leadership once it has proof that other
+// servers' disks accept writes. A follower reports the problem to its leader, which also refuses
+// writes while no majority can log them.
 //
-// **The disk stays full.** The log then gets the room of a *reserve*. The disk still counts as full, but
-// deletes pass.
+// **The disk stays full.** The log is given the space of a *reserve* file. The disk still counts as
+// full, but deletes are accepted.
 //
-// **A checkpoint cannot be written.** That only costs room, since the log keeps everything.
+// **A checkpoint cannot be written.** This only costs disk space, because the log retains all
+// entries.
 
-/// The pause between two attempts to write a batch to a log that cannot be written.
+/// The delay between attempts to write a batch while the log is not writable.
 pub const RETRY_LOG_AFTER: Duration = Duration::from_millis(100);
 
-/// The time between two attempts to hand leadership over.
+/// The interval between attempts to transfer leadership.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
 
-/// The reserve is spent once a batch has waited for this long. By then, a leader has handed over if it can.
+/// How long a batch waits on a full disk before the reserve is released. This gives a leader time
+/// to transfer leadership first.
 const SPEND_AFTER: Duration = Duration::from_secs(1);
 
-/// A follower's report counts for this long, unless it is repeated.
+/// How long a follower's report remains valid unless it is renewed.
 const REPORT_LASTS: Duration = Duration::from_secs(1);
 
-/// Whether the log can be written, here and at the followers.
+/// Tracks failures to write the log, on this server and on its followers.
 #[derive(Default, Debug)]
 pub(crate) struct WriteErrors {
-    /// Why the log cannot be written, while it cannot.
+    /// The reason why the log currently cannot be written, if any.
     trouble: Option<Trouble>,
-    /// When that has begun.
+    /// When the current `trouble` began.
     since: Time,
     is_on_reserve: bool,
-    /// When this server last did not lead. Followers report only to a leader.
+    /// The last time at which this server was not the leader. Followers report only to a leader, so
+    /// it has no reports from before then.
     followed_at: Time,
     handed_over: Option<Time>,
-    /// What this server has told its leader last.
+    /// The trouble that this server last reported to its leader.
     told: Option<Trouble>,
-    /// The followers that cannot write their logs, when they have said so, and whether they take deletes.
+    /// The followers that cannot write their logs. Each value holds the time of the report, the
+    /// reason, and whether the follower still accepts deletes.
     followers: BTreeMap<NodeId, (Time, Trouble, bool)>,
 }
 
@@ -343,12 +357,12 @@ impl WriteErrors {
         self.is_on_reserve
     }
 
-    /// Whether a follower has said lately that it cannot write its log.
+    /// Returns whether `peer` recently reported that it cannot write its log.
     pub(crate) fn has_reported(&self, peer: NodeId) -> bool {
         self.followers.contains_key(&peer)
     }
 
-    /// Spends the reserve if the disk stays full, and notices when it has room again.
+    /// Releases the reserve if the disk stays full, and detects when space is available again.
     pub(super) fn tend_reserve(
         &mut self,
         now: Now,
@@ -371,7 +385,7 @@ impl WriteErrors {
         reporter.note(now, Condition::Log(self.trouble()), driver, devices);
     }
 
-    /// Notes that the log cannot be written for now.
+    /// Records a temporary failure to write the log.
     pub(crate) fn not_logged(
         &mut self,
         now: Now,
@@ -392,7 +406,7 @@ impl WriteErrors {
         }
     }
 
-    /// Notes that the log could be written.
+    /// Records a successful write to the log, which clears any earlier failure.
     pub(crate) fn logged(
         &mut self,
         now: Now,
@@ -408,7 +422,7 @@ impl WriteErrors {
         }
     }
 
-    /// Takes a follower's report.
+    /// Records a follower's report on whether it can write its log.
     pub(crate) fn reported(
         &mut self,
         now: Now,
@@ -422,7 +436,8 @@ impl WriteErrors {
         };
     }
 
-    /// Regular work, several times a second.
+    /// Expires old reports, updates which writes are refused, and reports this server's trouble to
+    /// the leader. Called several times a second.
     pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, links: &mut impl Links) {
         self.followers.retain(|_, (at, ..)| elapsed(now, *at) < REPORT_LASTS);
         driver.local.obstacles.of_followers = self.trouble_of_majority(driver, false);
@@ -443,7 +458,8 @@ impl WriteErrors {
         }
     }
 
-    /// The trouble of a follower, if the voters without any are no majority.
+    /// Returns one follower's trouble if so many voters have trouble that the rest are not a
+    /// majority.
     fn trouble_of_majority(&self, driver: &Driver, for_deletes: bool) -> Option<Trouble> {
         let membership = driver.node().membership();
         let spare = membership.voters().count().saturating_sub(1) / 2;
@@ -452,8 +468,9 @@ impl WriteErrors {
         reports.nth(spare).map(|(_, trouble, _)| *trouble)
     }
 
-    /// Hands leadership over if this leader's log cannot be written, but an entry was committed
-    /// that its own disk does not have. That entry proves that the others' disks accept writes.
+    /// Transfers leadership if this leader cannot write its log and there is evidence that other
+    /// servers can. The evidence is either a committed entry that is missing from the local disk
+    /// or, while the leader uses its reserve, the absence of trouble reports from its followers.
     fn hand_over_if_stuck(&mut self, now: Now, driver: &mut Driver) {
         let Some(trouble) = self.trouble().filter(|_| driver.node().is_leader()) else {
             return;
@@ -487,7 +504,7 @@ mod tests {
         }
         assert_eq!(tail.first(), 18);
         assert_eq!(tail.marks.len(), 4, "what is older than the tail is forgotten");
-        // The suffix from 15 on is replaced: nothing is known of what was there before.
+        // The entries from 15 onward are replaced, which discards all earlier marks.
         tail.written(15, PARTS);
         assert_eq!(tail.first(), 0);
         tail.written(16, 3 * PARTS);

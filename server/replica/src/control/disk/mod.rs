@@ -1,5 +1,5 @@
-//! Decisions about the files: the log, checkpoints, and snapshots to and from peers. This file has
-//! the steps that concern several of them.
+//! Manages a server's files: the log, checkpoints, and snapshots exchanged with peers. This module
+//! coordinates the operations that involve more than one of them.
 
 mod checkpoints;
 mod data_limit;
@@ -21,24 +21,26 @@ use data_limit::DataLimits;
 use log::{Log, WriteErrors};
 use snapshots::Snapshots;
 
-/// The longest tail of a log that no peer and no backup needs. It shows an operator the latest writes.
+/// The maximum length of the log tail when no peer or backup needs it. A short tail is still kept
+/// so that an operator can inspect the latest writes.
 const LONE_TAIL_BYTES: u64 = 8 * 1024 * 1024;
 
-/// What the loop knows of its files.
+/// The event loop's view of the server's files.
 pub(super) struct Files {
     pub(super) log: Log,
     pub(super) checkpoints: Checkpoints,
     pub(super) snapshots: Snapshots,
     pub(super) write_errors: WriteErrors,
     pub(super) data_limits: DataLimits,
-    /// The limit that the log-file has got last.
+    /// The segment size limit that was last passed to the log-file.
     segment_bytes: u64,
-    /// The last checkpoint whose tail was given up for a full disk.
+    /// The index of the last checkpoint whose log tail was discarded because the disk was full.
     without_tail: Index,
 }
 
 impl Files {
-    /// A checkpoint is due after `after_bytes` of the log, and leaves `tail_bytes` of it in place.
+    /// Creates the state for the files found at startup. A checkpoint is due after `after_bytes` of
+    /// log growth, and leaves `tail_bytes` of the log in place.
     pub(super) fn new(driver: &Driver, found: &Found, after_bytes: u64, tail_bytes: u64) -> Self {
         let Status { id, first_index, last_index, .. } = driver.node().status();
         Files {
@@ -52,9 +54,10 @@ impl Files {
         }
     }
 
-    /// Notes the commit index in the log-file, if it is newer than the one there.
+    /// Records the commit index in the log-file if it is newer than the recorded one.
     pub(super) fn note_commit(&mut self, driver: &Driver, devices: &mut impl LogStore) {
-        // Committed entries that are not durable may be others in the log-file.
+        // Cap the index at the durable entries. Beyond them, the log-file may still hold different
+        // entries than the committed ones.
         let status = driver.node().status();
         if let Some(commit) = self.log.unnoted(status.commit.min(status.durable))
             && devices.note_commit(commit)
@@ -63,7 +66,8 @@ impl Files {
         }
     }
 
-    /// Fits the log into the room on its disk. On a full one, it gives up all that it can.
+    /// Adapts the log to the available disk space. If the disk is full, frees as much of the log as
+    /// possible.
     pub(super) fn fit(
         &mut self,
         now: Now,
@@ -100,7 +104,8 @@ impl Files {
         }
     }
 
-    /// Begins a checkpoint if one is due, and hurries one that something waits for.
+    /// Starts a checkpoint if one is due, and speeds up a running checkpoint if other work is
+    /// waiting for it.
     pub(super) fn tick_checkpoints(
         &mut self,
         now: Now,
@@ -118,7 +123,8 @@ impl Files {
         }
     }
 
-    /// A batch is durable. On a small disk, the log may use up its room long before the next tick.
+    /// Checks for an urgent checkpoint after a batch becomes durable. On a small disk, the log can
+    /// use up its space long before the next tick.
     pub(super) fn synced(
         &mut self,
         now: Now,
@@ -130,8 +136,8 @@ impl Files {
         }
     }
 
-    /// A checkpoint was written, or the attempt failed. If it was written, the log before it can
-    /// go.
+    /// Handles the result of writing a checkpoint. On success, removes the part of the log that is
+    /// no longer needed.
     pub(super) fn checkpointed(
         &mut self,
         now: Now,
@@ -180,7 +186,7 @@ impl Files {
         self.snapshots.consider_leftover(now, driver, devices);
     }
 
-    /// A snapshot has replaced the keystore-file and the log.
+    /// Completes the installation of a snapshot that has replaced the keystore-file and the log.
     pub(super) fn placed(
         &mut self,
         now: Now,
@@ -193,7 +199,8 @@ impl Files {
         self.snapshots.placed(now, driver, &mut self.checkpoints, devices);
     }
 
-    /// The last checkpoint of a server that ends, unless other work on the keystore-file is under way.
+    /// Returns the state for a final checkpoint at shutdown, unless the keystore-file is already
+    /// being written or replaced.
     pub(super) fn last_checkpoint(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
         let free = !self.checkpoints.is_writing() && !driver.node().is_installing();
         if free { self.checkpoints.last(driver) } else { None }

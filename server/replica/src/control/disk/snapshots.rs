@@ -1,18 +1,19 @@
-//! Transfers of snapshots to peers and to this server.
+//! Sends snapshots to peers and installs snapshots received from them.
 //!
-//! **To a peer.** While a checkpoint is being sent, it is kept, and so is the log after it. That
-//! ends if the peer is silent or does not get on, because the log would fill the disk. Such a peer
-//! begins again with the newest checkpoint.
+//! **Sending.** While a checkpoint is being sent, both the checkpoint and the log after it are
+//! retained. They are released if the peer goes silent or stops making progress, because the log
+//! would otherwise fill the disk. Such a peer starts over with the newest checkpoint.
 //!
-//! **To this server.**
+//! **Receiving.**
 //!
-//! 1. The chunks are written beside the keystore-file.
-//! 2. The whole snapshot is checked and made durable.
-//! 3. The old state is freed, and that of the snapshot is read. So a server needs memory for one of
-//!    them. If the disk cannot read it now, the server begins again with the files that it had.
-//! 4. The snapshot waits until all earlier writes to the disk are done.
-//! 5. It replaces the keystore-file, the log starts anew after it, and the server continues with
-//!    its state.
+//! 1. The chunks are written to a file next to the keystore-file.
+//! 2. The complete snapshot is verified and made durable.
+//! 3. The old state is freed before the snapshot is loaded, so the server needs memory for only one
+//!    of them. If the snapshot cannot be read at this point, the server restarts from its previous
+//!    files.
+//! 4. The snapshot waits for all earlier disk writes to finish.
+//! 5. The snapshot replaces the keystore-file, the log is reset to start after it, and the server
+//!    continues with the snapshot's state.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -27,41 +28,43 @@ use crate::control::shutdown::Shutdown;
 use crate::control::{NeedsRestart, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now};
 
-/// Bytes of a snapshot in one message.
+/// The maximum number of snapshot bytes in one message.
 ///
-/// Only one chunk travels at a time, so this is the amount per round trip. Six threads take part in
-/// a round trip, and on a busy machine each waits for its turn. With 1 MiB, a server under full
-/// load received only 6 MB in a second. Copying a chunk takes about a millisecond, and no urgent
-/// message waits behind it.
+/// Only one chunk is in flight at a time, so this is the amount transferred per round trip. A round
+/// trip involves six threads, each of which has to wait for a CPU on a busy machine. With 1 MiB
+/// chunks, a fully loaded server received only 6 MB per second. Copying a chunk takes about a
+/// millisecond, and urgent messages never queue behind one.
 pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 
-/// A checkpoint is released when a peer has not asked for it for this long: the peer has it, or is
-/// gone.
+/// A checkpoint is released when no chunk has been requested for a peer for this long, which means
+/// that the peer has the snapshot or is gone.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
 
-/// It is also released if the peer has come no further for this long, as when its disk is full. A
-/// peer that has the last chunk may need minutes to read a large snapshot.
+/// A checkpoint is also released when the peer makes no progress for this long, for example because
+/// its disk is full. The timeout is long because a peer may need minutes to load a large snapshot
+/// after the last chunk.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
 
-/// No chunk is read for a peer that has not answered for so many of the longest election timeouts.
+/// No chunks are read for a peer that has been silent for this many maximum election timeouts.
 const SILENT_AFTER_TIMEOUTS: Time = 2;
 
-/// The log after a standby's snapshot outlasts so many checkpoints. Between two, the log grows by the
-/// size of the data. So a standby that needs longer is slower than the writes, and would never catch up.
+/// The number of checkpoints for which the log after a standby's snapshot is retained. The log
+/// grows by the data size between two checkpoints, so a standby that needs longer is slower than
+/// the write rate and would never catch up.
 const STANDBY_CHECKPOINTS: u32 = 2;
 
-/// A snapshot that has arrived. It is whole, and durable beside the keystore-file.
+/// A received snapshot that is complete and durably stored next to the keystore-file.
 #[derive(Debug)]
 pub struct Arrived {
-    /// Its index, term and membership.
+    /// The snapshot's index, term and membership.
     pub meta: SnapshotMeta,
-    /// Its length in bytes.
+    /// The snapshot's length in bytes.
     pub next_offset: u64,
-    /// The state that it contains.
+    /// The state loaded from the snapshot.
     pub keystore: Keystore,
 }
 
-/// A chunk of the newest checkpoint, in answer to `SnapshotTask::Read`.
+/// A chunk of the newest checkpoint, read in response to `SnapshotTask::Read`.
 #[derive(Debug)]
 pub struct Chunk {
     /// The index, term and membership of the checkpoint.
@@ -74,34 +77,34 @@ pub struct Chunk {
     pub done: bool,
 }
 
-/// The reason why no chunk of the checkpoint was read.
+/// The reason why a chunk of the checkpoint could not be read.
 #[derive(Debug)]
 pub enum Unread {
-    /// The file cannot be opened or read for now, for example because too many files are open.
+    /// The file is temporarily unreadable, for example because too many files are open.
     ForNow(String),
     /// The file is damaged or missing.
     Damaged(String),
 }
 
-/// A peer that receives a snapshot.
+/// The state of a snapshot transfer to one peer.
 #[derive(Default, Debug)]
 struct Sending {
-    /// The last index in the snapshot, once its first chunk was read.
+    /// The snapshot's last index, known once its first chunk has been read.
     index: Option<Index>,
-    /// A chunk is being read.
+    /// Whether a chunk is being read.
     is_reading: bool,
-    /// The time at which the core last asked for a chunk.
+    /// When the Raft core last requested a chunk.
     asked: Time,
-    /// The furthest chunk that it has asked for: the index of the snapshot, and the offset.
+    /// The snapshot index and offset of the furthest chunk requested so far.
     furthest: Option<(Index, u64)>,
-    /// The time at which it first asked for that one.
+    /// When the furthest chunk was first requested.
     advanced: Time,
-    /// The checkpoints that have ended since the first chunk of this snapshot.
+    /// The number of checkpoints that have ended since the first chunk of this snapshot was read.
     checkpoints: u32,
 }
 
 impl Sending {
-    /// Notes that the core asks for a chunk.
+    /// Records that the Raft core requested a chunk.
     fn asks(&mut self, now: Now, index: Index, offset: u64) {
         self.asked = now.mono_us;
         if Some((index, offset)) > self.furthest {
@@ -109,13 +112,14 @@ impl Sending {
         }
     }
 
-    /// Whether the checkpoint and the log after it are still kept for the peer.
+    /// Returns whether the checkpoint and the log after it should still be retained for the peer.
     fn goes_on(&self, now: Now) -> bool {
         elapsed(now, self.asked) < FORGET_AFTER && elapsed(now, self.advanced) < STUCK_AFTER
     }
 }
 
-/// Whether the leader has not heard of the peer for a while. The core goes on asking for chunks.
+/// Returns whether the leader has not heard from `peer` recently. The Raft core keeps requesting
+/// chunks even for a silent peer.
 fn is_silent(driver: &Driver, now: Now, peer: NodeId) -> bool {
     let node = driver.node();
     let limit = SILENT_AFTER_TIMEOUTS * node.config().election_timeout_max_us;
@@ -128,16 +132,16 @@ pub(crate) struct Snapshots {
     sending: BTreeMap<NodeId, Sending>,
     /// The time at which the last chunk arrived.
     received: Option<Time>,
-    /// It reads a whole snapshot once it gets the old state.
+    /// The channel to a thread that loads a complete snapshot once it receives the old state.
     reader: Option<Sender<Keystore>>,
-    /// A whole snapshot, while it waits for earlier writes to the disk.
+    /// A complete snapshot that is waiting for earlier disk writes to finish.
     arrived: Option<Arrived>,
     /// The snapshot that is replacing the keystore-file.
     placing: Option<Arrived>,
 }
 
 impl Snapshots {
-    /// Carries out a task of the core.
+    /// Carries out a snapshot task from the Raft core.
     pub(crate) fn task(
         &mut self,
         now: Now,
@@ -150,7 +154,7 @@ impl Snapshots {
             SnapshotTask::Read { peer, index, offset } => {
                 let sending = self.sending.entry(peer).or_default();
                 sending.asks(now, index, offset);
-                // If a chunk is being read already, this is a repetition by the core.
+                // If a chunk is already being read, the core is only repeating its request.
                 if !std::mem::replace(&mut sending.is_reading, true) {
                     devices.read_chunk(peer, index, offset);
                 }
@@ -162,8 +166,9 @@ impl Snapshots {
         }
     }
 
-    /// The index of the oldest snapshot that is being sent. Its receiver needs the log after it.
-    /// Call it once at the end of each checkpoint.
+    /// Returns the index of the oldest snapshot that is being sent, whose receiver needs the log
+    /// after it. Also releases stale transfers. Must be called exactly once at the end of each
+    /// checkpoint.
     pub(crate) fn oldest_sent(
         &mut self,
         now: Now,
@@ -186,8 +191,8 @@ impl Snapshots {
         needed.min()
     }
 
-    /// Removes an arriving snapshot whose transfer was abandoned. After its last chunk, it may be
-    /// read for a long time.
+    /// Removes a partially received snapshot whose transfer was abandoned. A snapshot that is being
+    /// installed is kept, because loading it can take a long time after the last chunk.
     pub(crate) fn consider_leftover(
         &self,
         now: Now,
@@ -200,7 +205,8 @@ impl Snapshots {
         }
     }
 
-    /// A chunk was written, or the snapshot had to be given up.
+    /// Handles the result of writing a received chunk, including the case that the snapshot had to
+    /// be abandoned.
     pub(crate) fn chunk_written(
         &mut self,
         now: Now,
@@ -218,8 +224,9 @@ impl Snapshots {
         driver.node_mut().snapshot_written(now.mono_us, index, next_offset, None);
     }
 
-    /// Lets go of the state, so that there is memory for that of a snapshot. A checkpoint that is
-    /// being written needs it until then.
+    /// Hands the current state to `reader` to be freed, which makes memory available for the
+    /// snapshot. If a checkpoint is being written, this is deferred until the checkpoint no longer
+    /// needs the state.
     pub(crate) fn release_state(
         &mut self,
         now: Now,
@@ -230,12 +237,12 @@ impl Snapshots {
         if checkpoints.is_writing() {
             self.reader = Some(reader);
         } else if let Some(state) = driver.release_state(now) {
-            // If the reader no longer waits, the state is freed here.
+            // If the reader has stopped waiting, the state is freed here instead.
             let _ = reader.send(state);
         }
     }
 
-    /// No checkpoint is being written any more.
+    /// Releases the old state if that was deferred for the checkpoint that just ended.
     pub(crate) fn checkpoint_ended(
         &mut self,
         now: Now,
@@ -247,7 +254,7 @@ impl Snapshots {
         }
     }
 
-    /// A whole snapshot has arrived. It only replaces the log if the core waits for it.
+    /// Accepts a complete snapshot. It is installed only if the Raft core is still waiting for it.
     pub(crate) fn arrived(&mut self, now: Now, arrived: Arrived, driver: &mut Driver) {
         if driver.node().is_installing() {
             self.arrived = Some(arrived);
@@ -287,9 +294,9 @@ impl Snapshots {
         driver.node_mut().snapshot_chunk(now.mono_us, peer, meta, offset, data, done);
     }
 
-    /// Begins to put a whole snapshot in place, once two conditions hold: earlier writes to the
-    /// disk are done, and no older checkpoint is being written, which would replace it.
-    /// `has_batch`: a batch waits for the log.
+    /// Starts installing a complete snapshot once all earlier disk writes have finished and no
+    /// checkpoint is being written, since an older checkpoint would overwrite the snapshot.
+    /// `has_batch` is whether a batch is waiting to be written to the log.
     pub(crate) fn consider_install(
         &mut self,
         has_batch: bool,
@@ -305,7 +312,7 @@ impl Snapshots {
         }
     }
 
-    /// The snapshot is in place: continues with its state.
+    /// Switches to the snapshot's state after the snapshot has replaced the keystore-file.
     pub(crate) fn placed(
         &mut self,
         now: Now,
@@ -331,7 +338,8 @@ mod tests {
         Now { mono_us: seconds * 1_000_000, wall_ms: 0 }
     }
 
-    /// The second in which a transfer is given up, if the core asks for these offsets, one a second.
+    /// Returns the second at which a transfer is abandoned if the core requests one of `offsets`
+    /// per second.
     fn given_up(offsets: impl Iterator<Item = u64>) -> Option<u64> {
         let mut sending = Sending::default();
         let mut is_over = |&(second, offset): &(u64, u64)| {
@@ -345,7 +353,7 @@ mod tests {
     fn the_log_is_kept_for_a_peer_as_long_as_it_gets_on() {
         assert_eq!(given_up((0..).map(|second| second / 200)), None);
         assert_eq!(given_up(std::iter::repeat(0)), Some(300));
-        // Its disk is full after three chunks, so it begins again and again.
+        // The peer's disk fills up after three chunks, so it keeps starting over.
         assert_eq!(given_up((0..3).cycle()), Some(302));
     }
 }

@@ -31,24 +31,24 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Whether the disk may be full within seconds.
+    /// Returns whether the disk has so little free space that it may fill up within seconds.
     pub fn is_little(self) -> bool {
         self.free_bytes < LITTLE_BYTES
     }
 
-    /// The largest data size that leaves space for two checkpoints, and for a log of half the size
-    /// of one. `None` if the log and the checkpoints are on two disks.
+    /// Returns the largest data size that leaves space for two checkpoints and a log half the size
+    /// of one. Returns `None` if the log and the checkpoints are on different disks.
     pub(super) fn data_limit(self) -> Option<u64> {
         self.is_one_disk.then(|| self.usable_bytes() / 5 * 2)
     }
 
-    /// The total disk space needed for `data_bytes` of data to grow by another tenth.
+    /// Returns the total disk space needed for `data_bytes` of data to grow by another 10%.
     pub fn needed_for(data_bytes: u64) -> u64 {
         (data_bytes + data_bytes / 10) / 2 * 5 + 2 * RESERVE_BYTES
     }
 
-    /// The total space less twice the reserve: once for the reserve itself, and once for the
-    /// smallest segments, tail and history.
+    /// Returns the total space minus twice the reserve: once for the reserve itself, and once for
+    /// the minimum segments, tail and history.
     fn usable_bytes(self) -> u64 {
         self.total_bytes - (2 * RESERVE_BYTES).min(self.total_bytes / 2)
     }
@@ -75,8 +75,8 @@ impl Space {
         self.between_checkpoints() / 3
     }
 
-    /// The bound on the log between two checkpoints. However little space there is, checkpoints
-    /// write at most eight times as much as the log.
+    /// Returns the maximum log growth between two checkpoints. The lower bound ensures that
+    /// checkpoints write at most eight times as much as the log, however little space there is.
     pub(super) fn between_checkpoints(self) -> u64 {
         (self.spare_bytes / 3).max(self.data_bytes / 8).max(LEAST_BYTES)
     }
@@ -85,7 +85,8 @@ impl Space {
         (self.spare_bytes / 10).max(LEAST_BYTES)
     }
 
-    /// The size of a log segment. It is a power of two, so that it rarely changes.
+    /// Returns the size of a log segment. It is rounded down to a power of two so that it rarely
+    /// changes.
     pub(super) fn for_segment(self) -> u64 {
         1 << (self.spare_bytes / 32).clamp(LEAST_BYTES, usual_segment_bytes()).ilog2()
     }

@@ -1,4 +1,4 @@
-//! Reactions to data, or to a log, that differ from those of the other servers.
+//! Handles the discovery that this server's data or log differs from the other servers'.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::control::shutdown::Shutdown;
 use crate::control::{LoadBalancers, NeedsRestart, ServerFolder, elapsed};
 use crate::requests::{Driver, IntegrityFailure, Now};
 
-/// The longest time that a leader with wrong data waits for its successor before it ends.
+/// The maximum time that a leader with divergent data waits for a successor before shutting down.
 const HAND_OVER_WITHIN: Duration = Duration::from_millis(500);
 
-/// Whether this server was found to differ from the others.
+/// Tracks whether this server has been found to diverge from the others.
 #[derive(Default, Debug)]
 pub(crate) struct Divergence {
     differ: Option<Differ>,
@@ -22,13 +22,13 @@ pub(crate) struct Divergence {
 struct Differ {
     since: Time,
     why: String,
-    /// The disk has a note that the next start must fetch all data.
+    /// Whether the requirement to refetch all data at the next start is recorded on disk.
     is_noted: bool,
 }
 
 impl Divergence {
-    /// A majority agrees on data that differ from this server's. This server stops answering, and
-    /// its next start fetches all data from the others.
+    /// Handles a majority agreeing on data that differs from this server's. The server stops
+    /// serving requests, and its next start fetches all data from the other servers.
     pub(crate) fn data_differ(
         &mut self,
         now: Now,
@@ -43,7 +43,7 @@ impl Divergence {
              {own:016x}, not {agreed:016x})"
         );
         if driver.node().membership().voters().all(|voter| voter == driver.node().id()) {
-            // These are the only data there are.
+            // This server is the only voter, so there is no other copy to fetch.
             return tracing::error!("{why}, but nobody else has any: it goes on with its own");
         }
         tracing::error!("{why}: it serves nothing until it has fetched theirs");
@@ -52,8 +52,8 @@ impl Divergence {
         reporter.note(now, Condition::DataDiffer, driver, devices);
     }
 
-    /// The leader's log differs from entries that are committed here. Either side may be right, so
-    /// this server drops nothing.
+    /// Handles a conflict between the leader's log and entries that are committed locally. Either
+    /// side may be right, so this server stops without discarding anything.
     pub(crate) fn log_differs(
         &mut self,
         now: Now,
@@ -78,9 +78,9 @@ impl Divergence {
         shutdown.refuse(why);
     }
 
-    /// Ends a server whose data differ, once two conditions hold. If it leads, it first waits for a
-    /// successor, but not for long. And the disk must have the note to fetch all data, or the
-    /// server would return with the wrong ones.
+    /// Shuts down a server whose data diverges. A leader first waits briefly for a successor. The
+    /// requirement to refetch must also be durable, or the server would restart with the wrong
+    /// data.
     pub(crate) fn end_if_data_differ(
         &mut self,
         now: Now,

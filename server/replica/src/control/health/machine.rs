@@ -1,4 +1,4 @@
-//! How fast this server's process and its disk are.
+//! Measures the responsiveness of this server's process and disk.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use raft::Time;
 use super::{NAMED_AFTER_US, SECOND_US};
 use crate::control::{LONGEST_SLEEP, ProcessorUse};
 
-// How long this process stands still, and how long it waits for a processor.
+// The process is measured by how long it stalls and how long it waits for a CPU.
 //
 // | | stands still | waits for a processor, each time |
 // | --- | --- | --- |
@@ -16,47 +16,47 @@ use crate::control::{LONGEST_SLEEP, ProcessorUse};
 // | a leader on a crowded machine | now and then, in the queue for a processor | 1 ms and more |
 // | a follower on a crowded machine | never: it has little to do | 0.3 ms and more |
 //
-// So a follower on a crowded machine seems to be well, but as a leader it would stand still, too. The
-// time that it waits for a processor gives it away.
+// A follower on an overloaded machine never stalls and so looks healthy, although it would stall as
+// a leader. Its CPU wait time reveals the overload.
 //
-// A timer only notices the part of a pause after the moment at which it was due. If it rings each
-// 50 ms, and the process stands still for 90 of each 100 ms, half of that would go unnoticed. So
-// once it rings late, it rings more often for a while.
+// A timer only detects the part of a pause that comes after its deadline. If it fires every 50 ms
+// and the process stalls for 90 of every 100 ms, half of the stall time goes unnoticed. The timer
+// therefore fires more often for a while after it has been late.
 
-/// The timer rings after this time at the latest.
+/// The maximum interval between timer firings.
 const RINGS_US: Time = LONGEST_SLEEP.as_micros() as Time;
 
-/// A timer that rings later than this has waited for the process.
+/// A timer that fires more than this late indicates that the process was paused.
 const LATE_US: Time = 30_000;
-/// A single pause counts as no more than this, so that it takes two of them to depose a leader.
+/// The maximum counted length of a single pause, so that it takes two pauses to depose a leader.
 const LONGEST_PAUSE_US: Time = 300_000;
 
-/// If the timer rings later than this on average, it rings each [`OFTEN_US`]. The system's own timers
-/// are one millisecond late.
+/// If the timer is this late on average, it fires every [`OFTEN_US`]. For comparison, system timers
+/// are normally one millisecond late.
 const MOSTLY_LATE_US: Time = 3_000;
 const OFTEN_US: Time = 10_000;
 
-/// The longer memory of [`Process`].
+/// The window of the long-term averages in [`Process`].
 const LASTING_US: Time = 30 * SECOND_US;
 
-/// The pauses of this process.
+/// Tracks the pauses of this process.
 #[derive(Default, Debug)]
 pub(super) struct Process {
-    /// The last time at which the loop ran, or was known to wait for the disk.
+    /// The last time at which the event loop ran or was known to be waiting for the disk.
     pub(super) ran: Time,
-    /// The last time at which the timer rang, and the use of the processors until then.
+    /// When the timer last fired, and the cumulative CPU usage at that time.
     woke: (Time, ProcessorUse),
     last_pause: Range<Time>,
-    /// Microseconds of pauses in about the last second.
+    /// The total pause time in roughly the last second.
     pub(super) recent_us: u64,
-    /// The part of them for which it waited for a processor.
+    /// The part of `recent_us` that was spent waiting for a CPU.
     recent_queued_us: u64,
-    /// Microseconds of pauses in about the time of [`LASTING_US`].
+    /// The total pause time in roughly the last [`LASTING_US`].
     lasting_us: u64,
-    /// Nanoseconds that it waits whenever it needs a processor: in about the last second, and in
-    /// about the time of [`LASTING_US`].
+    /// The average wait for a CPU each time the process becomes runnable, over roughly the last
+    /// second and over roughly the last [`LASTING_US`].
     queued_ns: [u64; 2],
-    /// Microseconds by which its timers ring late, as a moving average.
+    /// The moving average of how late the timer fires.
     pub(super) late_us: u64,
 }
 
@@ -65,13 +65,14 @@ impl Process {
         Process { ran: now, woke: (now, ProcessorUse::default()), ..Process::default() }
     }
 
-    /// The loop runs for its timer, which was due at `due`. It has used the processors so far as
-    /// `used` says.
+    /// Records that the event loop woke for a timer that was due at `due`. `used` is the loop's
+    /// cumulative CPU usage.
     pub(super) fn woke(&mut self, now: Time, due: Time, used: ProcessorUse) {
         let (since, before) = std::mem::replace(&mut self.woke, (now, used));
         let passed = now.saturating_sub(since);
         let queued = used.queued.saturating_sub(before.queued);
-        // A loop with much to do is late, too. The next leader would have as much.
+        // Count only idle time as a pause. A busy loop is also late, but the next leader would be
+        // just as busy.
         let idle = passed.saturating_sub(used.ran.saturating_sub(before.ran));
         let late = now.saturating_sub(due.max(self.ran)).min(idle);
         let pause = if late > LATE_US { late.min(LONGEST_PAUSE_US) } else { 0 };
@@ -91,72 +92,72 @@ impl Process {
         self.ran = now;
     }
 
-    /// The part of the last pause that came after `at`.
+    /// Returns the length of the part of the last pause that came after `at`.
     pub(super) fn paused_after_us(&self, at: Time) -> u64 {
         self.last_pause.end.saturating_sub(self.last_pause.start.max(at))
     }
 
-    /// The pause that a timer will find which is `due`, but has not rung yet.
+    /// Returns the length of the pause that an overdue timer will detect once it fires.
     pub(super) fn unnoticed_pause_us(&self, now: Time, due: Time) -> u64 {
         let late = now.saturating_sub(due.max(self.ran));
         if late > LATE_US { late } else { 0 }
     }
 
-    /// The time after which the timer must ring again.
+    /// Returns the delay after which the timer must fire again.
     pub(super) fn rings_after(&self) -> Time {
         if self.late_us >= MOSTLY_LATE_US { OFTEN_US } else { RINGS_US }
     }
 
-    /// Microseconds of pauses in each of the last seconds.
+    /// Returns the long-term average pause time per second.
     pub(super) fn stalled_us(&self) -> u64 {
         self.lasting_us / (LASTING_US / SECOND_US)
     }
 
-    /// Microseconds of pauses in about the last second for which no processor was missing.
+    /// Returns the pause time in roughly the last second that was not spent waiting for a CPU.
     pub(super) fn suspended_us(&self) -> u64 {
         self.recent_us - self.recent_queued_us
     }
 
-    /// Microseconds that it waits whenever it needs a processor, on average. A crowded machine stays
-    /// crowded for some time after it last was.
+    /// Returns the average wait for a CPU. This is the larger of the short-term and long-term
+    /// averages, so a machine counts as overloaded for some time after the load ends.
     pub(super) fn queued_us(&self) -> u64 {
         self.queued_ns[0].max(self.queued_ns[1]) / 1000
     }
 }
 
-/// What is left of `value` after `passed`, if it fades within about `within`.
+/// Decays `value` for the elapsed time `passed`, such that it fades out over roughly `within`.
 fn faded(value: u64, passed: Time, within: Time) -> u64 {
     value * within.saturating_sub(passed) / within
 }
 
-// How long writes to the log take.
+// Measurement of log write latency.
 
-/// A disk is slow if writes to the log take this long on average. Most disks need less than a
-/// millisecond, others some ten.
+/// A disk is slow if log writes take this long on average. Most disks need less than a millisecond,
+/// and some need tens of milliseconds.
 pub(super) const SLOW_SYNC: Duration = Duration::from_millis(50);
 
-/// A single write proves that the disk is slow when it has taken this long.
+/// A single write that has been in progress for this long marks the disk as slow.
 pub(super) const HANGING_US: Time = SECOND_US / 2;
 
-/// A slow write proves nothing after this time: the disk may have recovered.
+/// How long a slow write counts as evidence. After this, the disk may have recovered.
 const RECENT_US: Time = SECOND_US / 2;
 
-/// The writes to the log.
+/// Tracks the latency of log writes.
 #[derive(Default, Debug)]
 pub(super) struct Disk {
-    /// The beginning of the write that is under way.
+    /// When the write in progress began.
     pub(super) began: Option<Time>,
-    /// Since then, writes have been slow on average.
+    /// When the average write time became slow.
     slow_since: Option<Time>,
-    /// The end of the last slow write.
+    /// When the last slow write ended.
     slow_at: Time,
 }
 
 impl Disk {
-    /// A write has ended. `average` is the moving average of the time that writes take.
+    /// Records the end of a write. `average` is the moving average of the write time.
     pub(super) fn synced(&mut self, now: Time, average: Duration) {
         let began = self.began.take().unwrap_or(now);
-        // It takes less to stay slow than to become so.
+        // Apply hysteresis: the threshold for staying slow is half the threshold for becoming slow.
         let limit = if self.slow_since.is_some() { SLOW_SYNC / 2 } else { SLOW_SYNC };
         self.slow_since = (average >= limit).then(|| self.slow_since.unwrap_or(began));
         if now.saturating_sub(began) >= SLOW_SYNC.as_micros() as Time / 2 {
@@ -175,7 +176,7 @@ impl Disk {
         since.is_some_and(|since| now.saturating_sub(since) >= NAMED_AFTER_US)
     }
 
-    /// How long the write under way has taken so far.
+    /// Returns how long the write in progress has taken so far.
     pub(super) fn under_way_us(&self, now: Time) -> u64 {
         self.began.map_or(0, |began| now.saturating_sub(began))
     }

@@ -1,4 +1,4 @@
-//! Notices that this server is alive but slow, and lets a healthy one lead.
+//! Detects that this server is alive but slow, and transfers leadership to a healthy server.
 //!
 //! | slow | measured by | enough for a leader to hand over |
 //! | --- | --- | --- |
@@ -6,20 +6,21 @@
 //! | the process | timers that ring late though it did not work | it stood still twice, for 0.4 s of about a second |
 //! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `network.rs` |
 //!
-//! The time of a write counts without what its size explains: 0.1 s for each megabyte. Nor does a
-//! pause of the whole process count against the disk.
+//! A write's duration excludes 0.1 s per megabyte, which is attributable to its size. Pauses of the
+//! whole process do not count against the disk either.
 //!
-//! As long as the followers' disks are fast, a write does not wait for the leader's disk: they are a
-//! majority without it. So only a very slow one matters.
+//! As long as the followers' disks are fast, writes do not wait for the leader's disk, because the
+//! followers form a majority without it. The leader's disk therefore only matters if it is very
+//! slow.
 //!
-//! Each server tells its leader how it fares. The leader only hands over to a server that is well.
-//! On a crowded machine, leadership stays where it is: a leader that waits for a processor hands over
-//! only to a server that hardly does. `machine.rs` has an example.
+//! Each server reports its own measurements to the leader, which transfers leadership only to a
+//! healthy server. If the machine is overloaded, leadership stays where it is: a leader that waits
+//! for a CPU transfers only to a server that rarely has to wait. See `machine.rs` for an example.
 //!
-//! **Back and forth?** If clients make a leader slow, they will do the same to the next one. So a
-//! server that takes over within [`SETTLED_AFTER_US`] after the last change of leaders keeps leading
-//! for that long, unless it was slow before it led. A load that travels with leadership moves it
-//! twice at first, and then once in that time.
+//! **Avoiding oscillation.** If client load makes a leader slow, it will do the same to the next
+//! leader. A server that takes over within [`SETTLED_AFTER_US`] of the previous leader change
+//! therefore keeps leading for that long, unless it was already slow before it became leader. A
+//! load that follows the leader causes two transfers at first, and then one per such period.
 
 pub(super) mod divergence;
 mod machine;
@@ -46,64 +47,65 @@ use network::{Network, Pings};
 
 const SECOND_US: Time = 1_000_000;
 
-/// A leader hands over if its process stood still for this part of the last second.
+/// A leader transfers leadership if its process was stalled for this much of the last second.
 const SLOW_PROCESS_US: Time = 400_000;
 
-/// A server takes over only if it stands still for less than this in each second. On a crowded
-/// machine, none does.
+/// A server is eligible to take over only if it stalls for less than this per second. On an
+/// overloaded machine, no server qualifies.
 const HEALTHY_STALLS_US: Time = 20_000;
 
-/// A machine is crowded if a server waits for so long whenever it needs a processor. A switch between
-/// processes takes a few microseconds, the turn of another one some milliseconds.
+/// A machine is overloaded if a server waits this long on average for a CPU. A context switch takes
+/// a few microseconds, whereas another process's time slice takes milliseconds.
 const CROWDED_US: Time = 200;
 
-/// A packet and its answer both wait for this process while it is busy.
+/// The number of times a round trip waits for this process while it is busy: once for the packet
+/// and once for the reply.
 const WAITS_PER_ROUND_TRIP: u64 = 2;
 
-/// A network is slow if a majority is reached so much later than at best. Within a data centre, that
-/// is a hundred times as late.
+/// The network is slow if reaching a majority takes this much longer than in the best case. Within
+/// a data center, that is a hundredfold increase.
 const SLOW_NETWORK_US: u64 = 20_000;
 
-/// A leader hands over if its network was slow for so long. A short delay may come from a process
-/// that stood still, or from a large value.
+/// How long the network must be slow before the leader transfers leadership. A brief delay may be
+/// caused by a stalled process or a large value.
 const SLOW_NETWORK_FOR_US: Time = SECOND_US / 4;
 
-/// After this time, a change of leaders has nothing to do with the one before.
+/// After this long, a leader change is considered unrelated to the previous one.
 const SETTLED_AFTER_US: Time = 20 * SECOND_US;
 
-/// After an attempt to hand over, the next one waits for this long. While leadership moves, no writes
-/// are accepted, and the chosen server may have become slow, too: it says so within this time.
+/// The delay between attempts to transfer leadership. Writes are not accepted during a transfer.
+/// The chosen server may also have become slow, and this gives it time to report that.
 const RETRY_AFTER_US: Time = 2 * SECOND_US;
 
-/// A server that is slow for this long says so in its status.
+/// How long a server must be slow before its status reports it.
 const NAMED_AFTER_US: Time = 10 * SECOND_US;
 
-/// A report that is older says nothing any more.
+/// The age at which a peer's report is no longer valid.
 const MAX_AGE_US: Time = 4 * REPORT_INTERVAL.as_micros() as Time;
 
-/// How fast this server and its peers work.
+/// Tracks the performance of this server and its peers.
 #[derive(Default, Debug)]
 pub(super) struct Health {
     process: Process,
     disk: Disk,
     network: Network,
     pings: Pings,
-    /// The additional delay until a majority is reached.
+    /// The delay in reaching a majority, relative to the best case.
     majority_us: u64,
-    /// The network has been slow since then.
+    /// When the network became slow, if it is slow now.
     slow_network_since: Option<Time>,
-    /// The last reports of the others, to this server as their leader.
+    /// The latest report that each peer sent to this server as its leader, and when it arrived.
     peers: BTreeMap<NodeId, (Time, Pace)>,
     reported: Time,
     /// The current term.
     term: Term,
-    /// The last change of the term is long ago at this time.
+    /// The time from which the last term change no longer counts as recent.
     settled_at: Time,
-    /// If this server leads, it may hand over from then on.
+    /// The earliest time at which this server may transfer leadership.
     may_hand_over_at: Time,
-    /// What makes this server slow for long, if anything does.
+    /// The cause of this server's persistent slowness, if any.
     trouble: Option<Trouble>,
-    /// Until then, load balancers send reads to other servers.
+    /// Load balancers send reads to other servers until this time.
     avoided_until: Time,
 }
 
@@ -113,60 +115,66 @@ impl Health {
         Health { process, reported: now.mono_us, ..Health::default() }
     }
 
-    /// The loop runs for its timer, which was due at `due`. So far, it has `used` the processors.
+    /// Records that the event loop woke for a timer that was due at `due`. `used` is the loop's
+    /// cumulative CPU usage.
     pub(super) fn woke(&mut self, now: Time, due: Time, used: ProcessorUse) {
         self.process.woke(now, due, used);
     }
 
-    /// The time after which the timer must ring again, so that this server notices its own pauses.
+    /// Returns the delay after which the timer must fire again for this server to detect its own
+    /// pauses.
     pub(super) fn rings_after(&self) -> Time {
         self.process.rings_after()
     }
 
-    /// The loop has waited for the disk until now.
+    /// Records that the event loop was blocked on the disk until `now`, which does not count as a
+    /// pause.
     pub(super) fn waited(&mut self, now: Time) {
         self.process.ran = self.process.ran.max(now);
     }
 
-    /// The time of the oldest write under way counts from `at` on. `None`: there is none.
+    /// Sets the time from which the oldest write in flight is measured, or `None` if no write is in
+    /// flight.
     pub(super) fn syncs_since(&mut self, at: Option<Time>) {
         self.disk.began = at;
     }
 
-    /// How long the process has stood still during the oldest write under way. Its timer is `due` next.
+    /// Returns how long the process was stalled during the oldest write in flight. `due` is the
+    /// timer's next deadline.
     pub(super) fn pause_in_write(&self, now: Time, due: Time) -> Duration {
         let began = self.disk.began.unwrap_or(now);
         let unnoticed_us = self.process.unnoticed_pause_us(now, due.max(began));
         Duration::from_micros(self.process.paused_after_us(began) + unnoticed_us)
     }
 
-    /// The write has ended. `average` is the moving average of the time that writes take.
+    /// Records the end of a write. `average` is the moving average of the write time.
     pub(super) fn synced(&mut self, now: Time, average: Duration) {
         self.disk.synced(now, average);
     }
 
-    /// The disk accepts no writes for now. That is no slowness: see `disk/log.rs`.
+    /// Stops timing a write that the disk rejected. Write errors do not count as slowness, and are
+    /// handled in `disk/log.rs`.
     pub(super) fn not_synced(&mut self) {
         self.disk.began = None;
     }
 
-    /// Takes a peer's report.
+    /// Records a peer's performance report.
     pub(super) fn reported(&mut self, now: Now, from: NodeId, pace: Pace) {
         self.peers.insert(from, (now.mono_us, pace));
         self.network.reported(now.mono_us, from, pace.lossy_us);
     }
 
-    /// Notes the delay until a majority is reached, without the part that this process causes.
+    /// Records the delay in reaching a majority, excluding the part caused by this process.
     fn note_majority(&mut self, now: Time, delay_us: u64) {
         let delay_us = delay_us.saturating_sub(WAITS_PER_ROUND_TRIP * self.process.late_us);
         self.majority_us = delay_us;
-        // It takes less to stay slow than to become so.
+        // Apply hysteresis: the threshold for staying slow is half the threshold for becoming slow.
         let limit = SLOW_NETWORK_US / if self.slow_network_since.is_some() { 2 } else { 1 };
         self.slow_network_since =
             (delay_us >= limit).then(|| self.slow_network_since.unwrap_or(now));
     }
 
-    /// What makes this server too slow to lead, if anything does.
+    /// Returns the reason why this server is too slow to lead, if any.
     fn too_slow(&self, now: Time) -> Option<Trouble> {
         match () {
             () if self.process.recent_us >= SLOW_PROCESS_US => Some(Trouble::SlowCpu),
@@ -180,7 +188,7 @@ impl Health {
         self.slow_network_since.is_some_and(|since| now.saturating_sub(since) >= at_least)
     }
 
-    /// Whether this server is too slow to lead, or was so within the last seconds.
+    /// Returns whether this server is too slow to lead, or was within the last `NAMED_AFTER_US`.
     fn was_slow(&mut self, now: Time) -> bool {
         if self.too_slow(now).is_some() {
             self.avoided_until = now + NAMED_AFTER_US;
@@ -189,7 +197,8 @@ impl Health {
     }
 
     fn slow_for_long(&self, now: Time) -> Option<Trouble> {
-        // It takes less to stay in trouble than to get there.
+        // Apply hysteresis: the threshold for staying in trouble is half the threshold for entering
+        // it.
         let stalls = match self.trouble {
             Some(Trouble::SlowCpu) => SLOW_PROCESS_US / 4,
             _ => SLOW_PROCESS_US / 2,
@@ -202,8 +211,8 @@ impl Health {
         }
     }
 
-    /// Whether `peer` has said lately that it is well, so that it can lead instead of this server,
-    /// which has this trouble.
+    /// Returns whether `peer` recently reported that it is healthy enough to replace this server,
+    /// which is slow because of `trouble`.
     fn is_well(&self, now: Time, peer: NodeId, trouble: Trouble) -> bool {
         let needs_processor =
             trouble == Trouble::SlowCpu && self.process.suspended_us() < SLOW_PROCESS_US;
@@ -213,7 +222,8 @@ impl Health {
             let is_well = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
             let has_processor = !needs_processor || pace.queued_us < CROWDED_US;
             let has_network = match trouble == Trouble::SlowNetwork {
-                // Where delays vary on all links, a few pings are fast by chance.
+                // Check the peer's own report too. If latency varies on all links, a few pings can
+                // be fast by chance.
                 true => self.pings.prefer(now, peer) && pace.majority_us < SLOW_NETWORK_US / 2,
                 false => pace.majority_us <= self.majority_us.max(SLOW_NETWORK_US / 2),
             };
@@ -221,7 +231,8 @@ impl Health {
         })
     }
 
-    /// Whether `peer` has said lately that it would lead no worse than this server.
+    /// Returns whether `peer` recently reported that it would perform no worse as leader than this
+    /// server.
     pub(super) fn is_fit(&self, now: Now, peer: NodeId) -> bool {
         self.is_well(now.mono_us, peer, Trouble::SlowDisk)
     }
@@ -235,13 +246,13 @@ impl Health {
         }
     }
 
-    /// What makes this server hand over if it leads.
+    /// Returns the reason why this server should give up leadership now, if any.
     fn reason_to_hand_over(&self, now: Time) -> Option<Trouble> {
         if now >= self.may_hand_over_at { self.too_slow(now) } else { None }
     }
 
-    /// Tells the leader how this server fares. As the leader, hands over if it is slow and another
-    /// server is not.
+    /// Updates this server's health. A follower reports it to the leader. A slow leader transfers
+    /// leadership if another server is healthy.
     pub(super) fn tick(
         &mut self,
         now: Now,
@@ -266,7 +277,7 @@ impl Health {
         if !driver.node().is_leader() {
             return self.report_pace(at, driver, log, devices);
         }
-        // That slows any leader down, and the next one would have to begin it anew.
+        // A large series slows down any leader, and the next leader would have to start it over.
         if driver.keystore().has_large_series() {
             self.may_hand_over_at = self.may_hand_over_at.max(at + NAMED_AFTER_US);
         }
@@ -311,7 +322,7 @@ impl Health {
         self.note_majority(now, delay_us);
     }
 
-    /// The voter with the longest log of those that are well.
+    /// Returns the healthy voter with the longest log.
     fn better_leader(&self, now: Time, trouble: Trouble, driver: &Driver) -> Option<NodeId> {
         let peers = driver.node().status().peers;
         let fit = peers.iter().filter(|peer| {

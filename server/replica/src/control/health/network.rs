@@ -1,7 +1,7 @@
-//! How much longer than usual this server needs to reach a majority.
+//! Measures how much longer than usual this server needs to reach a majority.
 //!
-//! One slow link costs nobody time, as a majority is enough. So the links are sorted by their
-//! delays, and the last one that a majority needs counts:
+//! A single slow link delays nobody, because a majority is sufficient. The links are therefore
+//! sorted by delay, and the slowest link that is needed for a majority determines the result:
 //!
 //! | slow | in three servers |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | both links of srv-1 | srv-1 is delayed |
 //! | all links | all are delayed, and leadership stays where it is |
 //!
-//! Distance does not count: if a link has always been that long, that is its best.
+//! Distance does not count, because each link is compared with its own best round-trip time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,18 +22,20 @@ use crate::control::Links;
 use crate::control::network::tell_peer;
 use crate::requests::{Driver, Now};
 
-/// A link loses packets if this part of them was lost within the last second, at so many different
-/// times. A fast transfer over a good link loses less, and a full buffer loses many at once.
+/// A link is lossy if it lost this fraction of its packets within the last second, in at least
+/// `FEWEST_LOSSES` separate events. A fast transfer over a good link loses a smaller fraction, and
+/// a full buffer loses many packets in a single event.
 const LOST_PERMILLE: u64 = 20;
 const FEWEST_LOSSES: usize = 3;
 
-/// Packets that are lost within this time count as one loss.
+/// Packets lost within this interval count as a single loss event.
 const ONE_LOSS_US: Time = 40_000;
 
-/// A lost packet delays all after it on its lane. That is about as bad as this delay.
+/// The delay that a lossy link is treated as having. A lost packet delays all later packets on its
+/// lane.
 const LOSSY_US: u64 = 50_000;
 
-/// The links to the other servers.
+/// Measurements of the links to the other servers.
 #[derive(Default, Debug)]
 pub(super) struct Network {
     links: BTreeMap<NodeId, Link>,
@@ -41,14 +43,14 @@ pub(super) struct Network {
 
 #[derive(Default, Debug)]
 struct Link {
-    /// The additional delay of round trips, as a moving average.
+    /// The moving average of the round-trip time, minus the best round-trip time.
     late_us: u64,
-    /// The packets that were sent and lost until the last measurement.
+    /// The cumulative numbers of packets sent and lost at the last measurement.
     packets: (u64, u64),
-    /// The losses of the last second: their times, and the packets sent and lost before each.
+    /// The loss events of the last second, each with its time and the value of `packets` before it.
     losses: VecDeque<(Time, (u64, u64))>,
-    /// The delay by packets that the peer loses on the way here, and when it said so. Only the peer
-    /// notices them.
+    /// The time and value of the peer's last report of the delay caused by packets that it lost on
+    /// the way here. Only the sender can detect such losses.
     by_peer: (Time, u64),
 }
 
@@ -56,7 +58,7 @@ impl Link {
     fn measure(&mut self, now: Time, path: &PathStats) {
         self.late_us = path.round_trip.saturating_sub(path.best_round_trip).as_micros() as u64;
         let before = std::mem::replace(&mut self.packets, (path.sent, path.lost));
-        // If fewer were sent, this is a new link to the same peer.
+        // A lower sent count means that this is a new link to the same peer.
         let is_same = path.sent >= before.0;
         self.losses.retain(|(at, _)| is_same && now < at + SECOND_US);
         let is_another = self.losses.back().is_none_or(|(at, _)| now >= at + ONE_LOSS_US);
@@ -65,7 +67,7 @@ impl Link {
         }
     }
 
-    /// The delay by packets that this server loses.
+    /// Returns the delay caused by the loss of packets that this server sent.
     fn own_lossy_us(&self) -> u64 {
         let Some((_, before)) = self.losses.front() else { return 0 };
         let (sent, lost) = (self.packets.0 - before.0, self.packets.1.saturating_sub(before.1));
@@ -73,7 +75,7 @@ impl Link {
         if is_lossy { LOSSY_US } else { 0 }
     }
 
-    /// The delay by packets that either side loses.
+    /// Returns the delay caused by packet loss in either direction.
     fn lossy_us(&self, now: Time) -> u64 {
         let (at, by_peer_us) = self.by_peer;
         let is_recent = now.saturating_sub(at) <= MAX_AGE_US;
@@ -82,7 +84,7 @@ impl Link {
 }
 
 impl Network {
-    /// Takes the measurements of the link to `peer`. `None`: there is no link.
+    /// Records the statistics of the link to `peer`. `None` means that there is no link.
     pub(super) fn measure(&mut self, now: Time, peer: NodeId, path: Option<PathStats>) {
         match path {
             Some(path) => self.links.entry(peer).or_default().measure(now, &path),
@@ -90,26 +92,26 @@ impl Network {
         }
     }
 
-    /// Takes the delay by packets that `peer` loses on the way to this server.
+    /// Records the delay that `peer` reported for packets lost on their way to this server.
     pub(super) fn reported(&mut self, now: Time, peer: NodeId, lossy_us: u64) {
         if let Some(link) = self.links.get_mut(&peer) {
             link.by_peer = (now, lossy_us);
         }
     }
 
-    /// The delay by packets that this server loses on the way to `peer`, in microseconds. With the
-    /// peer's own report in it, two servers would repeat an old one to each other for ever.
+    /// Returns the delay caused by packets lost on their way to `peer`, in microseconds. The peer's
+    /// own report is excluded, or two servers would echo a stale report to each other forever.
     pub(super) fn own_lossy_us(&self, peer: NodeId) -> u64 {
         self.links.get(&peer).map_or(0, Link::own_lossy_us)
     }
 
-    /// The delay by lost packets on the way to `peer` and back, in microseconds.
+    /// Returns the delay caused by packets lost to or from `peer`, in microseconds.
     pub(super) fn lossy_us(&self, now: Time, peer: NodeId) -> u64 {
         self.links.get(&peer).map_or(0, |link| link.lossy_us(now))
     }
 
-    /// The additional delay until a majority of the voters is reached, in microseconds. 0 if too few
-    /// of them have a link: then they are not slow, but gone.
+    /// Returns the additional delay in reaching a majority of the voters, in microseconds. Returns
+    /// 0 if too few voters are connected, because they are then unreachable rather than slow.
     pub(super) fn majority_delay_us(
         &self,
         now: Time,
@@ -130,7 +132,8 @@ impl Network {
     }
 }
 
-// A leader whose network is slow finds out whether the other servers reach each other faster.
+// A leader with a slow network uses pings to find out whether the other servers reach each other
+// faster.
 //
 // ```text
 // leader                  srv-2                 srv-3
@@ -140,35 +143,37 @@ impl Network {
 //   |    of 0.3 ms          |                     |
 // ```
 //
-// QUIC cannot tell: the links between followers are idle, so it only knows old round trips of them.
+// QUIC's statistics cannot answer this. Links between followers are idle, so their round-trip
+// estimates are stale.
 
-/// The way from another server to a majority must be shorter than that from the leader to it by this
-/// factor. Otherwise a change gains little.
+/// The factor by which another server's round trip to a majority must be shorter than the leader's
+/// round trip to that server. A smaller gain is not worth a transfer.
 const SHORTER: u64 = 4;
 
-/// A leader with a slow network pings the others this often.
+/// How often a leader with a slow network pings the other voters.
 const INTERVAL_US: Time = 100_000;
 
-/// No later ping may have shown the contrary within this time. When all links recover, those pings
-/// still arrive late that are on their way.
+/// How long pings must consistently favor a peer. When all links recover at once, the pings already
+/// in flight still arrive late.
 const BETTER_FOR_US: Time = INTERVAL_US * 3 / 2;
 
-/// The pings of a server, and what a leader has learned from them.
+/// The state of this server's pings and, on a leader, the conclusions drawn from them.
 #[derive(Default, Debug)]
 pub(super) struct Pings {
-    /// The time of the last ones.
+    /// When the last round of pings was sent.
     sent: Time,
-    /// How many servers have answered them.
+    /// The number of servers that have replied to the last round.
     pongs: usize,
-    /// The leader waits for these pings, and has sent its own at that time of its clock.
+    /// The leader that is waiting for the result of this round, and the timestamp of its own ping.
     leader: Option<(NodeId, u64)>,
-    /// The servers that have a better network than this leader: since when, and the last proof.
+    /// The servers whose network is better than this leader's, with the times of the first and the
+    /// latest ping that showed it.
     better: BTreeMap<NodeId, (Time, Time)>,
 }
 
 impl Pings {
-    /// Notes that this leader takes `own_us` to `peer` and back, and `peer` takes `majority_us` to a
-    /// majority and back. Distance does not count in `own_us`.
+    /// Compares this leader's round trip to `peer` (`own_us`) with the peer's round trip to a
+    /// majority (`majority_us`). `own_us` excludes the link's best round-trip time.
     pub(super) fn compare(&mut self, now: Time, peer: NodeId, own_us: u64, majority_us: u64) {
         if own_us >= (SHORTER * majority_us).max(SLOW_NETWORK_US) {
             let known = self.better.get(&peer).filter(|(_, last)| now <= last + MAX_AGE_US);
@@ -179,7 +184,7 @@ impl Pings {
         }
     }
 
-    /// Whether the network of `peer` is much better.
+    /// Returns whether `peer` has a much better network than this leader.
     pub(super) fn prefer(&self, now: Time, peer: NodeId) -> bool {
         self.better
             .get(&peer)
@@ -188,7 +193,7 @@ impl Pings {
 }
 
 impl Health {
-    /// As a leader with a slow network, compares it with that of the others.
+    /// Pings the other voters if a round is due. Called on a leader whose network is slow.
     pub(super) fn compare_networks(
         &mut self,
         now: Time,
@@ -267,7 +272,8 @@ mod tests {
         PathStats { round_trip: Duration::from_millis(round_trip_ms), best_round_trip, sent, lost }
     }
 
-    /// Measures links to the servers from 2 on. The round trips are in milliseconds.
+    /// Creates a network with links to servers 2, 3 and so on, with the given round-trip times in
+    /// milliseconds.
     fn network(round_trips: &[Option<u64>]) -> Network {
         let mut network = Network::default();
         for (peer, round_trip) in (2..).zip(round_trips) {
@@ -327,7 +333,7 @@ mod tests {
         assert_eq!(delay_ms(&network, 3), 0);
         network.reported(SECOND_US, NodeId(3), 60 * MS);
         assert_eq!(delay_ms(&network, 3), 50);
-        // Only a leader hears such reports. Later, the last one says nothing.
+        // Only a leader receives these reports, so the last one must expire.
         let later = SECOND_US + MAX_AGE_US + 1;
         assert_eq!(network.majority_delay_us(later, ME, (1..=3).map(NodeId)), 0);
         assert_eq!(network.own_lossy_us(NodeId(3)), 0, "its own report is not repeated to it");

@@ -8,7 +8,8 @@ fn health() -> Health {
     Health::new(Now { mono_us: START, wall_ms: 0 })
 }
 
-/// Rings until `until`, with a pause of `pause` at the end of each `every`.
+/// Fires the timer until `until`, pausing for `pause` at the end of each `every` interval. Returns
+/// the time at which the server becomes too slow, if it does.
 fn run(health: &mut Health, until: Time, every: Time, pause: Time) -> Option<Time> {
     let mut now = health.process.ran;
     let mut next_pause = now + every - pause;
@@ -56,12 +57,14 @@ fn a_process_that_works_does_not_stand_still() {
         assert_eq!(health.too_slow(now), None);
     }
     assert_eq!(health.process.stalled_us(), 0);
-    // The answers of others wait for it, too. So they are not late.
+    // Replies from peers also wait for the busy process, so that delay does not count against the
+    // network.
     health.note_majority(START, SECOND_US);
     assert_eq!(health.majority_us, 0);
 }
 
-/// Stands still for nine tenths of two seconds. In each pause, it waits for a processor for `queued`.
+/// Stalls the process for 90% of two seconds. `queued` is the part of each pause spent waiting for
+/// a CPU.
 fn starve(health: &mut Health, queued: Time) -> Now {
     for pause in 1..=4 {
         let now = START + pause * 500 * MS;
@@ -156,7 +159,7 @@ fn a_pause_of_the_process_does_not_count_against_the_disk() {
     let mut health = health();
     let (due, now) = (START + 50 * MS, START + 800 * MS);
     health.syncs_since(Some(START));
-    // The end of the write may be reported before the timer rings, or after it.
+    // The end of the write may be reported either before or after the timer fires.
     assert_eq!(health.pause_in_write(now, due).as_millis(), 750);
     health.woke(now, due, ProcessorUse::default());
     assert_eq!(health.pause_in_write(now, now + 50 * MS).as_millis(), 750);
@@ -203,7 +206,7 @@ fn a_slow_network_counts_if_that_of_another_server_is_better() {
     health.note_majority(START, 40 * MS);
     assert_eq!(health.too_slow(START + SLOW_NETWORK_FOR_US - 1), None);
     assert_eq!(health.too_slow(START + SLOW_NETWORK_FOR_US), Some(Trouble::SlowNetwork));
-    // Only pings show that, and these are soon out of date.
+    // Only pings can show that a peer's network is better, and their results expire quickly.
     let mut is_well = |after_ms, own_ms, majority_ms| {
         let at = START + after_ms * MS;
         health.pings.compare(at, NodeId(2), own_ms * MS, majority_ms * MS);
@@ -244,10 +247,10 @@ fn leadership_does_not_go_back_and_forth() {
     let slow = Some(Trouble::SlowDisk);
     health.note_term(START, 3);
     assert_eq!(hang(&mut health, START), slow, "there was no leader before");
-    // It leads again soon, and is still slow. So its clients are not the cause.
+    // The server soon leads again and was already slow, so client load is not the cause.
     health.note_term(START + SECOND_US, 5);
     assert_eq!(health.reason_to_hand_over(START + SECOND_US), slow);
-    // Now it becomes slow only after it has taken over.
+    // This time the server becomes slow only after taking over.
     health.not_synced();
     health.note_term(START + 2 * SECOND_US, 7);
     assert_eq!(hang(&mut health, START + 2 * SECOND_US), None);

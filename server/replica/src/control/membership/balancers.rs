@@ -1,4 +1,4 @@
-//! The [list of load balancers](LbList): who keeps it, and how it travels.
+//! Maintains and distributes the [list of load balancers](LbList).
 //!
 //! ```text
 //! load balancer   "I am live, and this is the newest list that I know"   to all servers
@@ -6,9 +6,9 @@
 //! each server     reports its newest list to all load balancers
 //! ```
 //!
-//! The *master* is the load balancer that Sentinel names to clients. It is only a hint, as all load
-//! balancers serve the same data. So it needs no entry in the log, and can change while no write
-//! commits.
+//! The *master* is the load balancer that is advertised to Sentinel clients. The choice is only a
+//! hint, because all load balancers serve the same data. It therefore needs no log entry, and can
+//! change even while no write can commit.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ use crate::control::network::tell_peer;
 use crate::control::{Links, LoadBalancers};
 use crate::requests::{Driver, Now};
 
-/// A server's role in keeping the list of load balancers.
+/// This server's part in maintaining the list of load balancers.
 #[derive(Default, Debug)]
 pub(crate) struct Balancers {
     keeper: ListKeeper,
@@ -130,7 +130,7 @@ impl Balancers {
     }
 }
 
-/// The IP addresses of the hosts whose servers are all standbys.
+/// Returns the IP addresses of the hosts whose servers are all standbys.
 fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
     if !driver.roster().has_standbys() {
         return Vec::new();
@@ -142,18 +142,19 @@ fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
     hosts(true).filter(|host| hosts(false).all(|other| other != *host)).collect()
 }
 
-/// This server's term, if it leads.
+/// Returns the current term if this server is the leader.
 fn leads(driver: &Driver) -> Option<Term> {
     driver.node().is_leader().then(|| driver.node().term())
 }
 
-/// Whether this server and its leader, if it has one, run a release that keeps the list.
+/// Returns whether this server and its leader, if it has one, both run a release that maintains the
+/// list.
 fn is_kept(driver: &Driver) -> bool {
     driver.process().newest >= LB_LIST
         && driver.local.other_leader().is_none_or(|leader| driver.local.shares_lb_list(leader))
 }
 
-// The rules by which a leader keeps the list of load balancers, and names their master.
+// The rules by which a leader maintains the list of load balancers and chooses the master.
 //
 // | the master | the leader |
 // | --- | --- |
@@ -167,25 +168,26 @@ fn is_kept(driver: &Driver) -> bool {
 /// A load balancer that restarts must report again within this time.
 const RESTART_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long a load balancer must be silent to confirm a sentinel's report that its process has
-/// ended. A sentinel may mistake a closed connection for that.
+/// How long a load balancer must also be silent before the leader accepts a sentinel's report that
+/// its process has exited. The sentinel may have mistaken a closed connection for an exit.
 const GONE_AFTER: Duration = Duration::from_millis(500);
 
-/// A new leader lists no load balancer as silent for this long. They need a moment to reach it.
+/// A new leader marks no load balancer as silent for this long, which gives them time to connect.
 const GRACE: Duration = Duration::from_millis(1500);
 
-/// A longer gap between two ticks means that this process was stalled, and could hear no reports.
+/// A longer gap between two ticks means that this process was stalled and could not receive
+/// reports.
 const STALL: Duration = Duration::from_secs(1);
 
-/// The most load balancers in the list. It is bounded because every report carries it.
+/// The maximum number of load balancers in the list. It is bounded because every report carries it.
 const MAX_LISTED: usize = 64;
 
-/// A server's copy of the list, and when it has heard each load balancer.
+/// A server's copy of the list, and when the server last heard from each load balancer.
 #[derive(Default, Debug)]
 struct ListKeeper {
     list: LbList,
     heard_at: BTreeMap<(String, SocketAddr), Duration>,
-    /// The term in which this server leads, and since when.
+    /// The term in which this server leads, and when it became leader.
     leading: Option<(Term, Duration)>,
     ticked_at: Duration,
     standby_hosts: Vec<IpAddr>,
@@ -267,13 +269,14 @@ impl ListKeeper {
         self.decide(term, all)
     }
 
-    /// When this server last heard from `lb`. If it never has, the time of the first call for `lb`.
+    /// Returns when this server last heard from `lb`. If it never has, returns the time of the
+    /// first call for `lb`.
     fn last_heard(&mut self, now: Duration, lb: &ListedLb) -> Duration {
         *self.heard_at.entry(key(lb)).or_insert(now)
     }
 
-    /// Makes `all` the list, and names a master if one qualifies. Returns whether the list has
-    /// changed.
+    /// Replaces the list with `all`, and chooses a master if needed and one qualifies. Returns
+    /// whether the list has changed.
     fn decide(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
         all.retain(|lb| lb.state != LbState::Stopped && !has_moved(lb));
         for lb in &mut all {
@@ -300,7 +303,7 @@ impl ListKeeper {
     }
 }
 
-/// Whether a load balancer has ended, and come back with another name or address.
+/// Returns whether a load balancer has exited and come back under another name or address.
 fn has_moved(lb: &ListedLb) -> bool {
     lb.may_have_moved && matches!(lb.state, LbState::Silent | LbState::Restarting)
 }
@@ -340,15 +343,15 @@ mod tests {
     }
 
     impl Server {
-        /// A leader that has heard lb-2, and then all three.
+        /// Returns a leader that has heard from all three load balancers, lb-2 first.
         fn leader() -> Server {
             let mut server = Server { leads: Some(1), ..Server::default() };
             server.hears(2_000, &[lb(2, Live), lb(1, Live), lb(3, Live)]);
             server
         }
 
-        /// Runs for `ms` milliseconds, in which only `reports` arrive. Returns the list, with a
-        /// star at the master.
+        /// Runs for `ms` milliseconds, during which only `reports` arrive. Returns the list, with
+        /// the master marked by a star.
         fn hears(&mut self, ms: u64, reports: &[ListedLb]) -> String {
             for _ in 0..ms / 250 {
                 self.now += Duration::from_millis(250);

@@ -1,15 +1,15 @@
-//! Decides which servers may open a link to this one.
+//! Decides which servers may open a link to this server.
 //!
-//! | the caller | the link |
+//! | Caller | Result |
 //! | --- | --- |
-//! | is a member, or has an id that this server does not know yet | is accepted |
-//! | is no member any more, or belongs to another cluster | is refused |
-//! | has the id of a member whose last process is alive at another address | is refused; it may try again |
-//! | does not say how far its disk has come | is refused; it may try again |
-//! | runs on a copy or an older state of a member's folder | is refused for good: its process must end |
+//! | a member, or an ID that this server does not know yet | accepted |
+//! | a former member, or a server of another cluster | refused |
+//! | has the ID of a member whose last process is alive at another address | refused, but may retry |
+//! | does not report the log position of its disk | refused, but may retry |
+//! | runs on a copy or an older state of a member's directory | refused permanently; its process must exit |
 //!
-//! A member's folder may also turn out to be such a copy later, when another process has run under
-//! its id. Then its link is closed.
+//! A member's directory can also be exposed as such a copy later, once another process has run
+//! under its ID. Its link is then closed.
 
 use std::collections::BTreeMap;
 
@@ -27,47 +27,47 @@ pub enum TurnedAway {
     ForGood(String),
 }
 
-/// What this server knows about the others.
+/// Holds what this server knows about the other servers, in order to accept or refuse their links.
 #[derive(Debug)]
 pub struct Gate {
     cluster: ClusterId,
     id: NodeId,
-    /// The lowest id that the membership in force has not used yet.
+    /// The lowest ID that the effective membership has not used yet.
     next_id: u64,
-    /// The members in force, and those whose removal is not committed yet. That membership may be
-    /// undone, so no server is turned away for good because of it.
+    /// The members of the effective membership, plus those whose removal is not committed yet. That
+    /// membership may be rolled back, so it never causes a permanent refusal.
     members: BTreeMap<NodeId, MemberInfo>,
     /// The members in the committed membership, each with its newest incarnation, if one is recorded.
     noted: BTreeMap<NodeId, Option<Incarnation>>,
-    /// The last process that had a link, for each server.
+    /// For each server, the last process that had a link.
     processes: BTreeMap<NodeId, Process>,
 }
 
-/// What a process has said about itself.
+/// What a process reported about itself when it connected.
 #[derive(PartialEq, Eq, Default, Debug)]
 struct Process {
-    /// The incarnations of its folder, its own last.
+    /// The incarnations of the process's data directory, ending with its own.
     incarnations: Vec<Incarnation>,
-    /// The log position of its disk at its start.
+    /// The log position on the process's disk when it started.
     disk: Option<Reached>,
 }
 
 impl Gate {
-    /// The gate of server `id`, which knows no others yet.
+    /// Creates the gate for server `id`, with no known members.
     pub fn new(cluster: ClusterId, id: NodeId) -> Self {
         let (members, noted, processes) = Default::default();
         Gate { cluster, id, next_id: 0, members, noted, processes }
     }
 
-    /// Takes the committed membership. Call it before [`Self::set_members`].
+    /// Sets the committed membership. Must be called before [`Self::set_members`].
     pub fn set_noted(&mut self, committed: &[MemberRecord]) {
         let noted = |member: &MemberRecord| (NodeId(member.id.0), member.info.incarnation);
         self.noted = committed.iter().map(noted).collect();
     }
 
-    /// Takes the members to keep links with (`Roster::linked`). The membership in force has
-    /// not used the ids from `next_id` on. Returns the members whose last process must not keep its
-    /// link, and why.
+    /// Sets the members to keep links with (`Roster::linked`). `next_id` is the lowest ID that the
+    /// effective membership has not used. Returns the members whose current link must be closed,
+    /// with the reasons.
     pub fn set_members(
         &mut self,
         members: &[MemberRecord],
@@ -84,17 +84,18 @@ impl Gate {
         self.processes.iter().filter_map(outdated).collect()
     }
 
-    /// The incarnation that the last process of `peer` has claimed.
+    /// Returns the incarnation claimed by the last process of `peer`.
     pub fn incarnation_of(&self, peer: NodeId) -> Option<Incarnation> {
         self.processes.get(&peer)?.incarnations.last().copied()
     }
 
-    /// Whether a caller may open a link, and as which member. This server, as leader, knows that
-    /// the caller's disk has reached `acknowledged`. `lives_at` is the address of the last process
-    /// with the caller's id, if that still has a link and is not where the caller is.
+    /// Checks whether `caller` may open a link, and returns its member ID. `acknowledged` is the
+    /// log position that the caller acknowledged to this server as leader. `lives_at` is the
+    /// address of the last process with the caller's ID, if that process still has a link from a
+    /// different address.
     ///
     /// # Errors
-    /// When the caller is turned away.
+    /// Returns the reason if the caller is refused.
     pub fn check(
         &self,
         caller: &Party,
@@ -107,7 +108,7 @@ impl Gate {
                 let own = self.cluster;
                 return now(format!("this server belongs to cluster {own}, not to {cluster}"));
             }
-            // Releases of format 6 may greet too early.
+            // Releases with format 6 may connect before they have read their disk.
             Party::Member { disk: None, .. } => {
                 return now("the caller has not read its disk yet".to_owned());
             }
@@ -125,8 +126,8 @@ impl Gate {
             return now(format!("this server has the id {server} itself"));
         }
         match self.members.get(&id) {
-            // An id that is not committed may have gone to another folder since. Its server may be the
-            // leader.
+            // An uncommitted ID may since have been assigned to another directory, whose server may
+            // be the leader.
             Some(known) if known.folder != *folder && !self.noted.contains_key(&id) => {
                 return Ok(id);
             }
@@ -136,12 +137,13 @@ impl Gate {
                     "id {server} belongs to the directory {known}, not to {folder}"
                 ));
             }
-            // Ids are never reused. A member with a higher id than this server knows may be the
-            // leader.
+            // IDs are never reused, so an unknown low ID belongs to a removed member. An ID higher
+            // than any known here is accepted, because it may be the leader's.
             None if id.0 < self.next_id => return now(no_member(id)),
             _ => {}
         }
-        // A process that goes on has reached more since it started.
+        // Only compare the disk position of a newly started process. A process that merely
+        // reconnects has progressed beyond the position it had at startup.
         let starts = self.processes.get(&id).is_some_and(|last| {
             let last_one = last.incarnations.last();
             last_one.is_some() && (last_one, last.disk) != (incarnations.last(), *disk)
@@ -156,7 +158,7 @@ impl Gate {
         }
     }
 
-    /// Notes the process that has opened a link as `id`.
+    /// Records the process that has opened a link as member `id`.
     pub fn enters(&mut self, id: NodeId, caller: &Party) {
         let process = match caller {
             Party::Member { incarnations, disk, .. } => {
@@ -167,8 +169,9 @@ impl Gate {
         self.processes.insert(id, process);
     }
 
-    /// The reason why the folder with these incarnations is not the member's, or is an older state
-    /// of it. `lacks`: it lacks entries that the member has acknowledged.
+    /// Returns a refusal if the directory with these incarnations is a copy or an older state of
+    /// the member's directory. `lacks` is whether it lacks entries that the member has
+    /// acknowledged.
     fn outdated(
         &self,
         id: NodeId,
@@ -187,7 +190,7 @@ impl Gate {
     }
 }
 
-/// Says that the server `id` was removed.
+/// Returns the message that tells server `id` that it was removed.
 pub fn no_member(id: NodeId) -> String {
     format!("server {} is no member any more", id.0)
 }
@@ -207,7 +210,7 @@ mod tests {
         ([10, 0, 0, id as u8], 6001).into()
     }
 
-    /// A process of server `id`, on the folder with the same number.
+    /// Returns a process of server `id` whose directory ID is the same number.
     fn process(id: u64, incarnations: &[(u64, u64)], disk: Option<(u64, u64)>) -> Party {
         let incarnation = |&(count, nonce)| Incarnation { count, nonce };
         Party::Member {
@@ -232,7 +235,7 @@ mod tests {
         MemberRecord { id: ServerId(id), voter: true, info }
     }
 
-    /// The gate of server 1. Ids from 5 on are not used yet.
+    /// Returns the gate of server 1, with IDs from 5 upward unused.
     fn gate(members: &[MemberRecord]) -> Gate {
         let mut gate = Gate::new(CLUSTER, NodeId(1));
         gate.set_members(members, 5);
@@ -247,8 +250,8 @@ mod tests {
         }
     }
 
-    /// This server's newest entry gives the id 2 to another folder. A later leader has replaced that entry,
-    /// and is server 2 itself.
+    /// This server's newest entry assigns ID 2 to one directory. A later leader has replaced that
+    /// entry, and is itself server 2 with a different directory.
     #[test]
     fn an_id_belongs_to_a_folder_once_that_is_committed() {
         let members = [record(1, None), record(2, Some((1, 1)))];
@@ -316,14 +319,14 @@ mod tests {
         let closed = gate.set_members(&another, 5);
         assert!(matches!(closed[..], [(NodeId(2), TurnedAway::ForGood(_))]), "{closed:?}");
         assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::ForGood(_))));
-        // Its successor enters, and then the link stays.
+        // A successor of the recorded incarnation is accepted and keeps its link.
         let next = process(2, &[(4, 1), (5, 2), (6, 2)], EMPTY);
         assert_eq!(gate.check(&next, None, None), Ok(NodeId(2)));
         gate.enters(NodeId(2), &next);
         assert_eq!(gate.set_members(&another, 5), []);
     }
 
-    /// Its disk was reset to a moment of its newest incarnation, or copied then.
+    /// The disk was rolled back to, or copied at, some point during its newest incarnation.
     #[test]
     fn a_process_that_starts_with_less_than_it_has_acknowledged_is_refused_for_good() {
         let mut gate = gate(&[record(2, Some((5, 1)))]);
@@ -337,13 +340,14 @@ mod tests {
             let said = text(starts(Some(disk)));
             assert!(said.starts_with("for good") && said.contains("an older state"), "{said}");
         }
-        // It has all of it; a later leader has changed it.
+        // Accepted: the disk has everything, or a later leader has changed its log.
         for disk in [Some((7, 90)), Some((8, 10))] {
             assert_eq!(starts(disk), Ok(NodeId(2)), "{disk:?}");
         }
     }
 
-    /// Its folder may be old. If it is not, its next hello would look like the start of an old one.
+    /// The caller's directory may be stale. If it is not, accepting the caller now would make its
+    /// next hello look like the start of a stale process.
     #[test]
     fn a_process_that_has_not_read_its_disk_must_try_again() {
         let gate = gate(&[record(2, Some((5, 1)))]);

@@ -1,23 +1,23 @@
-//! The leader records the newest incarnation of each member in the membership. This identifies
-//! copies of a member's folder, and older states of it.
+//! Records the newest *incarnation* of each member in the membership. An incarnation identifies one
+//! start of a server on its data directory, so the record exposes copies and older states of that
+//! directory.
 //!
-//! **Before the record is committed**, no request waits for it. Entries that an incarnation helped
-//! to commit earlier lie before the record in the log. So each server that has the record has these
-//! entries, too.
+//! **Requests do not wait for the record to commit.** Any entries that an incarnation helped to
+//! commit earlier precede the record in the log, so every server that has the record also has those
+//! entries.
 //!
-//! **A copy that was taken while the recorded incarnation ran** contains the record itself. A
-//! server still recognises it if it leads, or has led since its process started. For example, a
-//! member acknowledged entry 900 to the leader of term 5, and then a process starts in its place
-//! with a log up to entry 700 of term 5. That process is turned away.
+//! **A copy taken while the recorded incarnation was running** contains that incarnation itself. A
+//! server can still detect it if that server leads, or has led since its process started. For
+//! example, suppose that a member acknowledged entry 900 to the leader of term 5, and a process
+//! then starts in its place with a log that ends at entry 700 of term 5. That process is refused.
 //!
-//! This comparison is safe. Before a server acknowledges anything to a leader, it writes that
-//! leader's term to disk. Only a later leader can remove the entries again, and its term is written
-//! to disk, too.
+//! This comparison is safe. A server persists a leader's term before acknowledging anything to it.
+//! Only a later leader can remove those entries, and that leader's term is persisted too.
 //!
-//! **A disk that lost what it acknowledged** looks the same, and is turned away, too. That may be
-//! all that shows the loss: if the last write to the log never reached the disk, the rest looks
-//! complete. A server that knows of a loss votes as if its log still ended at its floor, so the
-//! floor is compared.
+//! **A disk that lost acknowledged entries** looks the same and is also refused. This may be the
+//! only sign of the loss, because a log whose last write never reached the disk still looks
+//! complete. A server that knows of a loss votes as if its log still ended at its *floor*, the
+//! position before the loss, so the floor is what gets compared.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +33,15 @@ use crate::requests::{Driver, Node, Now};
 #[derive(Default, Debug)]
 pub(super) struct HeardIncarnations {
     peers: BTreeMap<NodeId, Incarnation>,
-    /// The term and membership in which all of them were found recorded.
+    /// The term and membership index at which all claimed incarnations were last found to be
+    /// recorded.
     noted_in: Option<(Term, Index)>,
     /// The furthest log positions that peers have acknowledged to this server as leader.
     acknowledged: BTreeMap<NodeId, Reached>,
 }
 
 impl Members {
-    /// Notes the incarnation that a peer claims over a new link.
+    /// Records the incarnation that a peer claims on a new link.
     pub fn heard_incarnation(&mut self, peer: NodeId, incarnation: Option<Incarnation>) {
         let HeardIncarnations { peers, noted_in, .. } = &mut self.incarnations;
         if let Some(incarnation) = incarnation
@@ -50,10 +51,10 @@ impl Members {
         }
     }
 
-    /// The log position that the disk of `peer` must have reached, because the peer has
-    /// acknowledged it to this server as leader. A process that starts with less is neither the one
-    /// that acknowledged it, nor its successor. This does not apply to a process that goes on
-    /// running, since it started earlier.
+    /// Returns the log position that `peer` acknowledged to this server as leader, and that its
+    /// disk must therefore have reached. A process that starts with less is neither the process
+    /// that acknowledged it nor a successor. The check does not apply to a process that kept
+    /// running, since it started before the acknowledgement.
     pub fn acknowledged(&self, driver: &Driver, peer: NodeId) -> Option<Reached> {
         let (node, known) = (driver.node(), &self.incarnations.acknowledged);
         let now = acknowledged(node, &node.status(), known).into_iter().find(|(id, _)| *id == peer);
@@ -61,8 +62,8 @@ impl Members {
     }
 }
 
-/// The log positions that the peers have acknowledged to this leader. `status` is that of `node`,
-/// and `known` are earlier positions.
+/// Returns the log positions that the peers have acknowledged to this leader. `status` is the
+/// status of `node`, and `known` holds earlier positions.
 fn acknowledged(
     node: &Node,
     status: &Status,
@@ -71,8 +72,8 @@ fn acknowledged(
     let heard = status.peers.iter().filter(|peer| peer.matched > 0);
     let reached = |peer: &PeerStatus| {
         let (term, index) = (status.term, peer.matched);
-        // If this log begins later, the entry has at least the term of those before it. Without
-        // these, nobody is turned away.
+        // If the entry was compacted from this log, its term is at least that of earlier
+        // acknowledged entries. Without such entries, the bound is 0 and refuses nobody.
         let before = known.get(&peer.id).filter(|known| known.term == term);
         let least = before.map_or(0, |known| known.log_term);
         (peer.id, Reached { term, log_term: node.least_term_at(index).max(least), index })
@@ -81,13 +82,12 @@ fn acknowledged(
 }
 
 impl HeardIncarnations {
-    /// The incarnation that a peer claims.
+    /// Returns the incarnation that `peer` claims.
     pub(super) fn heard(&self, peer: NodeId) -> Option<Incarnation> {
         self.peers.get(&peer).copied()
     }
 
-    /// Remembers the acknowledged positions, since they also count when this server no longer
-    /// leads.
+    /// Stores the acknowledged positions, which remain valid after this server stops leading.
     pub(super) fn remember_acknowledged(&mut self, node: &Node, status: &Status) {
         self.acknowledged.retain(|id, _| status.membership.members.contains_key(id));
         for (peer, reached) in acknowledged(node, status, &self.acknowledged) {
@@ -96,8 +96,9 @@ impl HeardIncarnations {
         }
     }
 
-    /// Proposes to record one incarnation that is newer than the membership's. Returns whether it
-    /// did. Call it again until all are recorded. `status` is that of the driver's core.
+    /// Proposes recording one incarnation that is newer than the one in the membership, and returns
+    /// whether it proposed one. Call it repeatedly until all are recorded. `status` is the status
+    /// of the driver's Raft node.
     pub(super) fn note_newer(&mut self, driver: &mut Driver, status: &Status, now: Now) -> bool {
         let this = (status.term, status.membership_index);
         if self.noted_in == Some(this) {
@@ -135,8 +136,8 @@ impl HeardIncarnations {
     }
 }
 
-/// The log position that this server's disk has reached, for a process that starts from it. If the
-/// disk is known to have lost something, this is the position before the loss.
+/// Returns the log position that this server's disk has reached at startup. If the disk is known to
+/// have lost entries, returns the position before the loss.
 pub fn reached(driver: &Driver) -> Reached {
     let node = driver.node();
     let last = node.status().last_index;
@@ -145,9 +146,9 @@ pub fn reached(driver: &Driver) -> Reached {
     Reached { term: node.term(), log_term, index }
 }
 
-/// The reason why this server must not continue: by its own log, its folder is a copy or an older
-/// state of one that has run under its id since. `incarnations` are those of its folder. Only
-/// committed entries count, since others may be lost.
+/// Returns the reason why this server must stop, if its own log shows that its directory is a copy
+/// or an older state of one that has since run under its ID. `incarnations` are those of its
+/// directory. Only committed entries count, because others may be rolled back.
 pub fn stale_here(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
     let (id, own) = (ServerId(driver.node().id().0), &driver.process().info);
     let members = driver.roster().committed();

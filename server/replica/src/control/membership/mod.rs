@@ -1,13 +1,13 @@
-//! Decisions about membership: those of the leader, and a server's reactions to its load balancers.
-//! Like the driver, this code is pure. The runtime carries the decisions out on sockets and files,
-//! the simulator on virtual ones.
+//! Membership decisions: those that the leader makes, and a server's responses to its load
+//! balancers. Like the driver, this code performs no I/O. The runtime carries out the decisions on
+//! real sockets and files, and the simulator on virtual ones.
 //!
-//! A leader promotes learners that have caught up, removes voters that are gone, and carries out
-//! the orders of operators if that is safe. Each change is an entry of the log. Only one can be
-//! under way, and the core refuses others.
+//! The leader promotes learners that have caught up, removes voters that are gone, and executes
+//! operators' orders when they are safe. Each change is a log entry. Only one change can be in
+//! flight, and the Raft core rejects others.
 //!
-//! Almost nothing is remembered here. If a change fails, this leader or the next one finds the
-//! reason for it again when it next looks.
+//! This module keeps almost no state. If a change fails, this leader or the next one rediscovers
+//! the need for it at its next tick.
 
 pub(super) mod balancers;
 pub mod gate;
@@ -37,46 +37,48 @@ use replacement::Replacements;
 pub use crate::requests::{info_bytes, info_of};
 pub use incarnations::{reached, stale_here};
 
-/// A server counts as present if it was heard within this time.
+/// A server counts as present if the leader heard from it within this time.
 const HEARD_LATELY: Duration = Duration::from_millis(1000);
 
-/// After the removal of a silent voter, the cluster relies on voters that were alive within this
-/// time. That is enough for several heartbeats and for a slow round trip. If `dead_after` is short,
-/// half of it counts: whoever died when the silent one was last heard must not pass for alive.
+/// A silent voter is removed only if a majority of the remaining voters was alive within this time,
+/// which allows for several heartbeats and a slow round trip. Half of `dead_after` is used if that
+/// is shorter, so that a voter that died along with the silent one does not pass for alive.
 const ALIVE_JUST_NOW: Duration = Duration::from_millis(500);
 
-/// A silent learner stays for at least this time. It may have been admitted only now, and not know
-/// it yet.
+/// The minimum time for which a silent learner is kept. It may have just been admitted and not know
+/// that yet.
 const LEARNER_GONE_AFTER: Duration = Duration::from_secs(5);
 
-/// A learner that this leader has never heard stays for at least this time. It may be reading many
-/// gigabytes under its new id. If it were removed, it would only be admitted again and read them
-/// again. Meanwhile it costs one probe per heartbeat.
+/// The minimum time for which a learner is kept if this leader has never heard from it. It may be
+/// loading many gigabytes under its new ID, and removing it would only make it rejoin and load them
+/// again. Keeping it costs one probe per heartbeat.
 const LEARNER_NEVER_HEARD_FOR: Duration = Duration::from_secs(600);
 
-/// Longer than any process runs.
+/// A duration longer than any process runs.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// The fewest voters that remain after a removal, unless an operator uses force.
+/// The minimum number of voters left after a removal, unless an operator forces it.
 const MIN_VOTERS: usize = 2;
 
-/// The fewest voters of which any one may fail. By default, no silent voter is removed from so few:
-/// when it returns, it may be needed for a majority.
+/// The smallest number of voters that tolerates one failure. By default, a silent voter is not
+/// removed from a cluster this small, because it may be needed for a majority when it returns.
 const TOLERANT_VOTERS: usize = 3;
 
-/// Takes care of a cluster's members while this server leads it.
+/// Manages the cluster's members while this server is the leader.
 #[derive(Debug)]
 pub struct Members {
     dead_after: Duration,
-    /// The fewest voters that remain after a removal for silence.
+    /// The minimum number of voters left after removing a silent voter.
     kept_voters: usize,
-    /// No member is ever removed. An address may pass from one to another while both are away.
+    /// Whether the membership is fixed, so that no member is ever removed. An address may then pass
+    /// from one member to another while both are down.
     are_fixed: bool,
     incarnations: HeardIncarnations,
 }
 
 impl Members {
-    /// `dead_after` is the silence after which a member is removed. Zero: never.
+    /// Creates a manager that removes members after they have been silent for `dead_after`. Zero
+    /// disables these removals.
     pub fn new(dead_after: Duration) -> Self {
         Members {
             dead_after,
@@ -86,14 +88,15 @@ impl Members {
         }
     }
 
-    /// Changes that silence, unless the members are fixed. One that an operator has given also
-    /// removes the third voter.
+    /// Sets the silence after which members are removed, unless the membership is fixed. If an
+    /// operator set the value explicitly (`is_given`), a silent voter is removed even from a
+    /// cluster of three.
     pub fn set_dead_after(&mut self, dead_after: Duration, is_given: bool) {
         self.kept_voters = if is_given { MIN_VOTERS } else { TOLERANT_VOTERS };
         self.dead_after = if self.are_fixed { Duration::ZERO } else { dead_after };
     }
 
-    /// The members of a fixed cluster.
+    /// Creates the manager for a cluster with a fixed membership.
     pub fn fixed() -> Self {
         Members { are_fixed: true, ..Members::new(Duration::ZERO) }
     }
@@ -105,14 +108,14 @@ impl Members {
         }
         let mut status = driver.node().status();
         self.incarnations.remember_acknowledged(driver.node(), &status);
-        // The core still supplies removed members for a while.
+        // The Raft core keeps replicating to removed members for a while.
         status.peers.retain(|peer| status.membership.members.contains_key(&peer.id));
         let voters = status.membership.voters().count();
-        // Removals come before promotions, because fewer voters then have to agree to the next
-        // change. The core refuses a change while another one is under way, and the promotion of a
-        // learner that is too far behind. Both are tried again at the next call.
+        // Removals come before promotions, so that fewer voters have to agree to the next change.
+        // The core rejects a change while another is in flight, and rejects promoting a learner
+        // that is too far behind. Both are retried on the next call.
         let (replaced, waiting) = self.replacements(driver, &status, now);
-        // A standby is not promoted, and goes only if another server has taken its place.
+        // A standby is never promoted, and is removed only if another server has replaced it.
         status
             .peers
             .retain(|peer| !driver.roster().is_standby(peer.id) || replaced.contains(&peer.id));
@@ -150,7 +153,8 @@ impl Members {
         }
     }
 
-    /// The members that make way for their successors, and the successors that wait for that.
+    /// Returns the members to remove in favor of their successors, and the successors that are
+    /// waiting for such a removal.
     fn replacements(
         &self,
         driver: &Driver,
@@ -163,18 +167,19 @@ impl Members {
         if self.are_fixed || status.peers.iter().all(is_settled) {
             return Default::default();
         }
-        // A name proves less than an address, so an operator's "never" overrules it.
+        // A matching name is weaker evidence than a matching address, so ignore names if the
+        // operator has disabled removals.
         let by_name = !self.dead_after.is_zero();
         let members = driver.roster().in_force();
         let replacements = Replacements { now, node: driver.node(), status, members, by_name };
         (replacements.due(), replacements.waiting())
     }
 
-    /// Admits a server as a learner, if it is new or was removed. `info` names its folder, which
-    /// claims these `incarnations`. Repeated calls for a folder admit it once.
+    /// Admits a new or previously removed server as a learner. `info` identifies its directory,
+    /// which claims `incarnations`. Repeated calls for the same directory admit it only once.
     ///
-    /// Returns the server's id, or the reason why it has none. `None`: its admission is under way,
-    /// and the membership will show it.
+    /// Returns the server's ID, or the reason why it was not admitted. Returns `None` while the
+    /// admission is in flight, in which case the membership will show the result.
     pub fn admit(
         &self,
         driver: &mut Driver,
@@ -191,13 +196,13 @@ impl Members {
             note_addresses(driver, now, info, incarnations);
             return Some(Ok(known.id));
         }
-        // It is only admitted again once a person has started it again.
+        // A dismissed server is readmitted only after it has been restarted.
         if driver.roster().dismissed().iter().any(|record| record.was(info)) {
             let why = "an operator has removed it, and it was not started since".to_owned();
             return Some(Err(why));
         }
-        // The id is only told once the change is committed. Before that, the change may be lost
-        // with this leader, and another server may get the id. The core may already know the commit
+        // Report the ID only once the change is committed. Until then, the change may be lost with
+        // this leader and the ID given to another server. The core may already know of the commit
         // in this turn.
         if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
             return None;
@@ -212,9 +217,9 @@ impl Members {
     }
 }
 
-/// Proposes the new addresses of a member that has returned at other ones, unless its folder has
-/// run elsewhere since. The load balancer asks again until the membership has them. The incarnation
-/// is not taken from a load balancer, but only from a link to the server itself.
+/// Proposes new addresses for a member that has returned at different ones, unless its directory
+/// has since run elsewhere. The load balancer repeats its request until the membership has them.
+/// The incarnation is never taken from a load balancer, only from a link to the server itself.
 fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
     let members = driver.roster().in_force();
     let is_it = |member: &&MemberRecord| member.info.folder == info.folder;
@@ -236,8 +241,9 @@ fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: 
     }
 }
 
-/// As the leader of a fixed cluster, proposes the new addresses of one member that has moved. `others`
-/// are where their names lead to. Call it again until the membership has all of them.
+/// Proposes the new addresses of one member that has moved, if this server leads a fixed cluster.
+/// `others` holds the addresses that the other members' names resolve to. Call it repeatedly until
+/// the membership has all of them.
 pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
     if !driver.node().is_leader() {
         return;
@@ -254,18 +260,18 @@ pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
     }
 }
 
-/// The next member to remove: the voter that has been silent for the longest time, else such a
-/// learner.
+/// Returns the next member to remove: the voter that has been silent longest or, failing that, the
+/// learner that has been silent longest.
 ///
-/// - A silence counts once it lasts `dead_after`. Zero means never. That of a voter counts only
-///   while `kept_voters` would remain.
-/// - Members in `replaced` go at once, whatever `dead_after` is.
-/// - A voter only goes while a majority of the voters that would remain is alive. Otherwise the
-///   change could not be committed. It would be in force on this leader anyway, and the voter that
-///   it removes could not help when it returns. An answer counts from the time of its question, or
-///   delayed ones could make a dead voter seem alive.
-/// - A learner only goes while this leader hears a majority of the voters. A leader that was
-///   suspended for a while hears none at first, and knows nothing about learners either.
+/// - A member qualifies after `dead_after` of silence, where zero means never. A voter qualifies
+///   only if at least `kept_voters` would remain.
+/// - Silent members in `replaced` qualify right away, regardless of `dead_after`.
+/// - A voter is removed only while a majority of the remaining voters is alive. Otherwise the
+///   change could not commit but would still take effect on this leader, so the removed voter could
+///   not help when it returns. A reply proves liveness only as of the time of its request, because
+///   a delayed reply could make a dead voter seem alive.
+/// - A learner is removed only while this leader hears from a majority of the voters. A leader that
+///   was suspended initially hears from nobody, so a learner's silence means nothing.
 fn gone(
     now: Now,
     voters: usize,
@@ -281,7 +287,7 @@ fn gone(
     let lately = HEARD_LATELY.min(dead_after);
     let votes = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter;
     let is_left = |peer: &&PeerStatus| is_there(now, peer, ALIVE_JUST_NOW.min(dead_after / 2));
-    // The leader counts, too.
+    // Add one for the leader itself.
     let there = 1 + peers.iter().filter(votes).filter(is_left).count();
     let longest = |voter: bool| {
         let within = |peer: &PeerStatus| match voter {
@@ -299,26 +305,27 @@ fn gone(
     voter.or_else(|| longest(false).filter(|_| there > voters / 2))
 }
 
-/// The cluster and the id that a load balancer assigns to a server.
+/// The cluster and ID that a load balancer assigns to a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
-    /// The cluster.
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// The server's id in it.
+    /// The server's ID in that cluster.
     pub id: ServerId,
-    /// The first membership. Empty for a server that joins later.
+    /// The initial membership. Empty for a server that joins an existing cluster.
     pub voters: Vec<MemberRecord>,
     /// Whether the server should campaign at once.
     pub campaign: bool,
-    /// The newest format that each of the first voters has reported to the load balancer.
+    /// The newest format that each initial voter has reported to the load balancer.
     pub formats: Vec<(ServerId, u32)>,
 }
 
-/// Whether a member of cluster `own` ends after a refusal by a load balancer.
+/// Returns whether a member of cluster `own` must stop after a load balancer of cluster `by` has
+/// refused it.
 ///
-/// A load balancer of this cluster decides that. One of another cluster does not know this
-/// cluster's members. It only counts if there is no leader, and no other load balancer to ask. One of a
-/// cluster that this one has superseded never counts.
+/// A load balancer of the same cluster is authoritative. One from another cluster does not know
+/// this cluster's members, so its refusal counts only if there is no leader and no other load
+/// balancer to ask. A refusal from a cluster that this one has superseded never counts.
 pub fn stops_after_refusal(
     driver: &Driver,
     own: ClusterId,
@@ -333,7 +340,7 @@ fn name_of(driver: &Driver, id: NodeId) -> String {
     driver.roster().info_of(id).map_or_else(String::new, |info| info.name)
 }
 
-/// How many voters this leader knows to be alive, itself included.
+/// Returns the number of voters that this leader knows to be alive, including itself.
 pub(crate) fn live_voters(driver: &Driver, now: Now) -> usize {
     let status = driver.node().status();
     let voters = status.peers.iter().filter(|peer| status.membership.is_voter(peer.id));
@@ -344,7 +351,7 @@ fn is_heard(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     now.mono_us.saturating_sub(peer.last_contact) <= within.as_micros() as Time
 }
 
-/// Whether the peer was certainly alive within this time.
+/// Returns whether the peer has proved that it was alive within the last `within`.
 fn is_there(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     peer.alive_at.is_some_and(|at| now.mono_us.saturating_sub(at) <= within.as_micros() as Time)
 }
@@ -352,7 +359,7 @@ fn is_there(now: Now, peer: &PeerStatus, within: Duration) -> bool {
 // Orders from load balancers, which only the leader can carry out.
 
 impl Members {
-    /// Carries out an order from a load balancer. Returns the answer, if there is one already.
+    /// Executes an order from a load balancer. Returns the reply if it is already available.
     pub fn order(&mut self, driver: &mut Driver, now: Now, order: &ToServer) -> Option<ToLb> {
         match order {
             ToServer::Operate { number, wanted, incarnations } => {
@@ -368,7 +375,7 @@ impl Members {
     }
 }
 
-/// The operator's answer for an order that could not be passed on.
+/// Returns the reply for an operator whose order could not be forwarded to the leader.
 pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
     let ToServer::Operate { number, wanted, .. } = order else { return None };
     let what = match wanted {

@@ -1,4 +1,5 @@
-//! Orders of operators. The leader carries them out if that is safe, or says why not.
+//! Executes operators' membership orders on the leader, and refuses unsafe ones with an
+//! explanation.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use super::{HEARD_LATELY, MIN_VOTERS, Members, info_bytes, is_heard, is_there, n
 use crate::requests::{Driver, Now};
 
 impl Members {
-    /// Carries out an operator's order, or says why not. `incarnations` are those that the load
-    /// balancer knows.
+    /// Executes an operator's order, or returns why it cannot. `incarnations` are the incarnations
+    /// known to the load balancer.
     pub fn operate(
         &self,
         driver: &mut Driver,
@@ -29,7 +30,7 @@ impl Members {
                 self.remove(driver, now, server, *force, incarnations)
             }
             Order::Transfer { to } => hand_over(driver, now, to.as_deref()),
-            // The replica or the load balancer carries these out.
+            // These orders are handled by the replica or the load balancer.
             Order::BackUp
             | Order::Switchover { .. }
             | Order::RemoveLb { .. }
@@ -52,7 +53,7 @@ impl Members {
     ) -> OrderOutcome {
         let record = match meant(driver, now, server) {
             Ok(record) => record,
-            // An operator who writes `#ID` means exactly that member, and is told that it is gone.
+            // `#ID` refers to exactly one member, so report that it no longer exists.
             Err(outcome) if server.starts_with('#') => return outcome,
             Err(outcome) => return or_removed(driver, server, outcome),
         };
@@ -95,8 +96,8 @@ impl Members {
         }
     }
 
-    /// The record of a member with its newest known incarnation. The operator means the process
-    /// that runs, even if the membership has not recorded its incarnation yet.
+    /// Returns a member's info with its newest known incarnation. The operator wants to remove the
+    /// running process, even if the membership has not recorded its incarnation yet.
     fn with_newest_incarnation(
         &self,
         record: &MemberRecord,
@@ -114,7 +115,7 @@ impl Members {
     }
 }
 
-/// Finds the member that a removal would concern, and changes nothing.
+/// Returns the member that a removal would affect, without changing anything.
 fn look(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
     match meant(driver, now, server) {
         Ok(record) => removes(record),
@@ -122,10 +123,10 @@ fn look(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
     }
 }
 
-/// The member that a removal concerns, else the answer to the operator.
+/// Resolves a name or ID to a single member. On failure, returns the reply for the operator.
 pub(super) fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderOutcome> {
     let found = find(&driver.roster().in_force(), server);
-    // Until a removal is committed it may be undone, so the name may still mean the removed member.
+    // An uncommitted removal may be rolled back, so the name may still refer to the removed member.
     let leaves = |old: &MemberRecord| found.iter().all(|member| member.id != old.id);
     if find(&driver.roster().committed(), server).iter().any(leaves) {
         return Err(OrderOutcome::Pending(format!("the removal of {server} is being committed")));
@@ -137,8 +138,8 @@ pub(super) fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRec
     }
 }
 
-/// If no member has this name, the removal may already be done, and only its answer was lost. Of
-/// several removed servers with this name, the last one counts.
+/// Turns an "unknown server" outcome into success if `server` was already removed, since the reply
+/// to that removal may have been lost. If several removed servers have the name, uses the last one.
 fn or_removed(driver: &Driver, server: &str, outcome: OrderOutcome) -> OrderOutcome {
     match (find(&driver.roster().dismissed(), server).pop(), outcome) {
         (Some(record), OrderOutcome::Unknown(_)) => removes(record),
@@ -158,7 +159,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
         Some(server) => {
             let mut found = find(&driver.roster().in_force(), server);
             if found.len() > 1 {
-                // The operator does not mean a dead server of that name.
+                // If the name is ambiguous, assume that the operator means a live server.
                 found.retain(|member| is_live(driver, now, member));
             }
             match &found[..] {
@@ -202,8 +203,8 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     }
 }
 
-/// The members with this name, else the member with this id. `#5` is always an id, since no name
-/// contains `#`.
+/// Returns the members with this name or, if there are none, the member with this ID. `#5` is
+/// always an ID, because names cannot contain `#`.
 fn find(members: &[MemberRecord], server: &str) -> Vec<MemberRecord> {
     let named = |member: &&MemberRecord| member.info.name == server;
     let found: Vec<_> = members.iter().filter(named).cloned().collect();
@@ -221,7 +222,8 @@ pub(super) fn is_live(driver: &Driver, now: Now, member: &MemberRecord) -> bool 
         || peers.iter().any(|peer| peer.id == id && is_there(now, peer, HEARD_LATELY))
 }
 
-/// Reports several members with one name, for example a lost server and its successor.
+/// Returns the refusal for a name that several members share, such as a lost server and its
+/// successor.
 fn ambiguous(driver: &Driver, now: Now, server: &str, several: &[MemberRecord]) -> OrderOutcome {
     let each = several.iter().map(|member| match is_live(driver, now, member) {
         true => format!("#{} (live)", member.id.0),
@@ -243,8 +245,8 @@ fn unknown(driver: &Driver, server: &str) -> OrderOutcome {
     ))
 }
 
-/// The reason against the removal of the voter `leaving`, if there is one. `voters` is the number
-/// that would remain, and `peers` are the leader's.
+/// Returns the objection to removing the voter `leaving`, if any. `voters` is the number of voters
+/// that would remain, and `peers` are the leader's peers.
 pub(super) fn few_voters(
     now: Now,
     leaving: NodeId,
@@ -256,7 +258,7 @@ pub(super) fn few_voters(
         return Some(FewVoters::For(why));
     }
     let stays = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
-    // The leader counts, too.
+    // Add one for the leader itself.
     let count = |is: fn(Now, &PeerStatus, Duration) -> bool| {
         1 + peers.iter().filter(stays).filter(|peer| is(now, peer, HEARD_LATELY)).count()
     };
@@ -272,10 +274,10 @@ pub(super) fn few_voters(
     }
 }
 
-/// The reason why a voter should stay.
+/// The reason why a voter should not be removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum FewVoters {
     For(String),
-    /// The leader is so new that it has not heard the others yet.
+    /// The leader was elected so recently that it has not heard from the other voters yet.
     Perhaps,
 }

@@ -1,14 +1,16 @@
-//! A server that has lost its disk returns as a new member, the *successor* of its former self.
+//! Replaces a server that has lost its disk. The server rejoins as a new member, the *successor* of
+//! its old membership entry.
 //!
 //! ```text
 //! voters    A B C  ->  A B C             ->  A B  ->  A B C'
 //! learner              C' (catches up)       C'
 //! ```
 //!
-//! The predecessor loses its vote first. With four voters of which one is lost, the cluster would
-//! need all three others. But in a cluster of three voters, the predecessor stays until its
-//! successor can vote, because it may only seem lost. If a removed predecessor returns later with
-//! its data, it is admitted again like any other server.
+//! The predecessor is removed before the successor is promoted. Otherwise there would be four
+//! voters with one lost, and the cluster would need all three others. In a cluster of three voters,
+//! however, the predecessor stays until its successor is ready to vote, because it may only appear
+//! to be lost. If a removed predecessor later returns with its data, it is readmitted like any
+//! other server.
 
 use cluster::control::MemberRecord;
 use raft::{NodeId, PeerStatus, Status};
@@ -16,14 +18,14 @@ use raft::{NodeId, PeerStatus, Status};
 use super::{HEARD_LATELY, TOLERANT_VOTERS, is_heard, is_there};
 use crate::requests::{Node, Now};
 
-/// Whether `new` is a later member with the address of `old`, or, if `by_name` is set, with its
-/// name. A Kubernetes pod keeps its name, but not its address.
+/// Returns whether `new` is a later member with the same address as `old` or, if `by_name` is set,
+/// the same name. A Kubernetes pod keeps its name but not its address.
 pub(crate) fn succeeds(new: &MemberRecord, old: &MemberRecord, by_name: bool) -> bool {
     let has_its_name = by_name && new.info.name == old.info.name;
     new.id > old.id && (new.info.peer == old.info.peer || has_its_name)
 }
 
-/// A leader's view of who replaces whom.
+/// The leader's view of which members replace which.
 pub(super) struct Replacements<'a> {
     pub(super) now: Now,
     pub(super) node: &'a Node,
@@ -34,7 +36,7 @@ pub(super) struct Replacements<'a> {
 }
 
 impl Replacements<'_> {
-    /// The silent members that should make way for their successors now.
+    /// Returns the silent members that should now be removed in favor of their successors.
     pub(super) fn due(&self) -> Vec<NodeId> {
         let has_spare_voter = self.status.membership.voters().count() > TOLERANT_VOTERS;
         let is_due = |old: &&MemberRecord| {
@@ -48,7 +50,8 @@ impl Replacements<'_> {
         silent.filter(is_due).map(|old| NodeId(old.id.0)).collect()
     }
 
-    /// The learners that get no vote yet, because their predecessors still have theirs.
+    /// Returns the learners that cannot be promoted yet because their predecessors are still
+    /// voters.
     pub(super) fn waiting(&self) -> Vec<NodeId> {
         let waits = |new: &&MemberRecord| {
             let mut voters = self.members.iter().filter(|old| old.voter);
@@ -65,8 +68,8 @@ impl Replacements<'_> {
             && self.node.is_close(NodeId(member.id.0))
     }
 
-    /// Whether the member answers and has the latest membership in its log. That proves that it was
-    /// running after each of the other members had joined.
+    /// Returns whether the member is responsive and has the latest membership in its log. This
+    /// proves that it was running after every other member had joined.
     fn follows(&self, member: &MemberRecord) -> bool {
         self.peer(member).is_none_or(|peer| {
             is_there(self.now, peer, HEARD_LATELY) && peer.matched >= self.status.membership_index
@@ -77,7 +80,7 @@ impl Replacements<'_> {
         self.peer(member).is_some_and(|peer| !is_heard(self.now, peer, HEARD_LATELY))
     }
 
-    /// The member's replication status. `None` for the leader itself.
+    /// Returns the member's replication status, or `None` for the leader itself.
     fn peer(&self, member: &MemberRecord) -> Option<&PeerStatus> {
         self.status.peers.iter().find(|peer| peer.id.0 == member.id.0)
     }

@@ -1,7 +1,8 @@
-//! Standbys: learners that stay learners, usually in another region.
+//! Support for *standbys*: learners that are never promoted automatically, and usually run in
+//! another region.
 //!
-//! The leader measures their lag on its own clock. Every server notes when its log had which length, so
-//! a new leader also knows the age of the entries before its term.
+//! The leader measures their lag with its own clock. Every server records how long its log was at
+//! which time, so a new leader also knows the age of entries from before its term.
 
 use cluster::control::StandbyLag;
 use cluster::ids::ServerId;
@@ -11,16 +12,16 @@ use raft::{Index, PeerState, PeerStatus, Time};
 
 use crate::requests::{Driver, Now};
 
-/// With so many marks, some of the older ones are dropped.
+/// The number of marks at which older marks are thinned out.
 const MAX_MARKS: usize = 1024;
 
-/// The marks that stay tell an age to within one part in so many.
+/// After thinning, the marks still give an entry's age to within one part in this many.
 const PRECISION: Time = 16;
 
-/// Checks that no server of an earlier release can lead any more, as it would promote a standby.
+/// Checks that no server of an earlier release can become leader, since it would promote a standby.
 ///
 /// # Errors
-/// What the cluster waits for.
+/// Returns a description of what the cluster is waiting for.
 pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String> {
     if driver.keystore().stamp().version >= STANDBYS {
         return Ok(());
@@ -30,13 +31,14 @@ pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String
             "standbys need the new program at all servers: start them with it first".to_owned()
         );
     }
-    // Any entry has the new format, and this one changes no value. The next call repeats a failure.
+    // Any new entry switches the cluster to the new format, so propose one that changes no value.
+    // If this fails, the next call retries.
     let wanted = driver.keystore().settings().get(VOTERS);
     let _ = driver.local.configure(now, &Change::of(Source::Membership, VOTERS, wanted));
     Err("the cluster is changing to the new format".to_owned())
 }
 
-/// The last time that the log was seen to end at an index.
+/// The last time at which the log was observed to end at a given index.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     at: Time,
@@ -45,7 +47,7 @@ struct Mark {
     written_bytes: u64,
 }
 
-/// How this server's log has grown.
+/// Records the growth of this server's log over time, in order to compute the lag of standbys.
 #[derive(Default, Debug)]
 pub(crate) struct LagMeter {
     /// Sorted by time and by index.
@@ -53,7 +55,8 @@ pub(crate) struct LagMeter {
 }
 
 impl LagMeter {
-    /// Notes the end of the log, and publishes the lags. Call it several times a second.
+    /// Records the current end of the log and publishes the standbys' lags. Call it several times a
+    /// second.
     pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, written_bytes: u64) {
         self.note(Mark { at: now.mono_us, last: driver.node().last_index(), written_bytes });
         let mut lags = Vec::new();
@@ -66,7 +69,7 @@ impl LagMeter {
         driver.published_mut().standbys = lags;
     }
 
-    /// `None` until the peer has told this leader what it has.
+    /// Returns the peer's lag, or `None` until the peer has reported its position to this leader.
     pub(super) fn lag_of(&self, peer: &PeerStatus, driver: &Driver) -> Option<StandbyLag> {
         let lag = self.lag_behind(peer.matched)?;
         match peer.state {
@@ -87,7 +90,8 @@ impl LagMeter {
         self.marks.push(mark);
     }
 
-    /// The lag of a log that ends at `last`. It is rounded up, but does not reach back before this process.
+    /// Returns the lag of a log that ends at `last`. The result is rounded up, but never reaches
+    /// back before the start of this process.
     fn lag_behind(&self, last: Index) -> Option<StandbyLag> {
         let covered = self.marks.partition_point(|mark| mark.last <= last);
         let (then, now) = (self.marks.get(covered.saturating_sub(1))?, self.marks.last()?);

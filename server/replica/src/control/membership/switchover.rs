@@ -1,4 +1,5 @@
-//! A planned move of the voters: the chosen members vote, and all others become standbys.
+//! Performs a *switchover*, a planned change in which the chosen members become the voters and all
+//! others become standbys.
 //!
 //! ```text
 //! voters   A B C  ->  A B C D  ->  ..  ->  A B C D E F  ->  B C D E F  ->  ..  ->  D E F
@@ -6,8 +7,8 @@
 //! ```
 //!
 //! Each step changes one member, so no committed entry is lost. The leader first records the chosen
-//! members in the cluster's settings. Any leader derives the next step from that record and the
-//! membership, and removes the record after the last step. An order that names other members
+//! members in the cluster settings. Any leader can derive the next step from that record and the
+//! membership, and removes the record after the last step. An order that names different members
 //! replaces the record.
 
 use cluster::control::{HandOver, MemberRecord, OrderOutcome};
@@ -20,16 +21,17 @@ use super::standbys::LagMeter;
 use crate::control::settings::SettingsHandler;
 use crate::requests::{Driver, Now};
 
-/// A server with more lag gets no vote yet: commits that need it would be delayed by that lag.
+/// The maximum lag at which a server is promoted. Commits that need the server would be delayed by
+/// its lag.
 const MAX_LAG_MS: u64 = 1_000;
 
-/// The time between two attempts to hand leadership over. Writes wait during each attempt.
+/// The interval between attempts to transfer leadership. Writes wait during each attempt.
 const HAND_OVER_EVERY_US: Time = 3_000_000;
 
-/// What the operator is told between two steps.
+/// The progress message shown to the operator between steps.
 const COMMITTING: &str = "each step waits for a majority";
 
-/// This server's attempts to hand leadership over. They go to each chosen member in turn.
+/// Tracks this server's attempts to transfer leadership, which rotate through the chosen members.
 #[derive(Default, Debug)]
 pub(crate) struct HandOvers {
     count: usize,
@@ -61,11 +63,10 @@ impl Switchover<'_> {
         }
     }
 
-    /// Begins a switchover, or continues it. Returns a message for the operator once it is
-    /// finished.
+    /// Starts or continues a switchover. Returns a message for the operator once it has finished.
     ///
     /// # Errors
-    /// The progress while the switchover is pending, or the reason why it is refused.
+    /// Returns the progress while the switchover is pending, or the reason why it was refused.
     pub(crate) fn order(
         &mut self,
         now: Now,
@@ -109,15 +110,15 @@ impl Switchover<'_> {
         Err(OrderOutcome::Pending("the switchover begins".to_owned()))
     }
 
-    /// The recorded names of the future voters. `None` if there is no record, or it is another
-    /// cluster's.
+    /// Returns the recorded names of the future voters, or `None` if there is no record or it
+    /// belongs to another cluster.
     fn record(&self) -> Option<String> {
         let driver = &*self.settings.driver;
         let (voters, cluster) = driver.keystore().settings().switchover()?;
         (cluster == driver.process().cluster.to_string()).then(|| voters.to_owned())
     }
 
-    /// The members with these names or ids, each once, in the order of their ids.
+    /// Returns the members with these names or IDs, deduplicated and sorted by ID.
     fn find<'n>(
         &self,
         now: Now,
@@ -130,7 +131,7 @@ impl Switchover<'_> {
         Ok(named)
     }
 
-    /// What the next step has to wait for.
+    /// Returns a description of what the next step is waiting for, if anything.
     fn obstacle(&self, now: Now, chosen: &[MemberRecord]) -> Option<String> {
         let driver = &*self.settings.driver;
         let is_committing = driver.roster().in_force() != driver.roster().committed();
@@ -176,8 +177,8 @@ impl Switchover<'_> {
     }
 }
 
-/// The record of a switchover. It lists members by name where that is unique, and otherwise by id,
-/// because a server that loses its disk meanwhile returns under another id.
+/// Formats the record of a switchover. Members are listed by name, because a server that loses its
+/// disk during the switchover returns under a new ID. The ID is used only if the name is ambiguous.
 fn record_of(chosen: &[MemberRecord], members: &[MemberRecord]) -> String {
     let names = chosen.iter().map(|MemberRecord { id, info, .. }| {
         match members.iter().any(|other| other.id != *id && other.info.name == info.name) {
@@ -188,8 +189,8 @@ fn record_of(chosen: &[MemberRecord], members: &[MemberRecord]) -> String {
     Vec::from_iter(names).join(" ")
 }
 
-/// The error for an order without names. The standbys are not the default, because a second run of
-/// the command would then move the voters back.
+/// Returns the error for an order that names no servers. The order does not default to the
+/// standbys, because running the command twice would then move the voters back.
 fn ask_for_names(members: &[MemberRecord]) -> String {
     let standbys = members.iter().filter(|member| member.info.standby);
     let names: Vec<&str> = standbys.map(|member| member.info.name.as_str()).collect();
@@ -199,7 +200,7 @@ fn ask_for_names(members: &[MemberRecord]) -> String {
     }
 }
 
-/// Why the cluster must not rely on this member now.
+/// Returns the reason why the cluster cannot rely on this member yet, if any.
 fn unfit(now: Now, member: &MemberRecord, driver: &Driver, lags: &LagMeter) -> Option<String> {
     let name = &member.info.name;
     if !is_live(driver, now, member) {

@@ -1,4 +1,4 @@
-//! Follows the membership, and this server's own place in it.
+//! Reacts to changes in the membership and in this server's role.
 
 use cluster::control::{MemberRecord, ToServer};
 use cluster::ids::ServerId;
@@ -11,15 +11,15 @@ use crate::control::shutdown::Shutdown;
 use crate::control::{Ending, LoadBalancers, Peers, ServerFolder};
 use crate::requests::{Driver, Now};
 
-/// What this server has done about its membership so far.
+/// Tracks whether a membership change is still waiting to be committed.
 #[derive(Default, Debug)]
 pub(crate) struct Tracker {
-    /// The index of the membership in force, while that is not committed.
+    /// The index of the effective membership, while it is uncommitted.
     uncommitted: Option<Index>,
 }
 
 impl Tracker {
-    /// Follows a change of membership, role or leader. Load balancers only act on a committed
+    /// Reacts to a change of membership, role or leader. Load balancers act only on a committed
     /// membership, so its commit is reported as well.
     pub(crate) fn follow(
         &mut self,
@@ -58,14 +58,15 @@ impl Tracker {
 }
 
 impl Assignment {
-    /// The message that carries this place.
+    /// Returns the message that delivers this assignment to the server.
     pub fn to_message(&self) -> ToServer {
         let Assignment { cluster, id, ref voters, campaign, ref formats } = *self;
         ToServer::Adopt { cluster, id, voters: voters.clone(), campaign, formats: formats.clone() }
     }
 }
 
-/// Takes the addresses of the other members of a fixed cluster. The log may have older ones.
+/// Adopts the resolved addresses of the other members of a fixed cluster, which may be newer than
+/// those in the log.
 pub(crate) fn looked_up(
     now: Now,
     members: &[MemberRecord],
@@ -78,7 +79,8 @@ pub(crate) fn looked_up(
     super::note_moved(driver, now, members);
 }
 
-/// Takes a load balancer's assignment for this member. Ids only grow, so a late one has no effect.
+/// Handles a load balancer's assignment for a server that is already a member. IDs only increase,
+/// so a delayed assignment has no effect.
 pub(crate) fn handle_assignment(
     now: Now,
     lb: impl std::fmt::Display,
@@ -90,8 +92,8 @@ pub(crate) fn handle_assignment(
     let Assignment { cluster, id, ref voters, campaign, ref formats } = *assignment;
     let own_id = ServerId(driver.node().id().0);
     let is_own_cluster = cluster == driver.process().cluster;
-    // The cluster has removed this member and admitted its folder again. It starts anew under the new
-    // id with all its data. A leader ignores that.
+    // A higher ID means that the cluster removed this member and readmitted its directory. The
+    // server restarts under the new ID with all its data, unless it is the leader.
     let rejoins = is_own_cluster && voters.is_empty() && id > own_id && !driver.node().is_leader();
     if rejoins && shutdown.has_begun() {
         return;

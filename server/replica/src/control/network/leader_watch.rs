@@ -1,16 +1,16 @@
-//! Detects that the leader's process has ended.
+//! Detects that the leader's process has exited.
 //!
-//! Over UDP, a killed process is as silent as a slow one. So each follower keeps an idle TCP
-//! connection to the leader's client address. The kernel closes it the moment the process ends, for
-//! whatever reason. But a device on the path may close it, too, so the follower dials the address
-//! again at once:
+//! Over UDP, a killed process is indistinguishable from a slow one. Each follower therefore keeps
+//! an idle TCP connection to the leader's client address, which the kernel closes as soon as the
+//! process exits for any reason. A network device may also close the connection, so the follower
+//! immediately dials again:
 //!
-//! | the new dial | conclusion |
+//! | Result of the new dial | Conclusion |
 //! | --- | --- |
-//! | is refused | the host is there, but nothing listens: the leader's process is gone |
-//! | has another result | none; the election timeout decides |
+//! | connection refused | the host is up but nothing is listening, so the leader's process is gone |
+//! | anything else | none; the election timeout decides |
 //!
-//! If the address cannot be reached, there is no watch, and only the timeout remains.
+//! If the address is unreachable, there is no watch, and only the election timeout applies.
 
 use std::time::Duration;
 
@@ -22,46 +22,46 @@ use crate::requests::{Driver, Forwarder, Now};
 /// The timeout of a dial. A dial that times out proves nothing about the leader.
 pub const DIAL_WITHIN: Duration = Duration::from_secs(1);
 
-/// A connection that lasted this long counts as a working watch. A shorter one has one of these
-/// reasons: the leader refused it, a device on the path cut it, or the process is just ending and
-/// closes its connections before its listener.
+/// A connection that lasted this long counts as a working watch. A shorter connection means that
+/// the leader refused it, that a network device cut it, or that the process is exiting and closes
+/// its connections before its listener.
 pub const STEADY_AFTER: Duration = Duration::from_millis(500);
 
-/// This many short connections in a row are replaced quickly, after 1 to 64 ms, doubled each time.
-/// A process that is ending closes its listener within that time.
+/// The number of consecutive short connections that are redialed quickly, with a delay that doubles
+/// from 1 ms to 64 ms. An exiting process closes its listener within that time.
 pub const QUICK_DIALS: u32 = 7;
 
-/// The first pause before the next dial when no watch was possible. It doubles each time.
+/// The initial delay before redialing when no watch could be established. It doubles each time.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
-/// How a dial has ended.
+/// The outcome of a dial.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialled {
-    /// There was a connection, which closed after this time.
+    /// The connection was established, and closed after this time.
     Closed(Duration),
     /// Nothing listens at the address.
     Refused,
     /// The connection was reset: the listener closed while the connection was in its backlog.
     Reset,
-    /// There was another error, or no answer within [`DIAL_WITHIN`].
+    /// Another error occurred, or there was no response within [`DIAL_WITHIN`].
     Failed,
 }
 
-/// A follower's watch on one leader. It begins with a dial.
+/// The state of a follower's watch on one leader. The caller starts the watch by dialing.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
     /// Whether the address was reached, and nothing has failed since.
     has_reached: bool,
-    /// The number of short connections in a row.
+    /// The number of consecutive short connections.
     short_ones: u32,
-    /// The last long pause.
+    /// The most recent long backoff delay.
     pause: Duration,
 }
 
 impl Watch {
-    /// Takes the outcome of a dial, and returns the pause before the next one. `None`: the leader's
-    /// process is gone.
+    /// Records the outcome of a dial and returns the delay before the next one, or `None` if the
+    /// leader's process is gone.
     pub fn after(&mut self, dialled: Dialled) -> Option<Duration> {
         let may_hurry = self.short_ones < QUICK_DIALS;
         match dialled {
@@ -83,7 +83,8 @@ impl Watch {
     }
 }
 
-/// The leader to watch. `None` unless another server leads, and has a specific client address.
+/// Returns the leader to watch, or `None` unless another server leads and its client address is not
+/// a wildcard.
 pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
     let id = driver.local.other_leader()?;
     let client = driver.roster().info_of(id)?.client;
@@ -91,7 +92,7 @@ pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
     is_one_place.then_some(Leader { id, term: driver.node().term(), client })
 }
 
-/// Tells Raft that the process that led in `term` has ended, and closes the link to it.
+/// Tells Raft that the process of the leader of `term` has exited, and closes the link to it.
 pub(crate) fn leader_gone(
     now: Now,
     leader: NodeId,
@@ -103,8 +104,8 @@ pub(crate) fn leader_gone(
         return;
     }
     tracing::warn!(leader = leader.0, term, "the leader's process is gone");
-    // Requests that were sent over this link get no answer, and messages in its queue are from
-    // before the end. If a new process takes the old one's place, it gets a new link.
+    // Requests sent over this link will never get a reply, and its queued messages predate the
+    // exit. A process that replaces the old one gets a new link.
     let why = "the process at the other end is gone";
     if devices.close_link(Forwarder::Peer(leader), why) {
         driver.handle_link_lost(now, leader);

@@ -1,4 +1,5 @@
-//! Decodes what peers and load balancers send, and passes each message to the part that it concerns.
+//! Decodes messages from peers and load balancers, and dispatches each to the responsible
+//! component.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,7 +25,7 @@ use crate::control::progress::Progress;
 use crate::control::{Devices, Ending, Links, Replica};
 use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
 
-/// Sends a batch to the leader, or gives it back to the driver.
+/// Sends a batch to the leader, or returns it to the driver if it cannot be sent.
 pub(crate) fn send_forward(
     now: Now,
     forward: Forward,
@@ -41,14 +42,15 @@ pub(crate) fn send_forward(
     }
 }
 
-/// Answers a load balancer's question. If the answer is lost, it asks again.
+/// Confirms a mandate to the load balancer that asked about it. If the reply is lost, the load
+/// balancer asks again.
 pub(crate) fn send_confirmation(question: ForwardId, driver: &Driver, links: &mut impl Links) {
     let confirmation = Confirmation { number: question.number, by: ServerId(driver.node().id().0) };
     links.say_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
 }
 
 impl Replica {
-    /// Takes a frame from a member. The error says why it is refused.
+    /// Handles a frame from a member. Returns the reason if the frame is invalid.
     pub(crate) fn frame<D: Devices>(
         &mut self,
         now: Now,
@@ -89,7 +91,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes a frame from a load balancer on the request lane. The error says why it is refused.
+    /// Handles a frame from a load balancer's request lane. Returns the reason if the frame is
+    /// invalid.
     pub(crate) fn routed<D: Devices>(
         &mut self,
         now: Now,
@@ -152,7 +155,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes a message from the load balancer at `lb`.
+    /// Handles a control message from the load balancer at `lb`.
     pub(crate) fn lb_message<D: Devices>(
         &mut self,
         now: Now,
@@ -205,10 +208,10 @@ impl Replica {
                     devices.seek_rival(address);
                 }
             }
-            // None of these is from a load balancer for a replica.
+            // Load balancers do not send these messages to a replica.
             ToServer::Operated(_) | ToServer::Claim(_) | ToServer::RegisterWith { .. } => {}
-            // The load balancer sees that the leader of `term` is gone, and that this server has the
-            // longest log.
+            // The load balancer has seen that the leader of `term` is gone and that this server has
+            // the longest log.
             ToServer::Campaign { term } => {
                 let node = self.driver.node_mut();
                 if node.term() == term && node.leader().is_none() {
@@ -218,18 +221,18 @@ impl Replica {
         }
     }
 
-    /// Takes another server's message about orders, settings, backups or the time.
+    /// Handles a control message from another server, such as an order, settings, or a report.
     fn peer_message<D: Devices>(&mut self, now: Now, from: NodeId, frame: &[u8], devices: &mut D) {
         let message = match ToPeer::from_json(frame) {
             Ok(message) => message,
-            // The message may be from a newer version. The link stays, since it has other uses.
+            // The message may come from a newer release. Keep the link, which also carries other
+            // traffic.
             Err(error) => {
                 return tracing::warn!(from = from.0, %error, "message of a server refused");
             }
         };
         match message {
-            // This server carries the order out or refuses it. An order that was passed on again
-            // might never arrive.
+            // Execute or refuse the order here. If it were forwarded again, it might never arrive.
             ToPeer::Order { lb, order } => {
                 if let Some(answer) = self.carry_out(now, &order, devices) {
                     tell_peer(from, &ToPeer::Answer { lb, answer: Box::new(answer) }, devices);
@@ -292,10 +295,10 @@ impl Replica {
     }
 }
 
-/// Who is told, and what was told last.
+/// Notifies forwarders that this server is making progress, so that they extend their deadlines.
 #[derive(Default)]
 pub(crate) struct Forwarders {
-    /// The links of load balancers that have sent requests, and know the frame.
+    /// The links of the load balancers that have sent requests and understand progress frames.
     lbs: BTreeSet<u64>,
     told: Option<Duration>,
     told_syncing: Option<Duration>,
@@ -306,7 +309,7 @@ impl Forwarders {
         self.lbs.insert(link);
     }
 
-    /// Tells of progress since the last call, if there was any.
+    /// Sends a progress frame to all forwarders if there was progress since the last call.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
         let works = std::mem::replace(&mut self.told, progress.at) != progress.at;

@@ -1,5 +1,5 @@
-//! The voters that this server has no link to. Two followers need their link only for an election, so
-//! nothing else would show its loss until the leader fails.
+//! Tracks the voters to which this server has no link. Two followers need their link only for
+//! elections, so its loss would otherwise go unnoticed until the leader fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Decisions about links: who dials, what a frame means, and whether the leader is gone.
+//! Link management: which side dials, how frames are handled, and whether the leader is gone.
 
 pub mod leader_watch;
 pub(crate) mod messages;
@@ -17,35 +17,35 @@ use transport::Lane;
 use super::Links;
 use crate::requests::Forwarder;
 
-/// Sends a message to a server. Returns whether it has left.
+/// Sends a control message to a server. Returns whether it was queued for sending.
 pub(super) fn tell_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links) -> bool {
     let json = message.to_json();
     devices.say(Forwarder::Peer(peer), Lane::Control, |out| out.extend_from_slice(json.as_bytes()))
 }
 
-// Decides which server dials which. This is pure: the transport dials by it, and the simulator
-// creates links by it.
+// The rule for which server dials which. It performs no I/O, so both the transport and the
+// simulator use it.
 //
-// Two members share one link, and the one with the smaller id dials. But it may not know the other
-// one: a member that was away for long has an old membership, without the newer members and their
-// addresses. So the member with the larger id waits only for a while, and then dials itself. One
-// of the two always knows the other, because the leader knows all members.
+// Two members share one link, and the member with the lower ID dials. That member may not know the
+// other, however: after a long absence, its membership lacks newer members and their addresses. The
+// member with the higher ID therefore waits only briefly before dialing too. One of the two always
+// knows the other, because the leader knows all members.
 
-/// The time that a member without a link waits before it dials a smaller id. That is longer than
-/// the other one needs to notice a lost link, to dial and to get an answer. If both dial, the
-/// second link replaces the first at both ends.
+/// How long a member without a link waits before dialing a lower ID. This is longer than the other
+/// side needs to notice the lost link, dial, and get a response. If both dial, the second link
+/// replaces the first at both ends.
 pub const UNDIALLED_FOR: Duration = Duration::from_millis(500);
 
-/// The time that `me` waits before it dials `peer`, while there is no link. `None`: it never dials.
-/// `members` is the membership that it knows.
+/// Returns how long `me` waits before dialing `peer` while there is no link, or `None` if it never
+/// dials. `members` is the membership known to `me`.
 pub fn dials_after(
     me: NodeId,
     peer: NodeId,
     members: &BTreeMap<NodeId, SocketAddr>,
 ) -> Option<Duration> {
     let address = members.get(&peer)?;
-    // A server that lost its disk returns at the same address as another member, with a higher id.
-    // Its old id will never answer again. This also holds for `me`.
+    // A server that lost its disk returns at the same address as a new member with a higher ID, so
+    // its old ID will never respond again. That new member may be `me`.
     let is_gone = members.iter().any(|(other, at)| *other > peer && at == address);
     if peer == me || is_gone {
         return None;

@@ -1,12 +1,12 @@
-//! Frames between servers: Raft messages, to bytes and back. What comes in was
-//! authenticated, but is validated all the same. Forwarded requests:
-//! `cluster::forward`.
+//! The wire encoding of Raft messages between servers. Incoming frames are authenticated, but are
+//! still validated. Forwarded requests are encoded in `cluster::forward`.
 //!
 //! ```text
 //! raft      kind:u8 from:u64 to:u64 term:u64, then the fields of the message
 //! entries   count:u32, then for each: term:u64 body:u8 length:u32 bytes
 //! ```
-//! Integers are little-endian. Indexes of entries follow from `prev_index`.
+//!
+//! Integers are little-endian. The indexes of entries are derived from `prev_index`.
 
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::SHARED_FROM_BYTES;
@@ -16,24 +16,24 @@ use raft::{Body, Entry, Envelope, Membership, Message, NodeId, SnapshotMeta, Suf
 use state::command::Payload;
 use storage::log_file::{DISMISSED, put_membership};
 
-/// Why a frame is refused.
+/// The reason why a frame could not be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
-    /// It ends in the middle.
+    /// The frame ends in the middle of the message.
     #[error("the frame is cut short")]
     Short,
-    /// More bytes than the message has.
+    /// The frame has trailing bytes after the message.
     #[error("the frame has bytes left over")]
     Long,
-    /// An unknown code.
+    /// The named field contains an unknown code.
     #[error("unknown {0} code {1}: from a newer version?")]
     Unknown(&'static str, u8),
 }
 
 type Result<T> = std::result::Result<T, WireError>;
 
-/// The lane of a message. Appends are bulk, so nothing urgent waits for them, and nothing waits for
-/// a snapshot.
+/// Returns the lane for a message. Appends and snapshot chunks each have their own lane, so that
+/// urgent messages do not queue behind appends, and nothing queues behind a snapshot.
 pub fn lane_of(message: &Message<Payload>) -> transport::Lane {
     match message {
         Message::Append { .. } => transport::Lane::Bulk,
@@ -42,8 +42,9 @@ pub fn lane_of(message: &Message<Payload>) -> transport::Lane {
     }
 }
 
-/// Whether a message is one of those that a single request waits for, and fits into one packet. An
-/// append must follow a committed entry: otherwise it could overtake the one before.
+/// Returns whether a message may be sent as a datagram: it is on the critical path of a single
+/// request and fits into one packet. An append qualifies only if it directly follows a committed
+/// entry, because it could otherwise overtake the previous append.
 pub fn may_be_datagram(message: &Message<Payload>) -> bool {
     match message {
         Message::Heartbeat { .. }
@@ -56,7 +57,7 @@ pub fn may_be_datagram(message: &Message<Payload>) -> bool {
     }
 }
 
-/// About how many bytes [`encode`] will write.
+/// Returns an estimate of the number of bytes that [`encode`] will write.
 pub fn size_hint(message: &Message<Payload>) -> usize {
     match message {
         Message::Append { entries, .. } => {
@@ -75,10 +76,10 @@ fn body_size(body: &Body<Payload>) -> usize {
     }
 }
 
-/// The length of the longest message without entries, snapshot and membership.
+/// The maximum length of a message, excluding entries, snapshot data and membership.
 const FIELDS_BYTES: usize = 25 + 4 * 8;
 
-/// Appends the encoded message.
+/// Appends the encoded message to `out`.
 pub fn encode(envelope: &Envelope<Payload>, out: &mut impl BufMut) {
     put_fields::<FIELDS_BYTES>(out, |out| encode_fields(envelope, out));
     match &envelope.message {
@@ -101,7 +102,8 @@ pub fn encode(envelope: &Envelope<Payload>, out: &mut impl BufMut) {
     }
 }
 
-/// The bytes of [`encode`] for an append of mostly large entries, without a copy of these.
+/// Returns the same bytes as [`encode`], but shares the entries' payloads instead of copying them.
+/// Returns `None` unless the message is an append of mostly large entries.
 pub fn share(envelope: &Envelope<Payload>) -> Option<Replies> {
     let Message::Append { entries, .. } = &envelope.message else { return None };
     if size_hint(&envelope.message) < entries.len().max(1) * SHARED_FROM_BYTES {
@@ -118,7 +120,7 @@ pub fn share(envelope: &Envelope<Payload>) -> Option<Replies> {
     Some(out)
 }
 
-/// Appends the fields with a fixed length that a message begins with. Most messages have no others.
+/// Appends the fixed-length fields at the start of a message. Most messages have no other fields.
 fn encode_fields(envelope: &Envelope<Payload>, out: &mut &mut [u8]) {
     out.put_u8(kind_of(&envelope.message));
     out.put_u64_le(envelope.from.0);
@@ -197,10 +199,10 @@ fn kind_of(message: &Message<Payload>) -> u8 {
     }
 }
 
-/// Reads a message back.
+/// Decodes a message.
 ///
 /// # Errors
-/// When the bytes are not exactly one message.
+/// Fails unless the frame contains exactly one valid message.
 pub fn decode(frame: &Bytes) -> Result<Envelope<Payload>> {
     let mut input = Input(frame);
     let kind = input.u8()?;
@@ -266,7 +268,7 @@ fn decode_message(kind: u8, input: &mut Input<'_>, frame: &Bytes) -> Result<Mess
 /// The length of an entry without its body.
 const ENTRY_FIELDS_BYTES: usize = 8 + 1 + 4;
 
-/// Appends an entry up to its payload, and returns that, if it has one.
+/// Appends an entry except for its command payload, and returns that payload if there is one.
 #[inline]
 fn encode_entry_head<'a>(entry: &'a Entry<Payload>, out: &mut impl BufMut) -> Option<&'a Bytes> {
     let mut membership = Vec::new();
@@ -290,12 +292,13 @@ fn encode_entry_head<'a>(entry: &'a Entry<Payload>, out: &mut impl BufMut) -> Op
     None
 }
 
-/// A frame from this size on has a buffer of its own. A smaller one may share a network buffer of
-/// this size: see [`Receive::frame`](transport::Receive::frame).
+/// Frames of at least this size have their own buffer. A smaller frame may share a network buffer
+/// of this size. See [`Receive::frame`](transport::Receive::frame).
 const OWN_BUFFER_BYTES: usize = 64 * 1024;
 
-/// The payloads become slices of one copy. Slices of a small frame itself would keep whole network
-/// buffers alive for as long as an entry is cached.
+/// Decodes the entries of an append. For a small frame, the payloads are slices of a single copy,
+/// because slices of the frame itself would keep a whole network buffer alive for as long as an
+/// entry is cached.
 fn decode_entries(
     prev_index: u64,
     input: &mut Input<'_>,
@@ -359,7 +362,7 @@ fn decode_membership(input: &mut Input<'_>) -> Result<Membership> {
     Ok(membership)
 }
 
-/// Bytes that are still to be read.
+/// A cursor over the bytes that remain to be decoded.
 pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Input<'a> {

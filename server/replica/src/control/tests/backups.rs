@@ -1,4 +1,4 @@
-//! Backups on a schedule.
+//! Tests for scheduled backups.
 
 use super::*;
 
@@ -21,7 +21,8 @@ fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
     assert_eq!(backups_after(failure(), 1), 2);
     assert_eq!(backups_after(failure(), 9), 2);
     assert_eq!(backups_after(None, 1), 3);
-    // The first turn after a minute comes with the time of the one before.
+    // The wall clock advances only after each turn, so the first turn after a minute still sees the
+    // earlier time.
     let kept = WrittenBackup { taken_ms: 1_700_000_035_000, bytes: 7 };
     assert_eq!(backups_after(Some(Ok(Some(kept))), 59), 3);
     assert_eq!(backups_after(None, 1), 3);

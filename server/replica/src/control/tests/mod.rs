@@ -1,5 +1,5 @@
-//! A replica that is alone in its cluster, on devices that only note what they are asked for. How
-//! several of them get on is played by the simulator.
+//! Tests for a replica in a single-server cluster, on mock devices that only record calls. The
+//! simulator covers the interaction of several replicas.
 
 mod backups;
 
@@ -31,7 +31,7 @@ use crate::requests::{DumpState, ForwardId, Node, ProcessInfo};
 const CLUSTER: ClusterId = ClusterId(7);
 const SECOND: Time = 1_000_000;
 
-/// What the devices were asked for.
+/// Mock devices that record what the replica requested.
 #[derive(Default)]
 struct Notes {
     written: Vec<raft::DurableMark>,
@@ -223,7 +223,7 @@ impl Alone {
         Alone { replica, notes: Notes::default(), now }
     }
 
-    /// One that leads, and has applied its first entry.
+    /// Returns a replica that is the leader and has applied its first entry.
     fn leading(found: Found) -> Alone {
         Alone::start(found).elected()
     }
@@ -245,7 +245,8 @@ impl Alone {
         SnapshotMeta { index, term: 1, membership }
     }
 
-    /// Receives the only chunk of a snapshot from a new leader. Returns what follows once it is read.
+    /// Delivers a single-chunk snapshot from a new leader. Returns the input that reports that the
+    /// snapshot was loaded.
     fn receive_snapshot(&mut self, index: Index) -> Input {
         let (from, to, term) = (NodeId(2), NodeId(1), 99);
         let meta = self.snapshot_at(index);
@@ -258,7 +259,7 @@ impl Alone {
         whole_snapshot(meta)
     }
 
-    /// A turn after so much time, on a disk that is done at once.
+    /// Advances the clock by `time` and runs a turn, with disk writes completing immediately.
     fn pass(&mut self, time: Time) -> Option<Ending> {
         self.now.mono_us += time;
         let took = Duration::ZERO;
@@ -313,7 +314,7 @@ fn a_switchover_waits_for_its_servers_unless_it_is_that_of_a_lost_cluster() {
 fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
     let mut alone = Alone::start(Found::default());
     let Alone { replica, notes, now } = &mut alone;
-    // Its vote becomes durable, but its first entry does not.
+    // Make the server's vote durable, but not its first entry.
     for _ in 0..20 {
         now.mono_us += SECOND / 20;
         replica.handle_timeout(*now, notes);
@@ -364,7 +365,8 @@ fn the_old_state_makes_room_for_a_snapshot() {
     assert!(alone.replica.driver().keystore().applied() > 50, "and it goes on");
 }
 
-/// The checkpoint needs the old state until it is written. So there would be memory for two.
+/// The checkpoint needs the old state until it is written, so loading the snapshot earlier would
+/// require memory for both states.
 #[test]
 fn the_old_state_stays_until_its_checkpoint_is_written() {
     let mut alone = Alone::leading(lost_checkpoint());
@@ -379,7 +381,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
     assert_eq!(old.recv().unwrap().applied(), 1);
 }
 
-/// Nothing may be applied to the empty state that is left.
+/// No entries may be applied to the empty state that remains after the old state was released.
 #[test]
 fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
     let mut alone = Alone::leading(Found::default());

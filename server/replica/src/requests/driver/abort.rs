@@ -1,7 +1,8 @@
-//! Events that end waiting batches: a deadline, a lost link, a new leader, a stop, a snapshot.
+//! Handles events that abort waiting batches: deadlines, lost links, leader changes, shutdown and
+//! snapshots.
 //!
-//! Each takes the batches out of their parts, and says what is known about their outcome.
-//! `forwarding` then decides between another attempt and an error.
+//! Each handler removes the affected batches from the components that hold them, and states what is
+//! known about their outcome. `forwarding` then decides whether to retry or fail them.
 
 use cluster::control::HandOver;
 use cluster::forward::Ended;
@@ -19,7 +20,8 @@ impl Driver {
         self.forwarding.all_ended(now, &self.local, jobs, how);
     }
 
-    /// Ends the batches that have waited too long, or that this server can no longer decide.
+    /// Aborts the batches that have waited too long, or whose outcome this server can no longer
+    /// determine.
     pub(super) fn expire(&mut self, now: Now) {
         let Driver { local, forwarding, reads, writes, deferred, .. } = self;
         local.progress.tick(now, &local.node, &local.obstacles);
@@ -48,7 +50,7 @@ impl Driver {
             job.give_up(Refusal::NoLeader);
         }
 
-        // The leader answers the reads for which this follower is too far behind.
+        // Forward the reads for which this follower is too far behind.
         if local.other_leader().is_some() {
             for job in reads.take_behind(now.mono(), local.keystore.applied()) {
                 forwarding.forward(now, local, job);
@@ -62,16 +64,17 @@ impl Driver {
         }
     }
 
-    /// The link to `peer` is gone, and with it all answers that it would have brought.
+    /// Handles the loss of the link to `peer`. Batches sent over it will receive no reply.
     pub fn handle_link_lost(&mut self, now: Now, peer: NodeId) {
         self.forwarding.session.link_lost(peer);
         let sent = self.forwarding.take_sent(|to, _| to == peer);
         self.abort(now, sent, Ended::Unanswered);
     }
 
-    /// A new leader is known. Forwarded batches no longer wait for another server. Proposals from
-    /// this server's own time as leader may stay undecided for long. So all batches with ids go to
-    /// the new leader, where they take effect once.
+    /// Redirects batches to a newly known leader. Batches forwarded to any other server stop
+    /// waiting for it. Proposals from this server's own time as leader may stay undecided for a
+    /// long time, so those with write IDs are also sent to the new leader, where the IDs ensure
+    /// that they take effect only once.
     pub(super) fn follow_leader(&mut self, now: Now, leader: NodeId) {
         self.forwarding.session.ask_only(leader);
         let mut jobs = self.forwarding.take_sent(|to, _| to != leader);
@@ -83,11 +86,12 @@ impl Driver {
         self.abort(now, jobs, Ended::Unanswered);
     }
 
-    /// Stops taking requests. A leader that has not handed over yet does so now.
+    /// Stops accepting requests. A leader that has not transferred leadership yet does so now.
     pub fn handle_stop(&mut self, now: Now) {
         self.local.obstacles.stopping = true;
         if self.local.node.is_leader() {
-            // Without a candidate this fails, and the others elect after their timeout.
+            // This fails if there is no candidate. The other servers then hold an election after
+            // their timeout.
             let _ = self.local.transfer(now, None, HandOver::Stop);
         }
         self.polls.give_back(now, &self.local, &mut self.forwarding);
@@ -96,8 +100,8 @@ impl Driver {
         }
     }
 
-    /// This server starts anew but keeps its links. Forwarders learn that their batches will get no
-    /// answer.
+    /// Aborts all forwarded batches before a restart that keeps the links open. Returns the
+    /// rejections to send to their forwarders.
     pub fn abandon_forwarded(&mut self, now: Now) -> Vec<Refused> {
         let is_forwarded = |job: &Job| job.forwarded.is_some();
         let mut undecided = self.forwarding.take_sent(|_, job| is_forwarded(job));
@@ -110,8 +114,9 @@ impl Driver {
         std::mem::take(&mut self.forwarding.refused)
     }
 
-    /// This server ends. Direct batches keep their connections, and what was not executed goes to the router.
-    /// After a stop, its own clients learn what was not executed, too.
+    /// Aborts batches when this server ends. Direct batches keep their client connections, and
+    /// their unexecuted requests go to the router in this process. After a graceful stop, the
+    /// server's own clients also learn which requests were not executed.
     pub(crate) fn handle_end(&mut self, now: Now) {
         let is_direct = |job: &Job| job.is_direct;
         let mut waiting = match std::mem::replace(&mut self.local.obstacles.stopping, true) {
@@ -127,7 +132,8 @@ impl Driver {
         self.abort(now, undecided, Ended::Unanswered);
     }
 
-    /// Takes the matching batches whose next request has no entry, and all listings.
+    /// Removes and returns the matching batches whose next request has no log entry, along with all
+    /// listings.
     fn take_unexecuted(&mut self, matches: fn(&Job) -> bool) -> Jobs {
         let mut waiting = Jobs::new();
         take_matching(&mut self.deferred, matches, &mut waiting);
@@ -139,16 +145,16 @@ impl Driver {
         waiting
     }
 
-    /// Lets go of the state, to make room for that of a whole snapshot, which will replace it. Until
-    /// [`Driver::handle_snapshot`], the keystore is empty. No read is answered from it, because it has
-    /// applied nothing, and the core returns no entry to be applied.
+    /// Gives up the current state to free memory for a complete snapshot that will replace it. The
+    /// keystore is empty until [`Driver::handle_snapshot`]. It serves no reads in that time,
+    /// because it has applied nothing, and the core returns no entries to apply.
     ///
-    /// `None`: no snapshot replaces the state.
+    /// Returns `None` if no snapshot is being installed, or the state was already released.
     pub fn release_state(&mut self, now: Now) -> Option<Keystore> {
         if self.local.awaits_state || !self.local.node.is_installing() {
             return None;
         }
-        // A listing under way keeps the old state.
+        // A listing in progress would keep the old state alive.
         let listings = self.reads.lists.take_all();
         self.abort(now, listings, Ended::NotExecuted);
         self.abandon_unfinished(now);
@@ -157,11 +163,12 @@ impl Driver {
         self.local.release()
     }
 
-    /// Continues with the state of a received snapshot. By now, its last chunk is written, the
-    /// keystore-file is replaced and the log-file begins after it, all durably.
+    /// Switches to the state of a received snapshot. The caller must already have durably written
+    /// the last chunk, replaced the keystore-file, and reset the log-file to start after the
+    /// snapshot.
     ///
-    /// Returns the state that is no longer needed. Freeing a large one takes long, so the caller
-    /// should do that on another thread.
+    /// Returns the state that is no longer needed. Freeing a large state is slow, so the caller
+    /// should drop it on another thread.
     pub fn handle_snapshot(
         &mut self,
         now: Now,
@@ -170,7 +177,7 @@ impl Driver {
         mut state: Keystore,
     ) -> Keystore {
         if meta.index > self.local.keystore.applied() {
-            // The snapshot may contain entries of these batches. Only its sessions can tell.
+            // The snapshot may include these batches' entries, which only its sessions can reveal.
             let proposed = self.writes.proposals.take_up_to(meta.index);
             self.abort(now, proposed, Ended::Unanswered);
             self.abandon_unfinished(now);
@@ -180,7 +187,7 @@ impl Driver {
         state
     }
 
-    /// Ends the batch of a half-applied entry without its answer.
+    /// Aborts the batch that waits for a partially applied entry, leaving its outcome unknown.
     fn abandon_unfinished(&mut self, now: Now) {
         if let Some((_, Some(job))) = self.unfinished.take() {
             self.forwarding.ended(now, &self.local, job, Ended::Unanswered);

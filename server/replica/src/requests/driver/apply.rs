@@ -16,23 +16,25 @@ use crate::requests::local::{LocalState, Now};
 use crate::requests::writes::answer_entry;
 use crate::requests::writes::unlogged::Results;
 
-/// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
+/// Applying this many entries, or answering this many batches, takes longer than flushing outgoing
+/// messages first.
 const MANY: usize = 8;
 
-/// Most entries of one turn, however small they are.
+/// The maximum number of entries applied in one turn, however small they are.
 const MOST_ENTRIES: usize = 16 * 1024;
 
-/// Why an entry is not applied.
+/// The reason why applying entries stops early.
 enum Stop {
     /// This turn has spent its budget.
     NoTime,
-    /// The entry before it has swapped databases, so its hash is outdated.
+    /// The previous entry swapped databases, so the precomputed key hashes are outdated.
     Swapped,
     Unreadable(String),
 }
 
 impl Driver {
-    /// Whether [`Driver::apply`] has so much to do that messages should leave before.
+    /// Returns whether [`Driver::apply`] has so much to do that outgoing messages should be flushed
+    /// first.
     pub fn has_much_to_apply(&self) -> bool {
         self.local.committed.len() + self.reads.next_confirmed() >= MANY
     }
@@ -65,10 +67,10 @@ impl Driver {
         self.local.committed.reuse(entries);
     }
 
-    /// Applies entries whose items are read into the processor's cache together.
+    /// Applies a group of entries, prefetching their items into the CPU cache together.
     ///
     /// # Errors
-    /// The reason why one of them, and so none after it, can be applied.
+    /// Returns the reason why an entry, and therefore all later ones, cannot be applied now.
     fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), Stop> {
         let commands: Vec<_> = entries.iter().map(prefetch::decode).collect();
         let hashes = prefetch::of_writes(&self.local.keystore, &commands);
@@ -79,7 +81,7 @@ impl Driver {
             {
                 return Err(Stop::NoTime);
             }
-            // Batches that have lost their place in the log are routed again.
+            // Reroute the batches whose entries were overwritten in the log.
             while let Some(lost) = self.writes.proposals.take_lost(entry) {
                 self.forwarding.retry(now, &self.local, lost);
                 self.forwarding.unpark = true;
@@ -88,7 +90,7 @@ impl Driver {
             match command {
                 None => self.local.keystore.advance(entry.index),
                 Some(Ok(command)) => self.apply_command(now, entry, (command, hash), job)?,
-                // It must come from a newer program.
+                // An undecodable command must come from a newer release.
                 Some(Err(error)) => {
                     if let Some(job) = job {
                         job.give_up(Refusal::OutcomeUnknown);
@@ -112,7 +114,8 @@ impl Driver {
         (command, hash): (&Command<'_>, u64),
         mut job: Option<Box<Job>>,
     ) -> Result<(), Stop> {
-        // Reads that came before this write see the state before it, at the time of its entry.
+        // Reads that precede this write in the batch see the state before it, at the entry's
+        // timestamp.
         self.local.keystore.begin(entry.index, command);
         if matches!(command.action, Action::Bundle(_)) {
             self.apply_bundle(now, entry.index, command, job);
@@ -127,7 +130,7 @@ impl Driver {
         }
         let before = self.local.keystore.cas_counter();
         let applied = self.local.keystore.apply_begun(command, hash);
-        // The token of the item that this entry stores.
+        // The CAS token of the item that this entry stored, if any.
         let cas = Some(self.local.keystore.cas_counter()).filter(|cas| *cas != before);
         if applied == Applied::Unfinished {
             self.unfinished = Some((entry.clone(), job));
@@ -137,10 +140,11 @@ impl Driver {
         if command.swaps() { Err(Stop::Swapped) } else { Ok(()) }
     }
 
-    /// Answers the requests of a batch that stand before the write of this command.
+    /// Answers the requests that precede this command's write in the batch.
     #[inline(always)]
     fn answer_before(&mut self, job: &mut Job, command: &Command<'_>) {
-        // Transactions have entries even for the reads between their writes.
+        // Batches of transactions need no prefetch here, because even the reads between their
+        // writes have entries.
         if job.cursor == 0 && !job.has_transactions {
             prefetch::of_next_reads(&self.local.keystore, job);
         }
@@ -151,8 +155,8 @@ impl Driver {
         }
     }
 
-    /// Applies and answers the transactions of a bundle. The batch goes on only after the last of them, so
-    /// that nothing runs on half an entry.
+    /// Applies and answers the transactions of a bundle, which share one entry. The batch continues
+    /// only after the last of them, so that nothing runs against a partially applied entry.
     #[inline(never)]
     fn apply_bundle(
         &mut self,
@@ -164,7 +168,7 @@ impl Driver {
         let mut bundle = Vec::with_capacity(PREFETCH_KEYS);
         bundle.extend(command.unbundle());
         let mut hashes = [0; PREFETCH_KEYS];
-        // The transaction that decides how the batch goes on.
+        // The transaction whose result determines how the batch continues.
         let mut decisive = None;
         for (number, bundled) in bundle.iter().enumerate() {
             if number.is_multiple_of(PREFETCH_KEYS) {
@@ -191,7 +195,8 @@ impl Driver {
         self.answer_applied(now, index, bundled, (applied, None), job);
     }
 
-    /// Applies the next part of a series. Nothing reads the keystore until the last one is applied.
+    /// Applies the next part of a series (a large write that spans several entries). Nothing reads
+    /// the keystore until the last part is applied.
     #[cold]
     fn apply_part(&mut self, now: Now) {
         self.local.note_progress(now);
@@ -204,7 +209,8 @@ impl Driver {
         }
     }
 
-    /// Does what follows from a command that was just applied. `cas` is the token of its item.
+    /// Handles the consequences of a command that was just applied, and answers its batch. `cas` is
+    /// the CAS token of the stored item.
     #[inline(always)]
     fn answer_applied(
         &mut self,
@@ -221,7 +227,7 @@ impl Driver {
         if let Some(verdict) = integrity.applied(node, keystore, &command.action) {
             local.propose_own(now, verdict);
         }
-        // Each eviction is counted by the leader alone.
+        // Only the leader counts evictions, so that each is counted once.
         if let Applied::Evicted(evicted) = applied
             && local.node.is_leader()
         {
@@ -230,7 +236,7 @@ impl Driver {
         if applied == Applied::Outdated {
             executor.note_outdated(index, &local.node);
             local.telemetry.outdated += 1;
-            // All later entries of its batch are outdated too, so the batch runs again from here.
+            // All later entries of the batch are outdated too, so rerun the batch from here.
             let Some(job) = job else { return };
             writes.proposals.abandon(index);
             return self.route(now, job);
@@ -241,8 +247,8 @@ impl Driver {
             }
             return;
         };
-        // The session has ended between two parts of the batch. Its forwarder opens another one for
-        // the rest, of which nothing is executed.
+        // The session ended between two parts of the batch. None of the remaining requests were
+        // executed, and the forwarder opens a new session for them.
         if applied == Applied::NoSession && job.has_outlived_its_session() {
             writes.proposals.abandon(index);
             return job.finish_in_part();
@@ -252,23 +258,25 @@ impl Driver {
             return forwarding.ended(now, local, job, Ended::SessionUnknown);
         }
         answer_entry(local, &mut job, command, applied, cas);
-        // If the next write may have taken effect before, the reads in front of it wait until that
-        // is known.
+        // If an earlier attempt may have executed the next write, the reads before it must wait
+        // until that is known.
         if !job.attempt.is_exposed() || !job.has_writes() {
             self.answer_reads(&mut job, false);
         }
         let Some(job) = self.writes.proposals.applied(index, job) else { return };
         match job.forwarded.filter(|_| job.has_no_session()) {
-            // Nothing was executed. A forwarder that sent it only once can use another session.
+            // Nothing was executed, so a forwarder that sent the batch only once can retry with
+            // another session.
             Some(id) => self.forwarding.refuse(id, Rejection::SessionUnknown),
             None if job.cursor == job.batch.requests.len() => job.finish(),
-            // The core took only a part of the batch. If the sender had to begin again, a large
-            // batch would never come to its end.
+            // The core accepted only part of the batch. Continue here, because a large batch would
+            // never finish if the sender had to start over.
             None => self.route(now, job),
         }
     }
 
-    /// Serves all that waits for the applied state: deferred batches, reads, polls and expiry.
+    /// Serves everything that waits for the applied state: deferred batches, reads, polls and
+    /// expiry.
     fn answer_due(&mut self, now: Now) {
         self.executor.pacing.wake(now.mono_us);
         if !self.writes.unlogged.is_empty() {
@@ -276,7 +284,7 @@ impl Driver {
         }
         if !self.deferred.is_empty() {
             for job in std::mem::take(&mut self.deferred) {
-                // The state that a read index was for may have made room for a snapshot.
+                // The state that the read index referred to may have been released for a snapshot.
                 match job.has_writes() || self.local.awaits_state {
                     true => self.route(now, job),
                     false => self.answer_confirmed(now, Jobs::from([job])),
@@ -309,13 +317,14 @@ impl Driver {
     }
 }
 
-/// The most entries that are applied at once.
+/// Returns the maximum number of entries to apply at once.
 ///
-/// Clients that wait for their answers move in step. If a leader answered all of them before it
-/// read again, the disks would rest meanwhile, and then the leader while they work. So it answers
-/// half of them, and proposes their next writes before it answers the others.
+/// Clients that wait for their replies move in lockstep. If the leader answered all of them before
+/// reading new requests, the disks would be idle while it works, and it would be idle while they
+/// work. The leader therefore answers half of the clients and proposes their next writes before
+/// answering the rest.
 fn most_at_once(local: &LocalState) -> usize {
-    // Entries of earlier terms have no clients that wait here.
+    // No clients are waiting here for entries from earlier terms.
     if !local.node.is_leader() || !local.committed.begins_in(local.node.term()) {
         return MOST_ENTRIES;
     }
@@ -323,10 +332,10 @@ fn most_at_once(local: &LocalState) -> usize {
     (waiting as usize).div_ceil(2).clamp(2 * MANY, MOST_ENTRIES)
 }
 
-// Answers the writes that have got no entry: see `writes/unlogged.rs`.
+// Replies to writes that needed no log entry. See `writes/unlogged.rs`.
 
 impl Driver {
-    /// Answers those whose wait is over. What is left of their batches is routed again.
+    /// Answers the unlogged writes that are due, and reroutes the remainder of their batches.
     fn answer_unlogged(&mut self, now: Now) {
         while let Some((mut job, results)) = self.writes.unlogged.take_due(&self.local) {
             if let Some(results) = results {
@@ -339,7 +348,7 @@ impl Driver {
     fn answer_with(&mut self, job: &mut Job, results: Results) {
         match results {
             Results::Short(results) => {
-                // The reads among them must not run again, on a later state.
+                // The reads among these results must not run again on a later state.
                 job.log_reads(job.cursor..results.last().map_or(job.cursor, |(last, _)| last + 1));
                 for (position, done) in results {
                     self.answer_reads(job, false);
@@ -357,7 +366,7 @@ impl Driver {
                 job.answer_encoded(*reply);
             }
         }
-        // As after an entry, the reads behind them need no round of their own.
+        // As after a logged write, the reads that follow need no heartbeat round of their own.
         self.answer_reads(job, false);
     }
 }

@@ -1,25 +1,27 @@
-//! Decides when the items move closer together. After many deletes, a few items in each page keep the
-//! allocator from giving it back.
+//! Decides when to defragment the items. After many deletes, the few items left in each page
+//! prevent the allocator from returning it to the operating system.
 
 use std::time::Duration;
 
-/// Less waste than this, plus half of the items' memory, is not worth a pass.
+/// A pass is not worthwhile unless the waste exceeds this amount plus half of the items' memory.
 const TOLERATED_BYTES: u64 = 32 << 20;
-/// After a pass, the process is measured anew within this time.
+/// The minimum time between passes, within which the process's memory is measured again.
 const SETTLES_WITHIN: Duration = Duration::from_secs(8);
 
-/// What the last pass has achieved. Waste that it could not remove is no reason for another.
+/// Remembers the result of the last pass, so that waste which it could not remove does not trigger
+/// another.
 #[derive(Default, Debug)]
 pub(super) struct Defragmenter {
-    /// The items' memory when it began.
+    /// The items' memory when the last pass began.
     item_bytes: u64,
-    /// The least waste since.
+    /// The lowest waste observed since the last pass began.
     waste_bytes: u64,
     waits_until: Duration,
 }
 
 impl Defragmenter {
-    /// Whether a pass should begin now, if the process has `resident_bytes` for `item_bytes`.
+    /// Returns whether a pass should start now, given that the process uses `resident_bytes` to
+    /// store `item_bytes`.
     pub(super) fn is_due(&mut self, now: Duration, item_bytes: u64, resident_bytes: u64) -> bool {
         let waste_bytes = resident_bytes.saturating_sub(item_bytes);
         self.waste_bytes = self.waste_bytes.min(waste_bytes);

@@ -1,7 +1,9 @@
-//! The driver owns the parts, and decides the order in which they work.
+//! The driver, which owns the request-processing components and decides the order in which they
+//! run.
 //!
-//! `route.rs` passes a batch from part to part, `turn.rs` has the timers and the output, `apply.rs` the
-//! committed entries, and `abort.rs` the events that end many batches at once.
+//! `route.rs` passes batches between the components, `turn.rs` handles timers and output,
+//! `apply.rs` applies committed entries, and `abort.rs` handles events that abort many batches at
+//! once.
 
 mod abort;
 mod apply;
@@ -31,9 +33,10 @@ use super::transactions::prune::Pruning;
 use super::writes::Writes;
 use super::writes::expiry::Expiry;
 
-/// The state of a server between its inputs and its actions: see [the module](crate::requests).
+/// A server's request-processing state machine, which turns inputs into actions. See [the
+/// module](crate::requests).
 pub struct Driver {
-    /// The log and the data, for inputs and questions that concern no request.
+    /// The log and the data, exposed for inputs and queries that do not involve a request.
     pub local: LocalState,
     pub(super) forwarding: Forwarding,
     pub(super) executor: Executor,
@@ -44,18 +47,19 @@ pub struct Driver {
     defragmenter: Defragmenter,
     pruning: Pruning,
     in_doubt: InDoubt,
-    /// Batches that are tried again in each turn. Those without writes have their read index.
+    /// Batches that are retried in every turn. Those without writes already have their read index.
     deferred: Jobs,
-    /// The entry that is half applied, and the batch that waits for it.
+    /// The partially applied entry, and the batch that waits for it.
     unfinished: Option<(Entry<Payload>, Option<Box<Job>>)>,
-    /// The core's output, whose buffers are used again.
+    /// The Raft core's output, kept so that its buffers are reused.
     output: Output<Payload>,
     last_work: Work,
     ticked_at: raft::Time,
 }
 
 impl Driver {
-    /// A driver of `node`. `keystore` is the state at the checkpoint that the node was restored from.
+    /// Creates a driver for `node`. `keystore` is the state of the checkpoint that the node was
+    /// restored from.
     pub fn new(node: Node, keystore: Keystore, process: ProcessInfo) -> Self {
         Driver {
             forwarding: Forwarding::new(&process),
@@ -76,25 +80,26 @@ impl Driver {
         }
     }
 
-    /// Takes a Raft message from an authenticated peer.
+    /// Handles a Raft message from an authenticated peer.
     pub fn handle_message(&mut self, now: Now, envelope: Envelope<Payload>) {
         self.local.node.step(now.mono_us, envelope);
     }
 
-    /// The log is durable up to `mark`.
+    /// Records that the log is durable up to `mark`.
     pub fn handle_synced(&mut self, now: Now, mark: raft::DurableMark) {
         self.writes.proposals.synced(now, mark.index);
         self.local.node.synced(now.mono_us, mark);
     }
 
-    /// A link to `peer` is up: requests that waited for it continue. The peer's program speaks
-    /// versions up to `newest`.
+    /// Handles a new link to `peer`, resuming the requests that waited for it. The peer supports
+    /// protocol versions up to `newest`.
     pub fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.forwarding.unpark = true;
         self.local.meet(peer, newest);
     }
 
-    /// Takes a peer's sign of progress: the leader does long work, or a long frame is arriving.
+    /// Handles a progress signal from a peer, which means that the leader is doing long-running
+    /// work or that a large frame is arriving.
     pub fn handle_progress(&mut self, now: Now, from: NodeId) {
         if self.local.node.is_leader() || self.local.node.leader() == Some(from) {
             self.forwarding.session.progressed(now.mono(), from);
@@ -102,7 +107,7 @@ impl Driver {
         }
     }
 
-    /// Takes the leader's sign that it waits for slow disks.
+    /// Handles the leader's signal that it is waiting for slow disks.
     pub(crate) fn handle_syncing(&mut self, now: Now, from: NodeId) {
         if self.local.node.leader() == Some(from) {
             self.forwarding.session.progressed(now.mono(), from);
@@ -110,12 +115,13 @@ impl Driver {
         }
     }
 
-    /// An index that covers all commits before this server's start. Call it until a leader has confirmed one.
+    /// Returns an index that covers all commits from before this server started. Returns `None`
+    /// until a leader has confirmed one, so call it repeatedly.
     pub(crate) fn poll_first_read_index(&mut self, now: Now) -> Option<Index> {
         self.reads.first_index(now, &mut self.local.node)
     }
 
-    /// Whether this server, once stopping, has nothing left to wait for.
+    /// Returns whether this server has nothing left to wait for before stopping.
     pub fn is_idle(&self) -> bool {
         let hands_over = self.node().is_leader() && self.node().membership().voters().count() > 1;
         !hands_over
@@ -128,12 +134,12 @@ impl Driver {
             && self.forwarding.sent.is_empty()
     }
 
-    /// Whether another server leads, and has received all parked requests.
+    /// Returns whether another server leads and all parked requests were sent to it.
     pub fn has_handed_over(&self) -> bool {
         self.local.other_leader().is_some() && self.forwarding.parked.is_empty()
     }
 
-    /// Whether a peer or the backups may still need entries that are applied here.
+    /// Returns whether a peer or log shipping may still need entries that this server has applied.
     pub(crate) fn needs_old_entries(&self) -> bool {
         let ships_log = self.published().backups.as_ref().is_some_and(|own| own.log_ms.is_some());
         ships_log
@@ -145,7 +151,7 @@ impl Driver {
                 .any(|peer| peer.matched < self.keystore().applied())
     }
 
-    /// The report to the load balancers.
+    /// Builds the report for the load balancers.
     pub fn report(&self, uptime_secs: u64) -> Report {
         make_report(&self.local, self.backlog(), uptime_secs)
     }
@@ -159,77 +165,79 @@ impl Driver {
         }
     }
 
-    /// The keystore, for checkpoints and statistics.
+    /// Returns the keystore, for checkpoints and statistics.
     pub fn keystore(&self) -> &Keystore {
         &self.local.keystore
     }
 
-    /// The checkpoints that clients have asked for.
+    /// Returns the state of the checkpoints that clients have requested.
     pub fn saves(&self) -> &Saves {
         &self.local.telemetry.saves
     }
 
-    /// Whether a save has frozen a state that waits for the next checkpoint.
+    /// Returns whether a save has frozen a state that is waiting for the next checkpoint.
     pub(crate) fn holds_dump_state(&self) -> bool {
         self.reads.saves.holds_state()
     }
 
-    /// Takes the state for Redis's snapshot, if one is due with the checkpoint that begins now.
+    /// Takes the state for a Redis snapshot, if one should be written with the checkpoint that is
+    /// starting.
     pub(crate) fn take_dump_state(&mut self) -> Option<DumpState> {
         self.reads.saves.take_state(&self.local)
     }
 
-    /// How many writes it has applied since its start.
+    /// Returns the number of writes applied since this server started.
     pub fn changes(&self) -> u64 {
         self.local.telemetry.changes
     }
 
-    /// The core, for statistics.
+    /// Returns the Raft core, for inspecting its state.
     pub fn node(&self) -> &Node {
         &self.local.node
     }
 
-    /// The core, for inputs that concern no request: elections, changes of the membership, old
-    /// entries and chunks of snapshots. Proposals, reads and all output go through the driver.
+    /// Returns the Raft core for inputs that do not involve a request: elections, membership
+    /// changes, fetched entries and snapshot chunks. Proposals, reads and all output must go
+    /// through the driver.
     pub fn node_mut(&mut self) -> &mut Node {
         &mut self.local.node
     }
 
-    /// The members, with their names and addresses.
+    /// Returns the members, with their names and addresses.
     pub fn roster(&self) -> Roster<'_> {
         self.local.roster()
     }
 
-    /// What is fixed while the process runs.
+    /// Returns the information that stays fixed while the process runs.
     pub fn process(&self) -> &ProcessInfo {
         &self.local.process
     }
 
-    /// The control loop's part of the reports.
+    /// Returns the control loop's contribution to the reports.
     pub fn published(&self) -> &Published {
         &self.local.telemetry.published
     }
 
-    /// The same, for the control loop to change.
+    /// Returns the control loop's contribution to the reports, for modification.
     pub fn published_mut(&mut self) -> &mut Published {
         &mut self.local.telemetry.published
     }
 
-    /// What the last turn has spent on expiry, eviction, freeing and listings.
+    /// Returns the work that the last turn spent on expiry, eviction, freeing and listings.
     pub fn last_work(&self) -> Work {
         self.last_work
     }
 }
 
-/// For tests and the simulator.
+/// Hooks for tests and the simulator.
 #[cfg(any(test, feature = "simulation"))]
 impl Driver {
-    /// The keystore, to set its limits or to damage it.
+    /// Returns the keystore mutably, so that a test can set its limits or corrupt it.
     pub fn keystore_mut(&mut self) -> &mut Keystore {
         &mut self.local.keystore
     }
 
-    /// Makes smaller transactions long.
+    /// Sets the thresholds above which a transaction counts as long.
     pub fn set_thresholds(&mut self, thresholds: super::transactions::Thresholds) {
         self.executor.thresholds = thresholds;
     }
@@ -240,18 +248,19 @@ impl Driver {
         self.writes.long.ignores_the_clock = true;
     }
 
-    /// The size of the batches that wait for a leader.
+    /// Returns the total size of the batches that are waiting for a leader.
     pub fn parked_bytes(&self) -> usize {
         self.forwarding.parked.held_bytes()
     }
 
-    /// The latest time by which this server has let reads miss without an entry.
+    /// Returns the latest time up to which this server has hidden expired items from reads without
+    /// a log entry.
     pub fn hidden_ms(&self) -> u64 {
         self.local.telemetry.hidden_ms
     }
 
-    /// How many entries this server has found outdated, and how many transactions it has answered
-    /// with the reply of an earlier entry.
+    /// Returns the number of entries that this server found outdated, and the number of
+    /// transactions that it answered with the reply of an earlier entry.
     pub fn outdated_and_repeated(&self) -> (u64, u64) {
         (self.local.telemetry.outdated, self.local.telemetry.repeated)
     }

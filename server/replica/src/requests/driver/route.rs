@@ -1,4 +1,4 @@
-//! Routes a batch between the parts of the driver, until one of them answers it or keeps it.
+//! Routes a batch between the driver's components until one of them answers it or holds it.
 
 use std::time::Duration;
 
@@ -23,10 +23,11 @@ use crate::requests::writes::expiry::SWEPT_SLOTS;
 use crate::requests::writes::transactions::{LAST_MOMENT, Proposer};
 
 impl Driver {
-    /// Takes requests from a client of this server, which may have given ids to its writes.
+    /// Handles a batch from one of this server's own clients, which may have assigned IDs to its
+    /// writes.
     ///
-    /// An empty batch is a barrier. It is finished once this server has applied everything that was
-    /// acknowledged before, and dropped if that cannot be confirmed.
+    /// An empty batch is a barrier. It finishes once this server has applied everything that was
+    /// acknowledged before it, and is dropped if that cannot be confirmed.
     pub fn handle_client(&mut self, now: Now, batch: Batch) {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
@@ -36,7 +37,7 @@ impl Driver {
         self.route(now, job);
     }
 
-    /// Takes requests from a load balancer, or from a peer that believes this server to be the
+    /// Handles a batch from a load balancer, or from a peer that believes this server to be the
     /// leader. `ids` identify the writes.
     pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
         let deadline = self.deadline(now, &batch);
@@ -44,8 +45,8 @@ impl Driver {
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
     }
 
-    /// Takes reads from a load balancer that itself confirms this leader's term, which `mandate`
-    /// names.
+    /// Handles reads from a load balancer that confirms this server's leadership itself. `mandate`
+    /// names the term that it confirms.
     pub fn handle_mandated(
         &mut self,
         now: Now,
@@ -61,13 +62,13 @@ impl Driver {
         self.route(now, job);
     }
 
-    /// Takes a load balancer's question whether `mandate` still holds.
+    /// Handles a load balancer's question whether `mandate` still holds.
     pub fn handle_question(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
         self.reads.take_question(now, &mut self.local.node, from, mandate);
     }
 
-    /// The time by which a batch must be answered. A batch that waited long behind others still
-    /// gets a short grace period, unless no leader is known.
+    /// Returns the deadline for answering a batch. A batch that has already waited a long time
+    /// behind others still gets a short grace period, unless no leader is known.
     fn deadline(&self, now: Now, batch: &Batch) -> Duration {
         let left = match self.local.node.leader() {
             Some(_) => batch.time_left().max(batch.late_chance()),
@@ -76,7 +77,7 @@ impl Driver {
         now.mono() + left
     }
 
-    /// Takes the leader's answer to a forwarded batch.
+    /// Handles the leader's reply to a forwarded batch.
     pub fn handle_forward_reply(
         &mut self,
         now: Now,
@@ -92,7 +93,7 @@ impl Driver {
         self.handle_forward_reply(now, to, number, &ForwardReply::Refused(Rejection::NotLeader));
     }
 
-    /// Takes the result of a long transaction from its thread.
+    /// Handles the result that a long transaction's thread has produced.
     pub fn handle_ran(&mut self, now: Now, mut ran: Ran) {
         self.executor.scripts.learn_from(&mut ran.scripts);
         self.local.telemetry.counts.add_get(ran.keys_read, ran.hits);
@@ -104,7 +105,7 @@ impl Driver {
         self.dispatch(now, step);
     }
 
-    /// Passes a batch to the part that its remaining requests need.
+    /// Passes a batch to the component that its remaining requests need.
     pub(super) fn route(&mut self, now: Now, mut job: Box<Job>) {
         if let Some(place) = job.follows()
             && !self.may_follow(place, &job)
@@ -128,9 +129,9 @@ impl Driver {
         self.dispatch(now, step);
     }
 
-    /// Whether a follow-up batch may be proposed: its entries must take effect only if those of the
-    /// previous batch, at `place`, do. The previous entries were lost if the term has changed, and
-    /// may be outdated if the guard has.
+    /// Returns whether a follow-up batch may be proposed. Its entries must take effect only if
+    /// those of the previous batch, at `place`, do. The previous entries may be lost if the term
+    /// has changed, and may be outdated if the guard has changed.
     #[inline(never)]
     fn may_follow(&mut self, place: LogPlace, job: &Job) -> bool {
         let Driver { local, executor, .. } = self;
@@ -143,7 +144,7 @@ impl Driver {
             && place.guard.is_none_or(|guard| guard == executor.lookahead.guard())
     }
 
-    /// Carries out the step that a part of the driver has returned.
+    /// Carries out the step that one of the driver's components has returned.
     #[inline(always)]
     pub(super) fn dispatch(&mut self, now: Now, step: Step) {
         match step {
@@ -165,8 +166,8 @@ impl Driver {
     }
 
     fn route_mandated(&mut self, now: Now, need: Kind, mut job: Box<Job>) -> Step {
-        // Even a read writes if it claims a stale item, and the reply to a write must not be
-        // dropped.
+        // Even a read writes if it claims a stale item. The load balancer may discard replies under
+        // a mandate, which must not happen to a write.
         if need != Kind::Read {
             return Step::Retry(job);
         }
@@ -181,7 +182,7 @@ impl Driver {
                 || job.poll().is_some_and(Poll::needs_leader)
         };
         match waiter_stage(&job) {
-            // The poll by which a waiter leaves must not overtake its pop, which may be parked.
+            // The poll with which a waiter leaves must not overtake its pop, which may be parked.
             Some(WaiterStage::Leaves)
                 if job.forwarded.is_none() && !forwarding.parked.is_empty() =>
             {
@@ -272,8 +273,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Answers requests from the cursor up to the next one that needs an entry. `is_past`: that
-    /// write already took effect in an earlier attempt.
+    /// Answers requests from the cursor up to the next one that needs a log entry. `is_past` is
+    /// whether that write already took effect in an earlier attempt.
     #[inline]
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
         let Some(next) = job.left().first() else { return };

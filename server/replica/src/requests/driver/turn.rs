@@ -1,4 +1,4 @@
-//! The timers and the output of a turn.
+//! The driver's timers, and the output that it produces in each turn.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,11 +14,11 @@ use crate::requests::local::integrity::{DigestReport, IntegrityFailure};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::Task;
 
-/// A longer time between two ticks does not count for the age of messages.
+/// The maximum amount by which a single tick advances the age of Pub/Sub messages.
 const LONGEST_TICK_US: Time = 1_000_000;
 
 impl Driver {
-    /// The latest time for the next turn, which begins with [`Driver::handle_timeout`] and
+    /// Returns the deadline for the next turn, which begins with [`Driver::handle_timeout`] and
     /// [`Driver::work_in_background`].
     pub fn poll_timeout(&self) -> Time {
         let Driver { local, polls, writes, expiry, .. } = self;
@@ -41,15 +41,16 @@ impl Driver {
         background.into_iter().flatten().fold(next, Time::min)
     }
 
-    /// Does the core's work that is due by now. On a leader, that is so whenever it has something new
-    /// for its peers.
+    /// Ticks the Raft core if its deadline has passed. On a leader, that is the case whenever there
+    /// is something new to send to peers.
     pub fn handle_timeout(&mut self, now: Now) {
         if now.mono_us >= self.local.node.next_deadline() {
             self.local.node.tick(now.mono_us);
         }
     }
 
-    /// Does a piece of the long work, if it is time: sweeping the keystore, and listings.
+    /// Performs a slice of background work if any is due, such as sweeping the keystore or
+    /// continuing listings.
     pub fn work_in_background(&mut self, now: Now) {
         self.advance_long_transactions(now);
         let local = &mut self.local;
@@ -58,7 +59,7 @@ impl Driver {
         }
         self.expiry.sweep(now, &mut local.keystore);
         let reclaimed = local.keystore.take_reclaimed();
-        // All servers free the memory of dead items, each at its own time. The leader alone counts.
+        // Every server frees dead items at its own pace, so only the leader counts them.
         if local.node.is_leader() {
             local.telemetry.count_reclaimed(reclaimed);
         }
@@ -68,8 +69,8 @@ impl Driver {
         }
     }
 
-    /// Does all work that is due by now. This looks at everything that waits, so it is for several
-    /// times a second.
+    /// Performs all periodic work. This scans every waiting batch, so it should be called only a
+    /// few times a second.
     pub fn handle_tick(&mut self, now: Now) {
         self.handle_timeout(now);
         self.expire(now);
@@ -90,13 +91,14 @@ impl Driver {
         local.keystore.look_for_thawed();
         let elapsed_us =
             now.mono_us.saturating_sub(std::mem::replace(&mut self.ticked_at, now.mono_us));
-        // Ports fetch nothing while there is no leader, or while this machine stands still.
+        // Do not age messages while there is no leader or this machine is stalled, because client
+        // ports cannot fetch them then.
         if local.node.leader().is_some() {
             local.keystore.age_messages(elapsed_us.min(LONGEST_TICK_US) / 1000);
         }
         self.work_in_background(now);
         let LocalState { node, keystore, telemetry, process, .. } = &mut self.local;
-        // A checkpoint shares the items, so they could not move.
+        // Items cannot be moved while a checkpoint shares them.
         if !keystore.is_defragmenting()
             && !process.counters.is_checkpointing()
             && (telemetry.wants_purge.swap(false, Relaxed)
@@ -145,7 +147,7 @@ impl Driver {
         let step = self.writes.long.advance(now, &mut self.local, &mut self.writes.proposals);
         self.dispatch(now, step);
         if !self.local.blocks_writes() {
-            // These come first, or one long write after the other would starve them.
+            // Run these first, or a stream of long writes would starve them.
             self.writes.evict(now, &mut self.local);
             self.propose_own_transactions(now);
             for job in std::mem::take(&mut self.writes.long.blocked) {
@@ -154,8 +156,8 @@ impl Driver {
         }
     }
 
-    /// Removes expired fields, requests scheduled saves, drops dead ports, and settles pops in doubt.
-    /// What is due during a long write stays due.
+    /// Removes expired fields, requests scheduled saves, drops dead ports, and settles pops that
+    /// are in doubt. Work that falls due during a long write is postponed until it ends.
     #[inline]
     pub(super) fn propose_own_transactions(&mut self, now: Now) {
         let Driver { local, executor, reads, polls, pruning, in_doubt, .. } = self;
@@ -167,8 +169,8 @@ impl Driver {
         }
     }
 
-    /// Collects the results of this turn's inputs. `watch` sees the core and its output, for example
-    /// to check invariants.
+    /// Collects the output of this turn into `actions`. `watch` observes the Raft core and its
+    /// output, for example to check invariants.
     pub fn poll_actions(
         &mut self,
         now: Now,
@@ -176,7 +178,7 @@ impl Driver {
         watch: impl FnOnce(&Node, &Output<Payload>),
     ) {
         if self.local.integrity.has_failed() && self.local.node.is_leader() {
-            // Without a candidate this fails, but the loop stops serving anyway.
+            // This fails if there is no candidate, but the control loop stops serving either way.
             let _ = self.local.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
         }
         if std::mem::take(&mut self.forwarding.unpark) && self.local.node.leader().is_some() {
@@ -189,7 +191,8 @@ impl Driver {
         }
         self.writes.evict(now, &mut self.local);
         self.reads.ask(now, &mut self.local.node);
-        // While the disk cannot take a batch, the core holds back what must not overtake it.
+        // While the disk cannot accept a batch, the core holds back the output that must not
+        // overtake it.
         self.output.persist = actions.persist.take();
         self.output.holds_batch = actions.log_is_busy;
         if !self.polls.waiters.hold_output(now, &self.local.node) {
@@ -223,7 +226,7 @@ impl Driver {
         actions.tasks.append(&mut self.executor.tasks);
     }
 
-    /// Takes the events of this turn.
+    /// Processes the Raft events of this turn.
     fn note_events(&mut self, now: Now, actions: &mut Actions) {
         let local = &mut self.local;
         actions.changed |= std::mem::take(&mut local.telemetry.succession.is_news);
@@ -267,9 +270,9 @@ impl Driver {
         }
     }
 
-    /// Whether this turn goes on with [`Driver::poll_actions`]. It does not if entries are left to
-    /// apply: the next turn follows at once, and takes new inputs first. Output that waits for the
-    /// disk to take the current batch does not count.
+    /// Returns whether this turn should call [`Driver::poll_actions`] again. Returns `false` if
+    /// entries remain to be applied, because the next turn then follows immediately and handles new
+    /// inputs first. Output that waits for the disk to accept the current batch does not count.
     pub fn wants_poll(&self, actions: &Actions) -> bool {
         let core = match actions.persist.is_some() || actions.log_is_busy {
             _ if self.polls.waiters.held_until().is_some() => false,
@@ -280,43 +283,42 @@ impl Driver {
         !self.local.has_more_to_apply() && (core || parts() || !self.executor.tasks.is_empty())
     }
 
-    /// Ends a turn.
+    /// Ends the turn and records the background work that it did.
     pub fn end_turn(&mut self) {
         self.last_work = self.local.keystore.end_turn();
     }
 }
 
-/// The work for the control loop after a turn.
+/// The work that the driver asks the control loop to perform.
 #[derive(Debug, Default)]
 pub struct Actions {
-    /// Set by the loop: the log-file is being written, and takes no batch before that ends.
+    /// Set by the control loop while the log-file cannot accept another batch.
     pub log_is_busy: bool,
-    /// Raft messages that may leave at once.
+    /// Raft messages that may be sent immediately.
     pub send: Vec<Envelope<Payload>>,
-    /// A batch to append to the log-file. `handle_synced` follows once it is durable.
+    /// A batch to append to the log-file. Call `handle_synced` once it is durable.
     pub persist: Option<Persist<Payload>>,
-    /// Requests for the leader to execute.
+    /// Batches to forward to the leader.
     pub forward: Vec<Forward>,
-    /// Forwarded requests that this server did not execute, for their senders to know.
+    /// Rejections to send to the forwarders of batches that this server did not execute.
     pub refuse: Vec<Refused>,
-    /// The questions of load balancers whose mandates this server confirms.
+    /// The load balancer questions to answer with a confirmation of their mandate.
     pub confirm: Vec<ForwardId>,
-    /// Questions about the time, for peers.
+    /// Clock queries to send to peers.
     pub tell: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
-    /// Long transactions, each for a thread. `handle_ran` follows.
+    /// Long transactions, each to be run on a thread. Call `handle_ran` with each result.
     pub tasks: Vec<Task>,
     /// Snapshot chunks to read or write.
     pub snapshots: Vec<SnapshotTask>,
-    /// This server's digests at integrity checks, for the leader.
+    /// This server's digests from integrity checks, to send to the leader.
     pub digests: Vec<(NodeId, DigestReport)>,
-    /// This server's keystore differs from that of the majority. It must stop answering and fetch
-    /// the data from the others again.
+    /// Set if this server's keystore differs from the majority's. The server must stop serving and
+    /// refetch the data from the others.
     pub integrity_failure: Option<IntegrityFailure>,
-    /// The log of this leader contradicts entries that are committed here. This server must stop
-    /// answering.
+    /// Set to a leader whose log contradicts entries committed here. This server must stop serving.
     pub contradicted_by: Option<NodeId>,
-    /// The role, the leader or the membership changed, or this leader hands over.
+    /// Whether the role, the leader or the membership changed, or this leader began a transfer.
     pub changed: bool,
 }

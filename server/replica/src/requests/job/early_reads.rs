@@ -1,16 +1,17 @@
-//! Reads that precede a write in their batch.
+//! Preserves the replies of reads that precede a write in the same batch.
 //!
-//! A client sends `GET n` and `INCR n` together. The leader commits the write, and dies before it
-//! answers. The next leader gets the batch again, but the state that the read must see is gone.
+//! Suppose that a client sends `GET n` and `INCR n` together, and the leader commits the write but
+//! dies before replying. The next leader receives the batch again, but the state that the read must
+//! see no longer exists.
 //!
-//! | the reads | how their answers survive a retry |
+//! | Kind of read | How its reply survives a retry |
 //! | --- | --- |
-//! | transactions with small replies | each gets an entry with its reply |
-//! | a `GET` of a longer string | its entry names the key, and all servers keep the item |
+//! | transactions with small replies | each gets an entry that contains its reply |
+//! | a `GET` of a longer string | its entry names the key, and all servers retain the item |
 //! | other transactions | the write waits until the forwarder has their replies |
-//! | memcached's | the write's entry names their keys, and all servers keep the items |
+//! | memcached reads | the write's entry names their keys, and all servers retain the items |
 //!
-//! This file handles the first three cases, and `reads/recalled.rs` the last.
+//! This module handles the first three cases, and `reads/recalled.rs` handles the last.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -22,16 +23,16 @@ use model::version::READ_REFERENCES;
 
 use super::Job;
 
-/// The most bytes of read replies that a batch logs at once. Writing more would take longer than
-/// the extra round trip that the batch needs otherwise.
+/// The maximum size of the read replies that a batch logs at once. Writing more would take longer
+/// than the extra round trip that the batch otherwise needs.
 pub(crate) const MOST_LOGGED_BYTES: usize = 64 * 1024;
 
-/// The lengths of strings that the entry of a `GET` refers to, instead of copying them. The session
-/// keeps the item for a retry.
+/// The string lengths for which a `GET` entry refers to the item instead of copying it. The session
+/// retains the item for a retry.
 const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
 
-/// The key of a `GET` whose entry may refer to the item instead of copying the reply. The entry
-/// must then have a guard.
+/// Returns the key of a `GET` whose entry may refer to the item instead of copying the reply. Such
+/// an entry must have a guard.
 #[inline]
 pub(crate) fn referred_key<'a>(
     read: &'a Transaction,
@@ -51,8 +52,8 @@ pub(crate) struct LoggedReads {
 }
 
 impl LoggedReads {
-    /// Whether the result of this transaction may enter the log. If not, the transaction is a read,
-    /// and no later request may be proposed before its reply is sent.
+    /// Returns whether this transaction's result may be logged. If not, the transaction is a read,
+    /// and no later request may be proposed until its reply is sent.
     #[inline]
     pub(crate) fn admit(&mut self, transaction: &Transaction, done: &Done) -> bool {
         if transaction.needs().entry {
@@ -76,8 +77,8 @@ impl Job {
     /// Returns the end position of the transactions that can be proposed together. The last of them
     /// is a write.
     ///
-    /// A possibly executed batch cannot leave its writes for later, because they would get other
-    /// ids. So all reads before them need an entry, whatever their size.
+    /// A batch that may already have been executed cannot postpone its writes, because they would
+    /// get new IDs. All reads before those writes then need an entry, whatever their size.
     pub(crate) fn plan_entries(&mut self) -> usize {
         let writes = self.entries().take_while(|(_, request)| request.transaction().is_some());
         let end = writes.last().map_or(self.cursor, |(last, _)| last + 1);
@@ -101,8 +102,8 @@ impl Job {
         }
     }
 
-    /// The position after the last answered write. The replies to later reads have not been sent
-    /// yet.
+    /// Returns the position after the last answered write. The replies to later reads have not been
+    /// sent yet.
     pub(crate) fn after_last_write(&self) -> usize {
         let answered = &self.batch.requests[..self.cursor];
         answered.iter().rposition(Request::is_write).map_or(0, |last| last + 1)

@@ -7,21 +7,22 @@ use model::request::{Confirm, Keys, Request};
 use model::response::{Found, Hit, Items, Lookups, Prefetcher, Refusal, Response};
 use protocol::memcached::asks_for_value;
 
-/// Most bytes that an answer has in addition to an item's key and value.
+/// The maximum size of an item's reply, excluding its key and value.
 const OVERHEAD_BYTES: usize = 64;
 
-/// The approximate length of an item in an answer.
+/// Returns the approximate size of an item in a reply.
 pub(crate) fn bytes_of(found: &Found<'_>) -> usize {
     OVERHEAD_BYTES + found.item.key.len() + found.item.string().len()
 }
 
-/// Whether memcached's clients can get its value. Copying a longer one would hold up the loop.
+/// Returns whether memcached clients may read the item's value. Copying a longer value would stall
+/// the event loop.
 #[inline]
 fn is_readable(found: &Found<'_>) -> bool {
     found.item.tree.is_none() || found.item.string().len() <= MAX_ITEM_BYTES
 }
 
-/// Whether the answer to a meta command with these flags can have this item.
+/// Returns whether the item fits into the reply to a meta command with these flags.
 fn fits(found: &Found<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bool {
     match is_readable(found) {
         true => to.has_room(found.item.string().len(), limit),
@@ -29,8 +30,8 @@ fn fits(found: &Found<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bo
     }
 }
 
-/// Answers a read of items by their keys. The replies of the batch may grow to `limit` bytes. A
-/// larger answer becomes a refusal, without any values before it.
+/// Answers a read of items by key. The batch's replies may grow to `limit` bytes. A reply that
+/// would exceed it is replaced entirely by a refusal.
 pub(crate) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'_>) -> Lookups {
     let request = to.request;
     if let Request::MetaGet { key, peeks, .. } = request {
@@ -43,8 +44,8 @@ pub(crate) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'
     answer_keys(items, request.keys_to_read().inspect(|_| prefetcher.step(items)), limit, to)
 }
 
-/// Answers a write that was applied. `cas` is the token of the stored item, unless the write is a
-/// repeat that was applied before. Returns the lookups for the answer, if it needs any.
+/// Answers a write that was applied. `cas` is the stored item's CAS token, or `None` for a retry of
+/// a write that was applied earlier. Returns the lookups that the reply required.
 pub(crate) fn answer_write(
     outcome: Outcome,
     cas: Option<u64>,
@@ -78,7 +79,7 @@ pub(crate) fn answer_write(
     lookups
 }
 
-/// Answers a read of one item with its data. `uses` says whether that counts as a use of the item.
+/// Answers a meta read of one item. `uses` is whether the read counts as a use of the item.
 fn answer_one(
     items: &impl Items,
     key: &[u8],

@@ -1,4 +1,7 @@
-//! A batch with its progress: how many requests are answered, and how the batch ends.
+//! Defines `Job`, a batch of requests together with its processing state.
+//!
+//! A batch is *exposed* if an earlier attempt may already have executed it. Its writes must then
+//! keep their IDs, so that they take effect only once.
 
 pub(super) mod early_reads;
 pub(super) mod items;
@@ -23,19 +26,19 @@ use state::command::RequestId;
 
 use items::bytes_of;
 
-/// Batches in their order.
+/// A queue of batches.
 pub(super) type Jobs = VecDeque<Box<Job>>;
 
-/// A batch of requests that the driver works on. It is boxed, because it has several owners one after
-/// another, and each move would copy half a kilobyte.
+/// A batch of requests that the driver is working on. Jobs are boxed because they pass through
+/// several owners, and each move would copy half a kilobyte.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(super) batch: Batch,
-    /// Requests before this one are answered.
+    /// The position of the first unanswered request.
     pub(super) cursor: usize,
-    /// On the monotonic clock. Long work puts it off: see `local/health.rs`.
+    /// The deadline on the monotonic clock. Long-running work extends it, see `local/health.rs`.
     pub(super) deadline: Duration,
-    /// Until then its client waits through an outage.
+    /// The time until which the client keeps waiting during an outage.
     paused_until: Duration,
     /// See [`Batch::lapses_at`].
     pub(super) lapses_at: Duration,
@@ -43,30 +46,32 @@ pub(crate) struct Job {
     pub(super) forwarded: Option<ForwardId>,
     /// Whether the batch bypassed the router in this process, which can still retry it.
     pub(super) is_direct: bool,
-    /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
+    /// Set if the sender confirms the leadership itself. The sender discards the replies unless
+    /// this mandate holds.
     pub(super) mandate: Option<Mandate>,
-    /// The ids of the requests from the cursor on, and whether these were sent before.
+    /// The IDs of the requests from the cursor onward, and whether they were sent before.
     pub(super) attempt: Attempt,
-    /// What it waits for, for the log of slow requests.
+    /// What the batch has waited for, for the slow request log.
     pub(super) waits: Waits,
-    /// The cluster's time when this leader first tried to answer its reads.
+    /// The cluster time at which this leader first tried to answer the batch's reads.
     pub(super) read_at_ms: Option<u64>,
-    /// The number of the checkpoint that its `SAVE` waits for.
+    /// The number of the checkpoint that the batch's `SAVE` is waiting for.
     pub(super) checkpoint: Option<u64>,
     /// Whether any of its requests is a transaction.
     pub(super) has_transactions: bool,
-    /// Whether even its transactions without effects need entries: see `writes/unlogged.rs`.
+    /// Whether even transactions without effects need log entries. See `writes/unlogged.rs`.
     pub(super) needs_entries: bool,
     /// The position of a read that needs more than a turn.
     pub(super) long_read: Option<usize>,
-    /// The position of a long script that runs again, because the memory limit has refused it.
+    /// The position of a long script that is rerun because the memory limit refused it.
     pub(super) refused_script: Option<usize>,
-    /// The reply to the long transaction that was proposed last, unless its entry has that.
+    /// The reply to the most recently proposed long transaction, unless its entry contains the
+    /// reply.
     pub(super) encoded_reply: Option<Box<Replies>>,
-    /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
-    /// answered, which spares each key a second lookup.
+    /// Whether the batch was forwarded and consists only of single-key gets. Such a batch is split
+    /// while it is being answered, which avoids looking up each key twice.
     is_cut_late: bool,
-    /// Writes that are not executed here: their positions, and the reasons.
+    /// The positions of the writes that this server refuses, with the reasons.
     refused: BTreeMap<usize, Refusal>,
     /// Number of writes that were not applied because their session is unknown. `applied` counts
     /// all other answered writes.
@@ -85,7 +90,7 @@ impl Pending for Job {
 }
 
 impl Job {
-    /// A batch. `ids` are those of its writes, if the sender has named them.
+    /// Creates a job for `batch`. `ids` are the IDs of its writes, if the sender assigned any.
     pub(super) fn new(
         mut batch: Batch,
         ids: WriteIds,
@@ -121,64 +126,67 @@ impl Job {
         })
     }
 
-    /// The id of the request at `position`.
+    /// Returns the ID of the request at `position`.
     pub(super) fn id_of(&self, position: usize) -> Option<RequestId> {
         let ids = self.attempt.id_of(position - self.cursor)?;
         let WriteIds { session, first_sequence: sequence, done_below, .. } = ids;
         Some(RequestId { session, sequence, done_below })
     }
 
-    /// The place of the batch before this follow-up, until a first answer shows that that has taken effect.
+    /// If this is a follow-up batch, returns the log position of the previous batch. Returns `None`
+    /// once a first reply has shown that the previous batch took effect.
     #[inline]
     pub(super) fn follows(&self) -> Option<LogPlace> {
         self.batch.follows.filter(|_| self.cursor == 0)
     }
 
-    /// Whether the batch comes from a client of this server that has named its writes.
+    /// Returns whether the batch comes from a client of this server that assigned its own write
+    /// IDs.
     pub(super) fn is_named_by_client(&self) -> bool {
         self.forwarded.is_none() && self.attempt.is_named() && !self.attempt.is_named_here()
     }
 
-    /// This server wanted to forward the batch, but leads now. Unless another server may have executed
-    /// it, it is treated as new and waits for its own entries.
+    /// Drops the IDs that this server assigned in order to forward the batch, now that it is the
+    /// leader itself. The batch is then treated as new. The IDs are kept if another server may have
+    /// executed it.
     pub(super) fn forget_own_ids(&mut self) {
         if self.attempt.is_named_here() && !self.attempt.is_exposed() {
             self.attempt = Attempt::default();
         }
     }
 
-    /// Whether no write of the batch was applied, in each case because the session is unknown.
+    /// Returns whether every answered write was rejected because its session is unknown.
     pub(super) fn has_no_session(&self) -> bool {
         self.no_session > 0 && self.applied == 0
     }
 
-    /// Whether a forwarder's batch that meets an unknown session has had earlier writes applied, and
-    /// can give back the others.
+    /// Returns whether a forwarded batch that hit an unknown session had earlier writes applied,
+    /// and can return the remaining requests to its forwarder.
     pub(super) fn has_outlived_its_session(&self) -> bool {
         self.forwarded.is_some() && self.applied > 0 && self.is_done_in_part()
     }
 
-    /// Whether the batch is empty: then it only asks to confirm that this server's data are
-    /// current.
+    /// Returns whether the batch is empty, in which case it only asks for confirmation that this
+    /// server's data is current.
     fn is_barrier(&self) -> bool {
         self.batch.requests.is_empty()
     }
 
-    /// Whether the batch needs the current data of this server, and no other one can answer it: a
-    /// barrier, or requests for [`CURRENT`].
+    /// Returns whether only this server can answer the batch, using its current data. This applies
+    /// to a barrier and to requests for [`CURRENT`].
     pub(super) fn is_about_this_server(&self) -> bool {
         let is_report =
             |request: &Request| matches!(request, Request::Stats { what } if what == CURRENT);
         self.batch.requests.iter().all(is_report)
     }
 
-    /// The requests without an answer so far.
+    /// Returns the unanswered requests.
     pub(super) fn left(&self) -> &[Request] {
         &self.batch.requests[self.cursor..]
     }
 
-    /// The highest need of the remaining requests: a write that is not refused, else a read.
-    /// `None`: nothing.
+    /// Returns `Write` if an unrefused write remains, otherwise `Read` if a read remains, and
+    /// otherwise `None`.
     pub(super) fn need(&self) -> Option<Kind> {
         if self.entries().next().is_some() {
             return Some(Kind::Write);
@@ -193,7 +201,8 @@ impl Job {
         self.left().iter().any(is_read).then_some(Kind::Read)
     }
 
-    /// The remaining requests that need an entry and are not refused, with their positions.
+    /// Returns the remaining requests that need a log entry and are not refused, with their
+    /// positions.
     pub(super) fn entries(&self) -> impl Iterator<Item = (usize, &Request)> {
         let left = self.batch.requests.iter().enumerate().skip(self.cursor);
         left.filter(|(position, request)| {
@@ -201,7 +210,7 @@ impl Job {
         })
     }
 
-    /// The operations of these, up to the first transaction.
+    /// Returns the operations of the remaining unrefused writes, up to the first transaction.
     pub(super) fn writes(&self) -> impl Iterator<Item = (usize, &Operation<Bytes>)> {
         self.entries().map_while(|(position, request)| {
             let Request::Write { operation, .. } = request else { return None };
@@ -209,13 +218,13 @@ impl Job {
         })
     }
 
-    /// The remaining transactions.
+    /// Returns the unanswered transactions.
     pub(super) fn transactions(&self) -> impl Iterator<Item = &Transaction> {
         let left = if self.has_transactions { self.left() } else { &[] };
         left.iter().filter_map(Request::transaction)
     }
 
-    /// Those of them before `end` that are not refused, with their positions.
+    /// Returns the remaining unrefused transactions before position `end`, with their positions.
     pub(super) fn to_propose(&self, end: usize) -> impl Iterator<Item = (usize, &Transaction)> {
         let left = self.batch.requests[..end].iter().enumerate().skip(self.cursor);
         left.filter(|(position, _)| !self.refused.contains_key(position))
@@ -233,29 +242,30 @@ impl Job {
         self.refuse(positions, why);
     }
 
-    /// Forgets the refusals, since another server may have room for these writes.
+    /// Forgets the refusals, because another server may have capacity for these writes.
     pub(super) fn clear_refusals(&mut self) {
         self.refused.clear();
         self.refused_script = None;
     }
 
-    /// Why the request at the cursor is refused, if it is.
+    /// Returns the reason why the request at the cursor is refused, if it is.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         self.refused.get(&self.cursor).copied()
     }
 
-    /// Whether there is a write to execute among the remaining requests.
+    /// Returns whether any remaining request is a write that must be executed.
     pub(super) fn has_writes(&self) -> bool {
         self.need() == Some(Kind::Write)
     }
 
-    /// Leaves requests for later whose replies would be too large for a frame. The replies to a
-    /// forwarded batch should fit into one. Clients of this server have no such limit.
+    /// Splits off the requests whose replies would not fit into one frame, leaving them for the
+    /// forwarder to resend. Batches from this server's own clients have no such limit.
     ///
-    /// What is left gets new ids. So a write stays that an earlier sending may have executed, when
-    /// values were smaller. Then values without room are answered by errors.
+    /// Split-off requests get new IDs. A write that an earlier attempt may have executed, when
+    /// values were smaller, must therefore stay in the batch. Values that do not fit are then
+    /// answered with errors.
     pub(super) fn split_by_reply_size(&mut self, items: &impl Items) {
-        // The replies to transactions are measured as they are made.
+        // The replies to transactions are measured as they are produced.
         let is_measured_later = self.has_transactions || self.is_cut_late;
         if self.forwarded.is_some() && !self.batch.has_rest() && !is_measured_later {
             let may_be_done = |left: &Left| {
@@ -263,7 +273,7 @@ impl Job {
                 self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
             };
             let cut = |part| split_point(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
-            // The second cut is further behind, perhaps behind the last write.
+            // The second split point lies later in the batch, possibly after the last write.
             let mut cuts = [REPLY_PART_BYTES, MAX_FORWARDED_REPLY_BYTES].into_iter().map_while(cut);
             if let Some(left) = cuts.find(|left| !may_be_done(left)) {
                 self.batch.leave(left);
@@ -271,8 +281,8 @@ impl Job {
         }
     }
 
-    /// Leaves the remaining requests for later if the batch is cut late, and its answer is large
-    /// enough. Returns whether it did.
+    /// Splits off the remaining requests if the batch is split while being answered and its reply
+    /// is large enough. Returns whether it was split.
     #[inline]
     pub(super) fn split_if_full(&mut self) -> bool {
         let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
@@ -282,8 +292,8 @@ impl Job {
         has_enough
     }
 
-    /// Leaves reads for later that would take too long at once. Nothing may stop the answer now: as
-    /// long as a batch can go to another server, it must be whole.
+    /// Splits off reads that would take too long to answer at once. Call this only when nothing can
+    /// prevent the reply, because a batch must stay intact while it may still go to another server.
     pub(super) fn split_by_key_count(&mut self) {
         if !self.is_cut_late
             && !self.batch.has_rest()
@@ -293,7 +303,7 @@ impl Job {
         }
     }
 
-    /// Once the replies reach this size, no more values are written. Values may have grown since
+    /// Returns the reply size at which no more values are written. Values may have grown since
     /// [`Job::split_by_reply_size`].
     pub(super) fn reply_limit(&self) -> usize {
         match self.forwarded {
@@ -303,32 +313,32 @@ impl Job {
         }
     }
 
-    /// The most bytes of the next reply to a transaction.
+    /// Returns the maximum size of the next transaction's reply.
     pub(super) fn reply_room(&self) -> usize {
         self.reply_limit()
             .min(MAX_READ_REPLY_BYTES + REPLY_PART_BYTES)
             .saturating_sub(self.batch.out.len())
     }
 
-    /// Whether the replies so far should leave before there are more.
+    /// Returns whether the replies so far should be sent before more are added.
     pub(super) fn has_many_replies(&self) -> bool {
         let out = &self.batch.out;
         let counts_shared = self.forwarded.is_some() || self.has_transactions;
         (if counts_shared { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
     }
 
-    /// Whether some requests are answered, and the others can go back to the forwarder as new ones.
-    /// They cannot if an earlier sending may have executed them.
+    /// Returns whether some requests are answered and the rest can be returned to the forwarder as
+    /// new requests. That is impossible if an earlier attempt may have executed them.
     pub(super) fn is_done_in_part(&self) -> bool {
         self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.is_halved()
     }
 
-    /// Whether the router in this process can take over the requests that were not executed.
+    /// Returns whether the router in this process can take over the unexecuted requests.
     pub(super) fn can_go_to_router(&self) -> bool {
         self.is_direct && !self.attempt.is_exposed() && !self.batch.is_halved()
     }
 
-    /// Whether a batch of transactions can end at the cursor, and leave the others for later.
+    /// Returns whether a batch of transactions can end at the cursor and leave the rest for later.
     pub(super) fn can_end_here(&self) -> bool {
         self.cursor > 0
             && !self.batch.is_halved()
@@ -347,19 +357,19 @@ impl Job {
         self.batch.finish_after(self.waits);
     }
 
-    /// Whether the transaction at the cursor counts as a write.
+    /// Returns whether the transaction at the cursor counts as a write.
     #[inline]
     pub(super) fn is_at_write(&self) -> bool {
         self.batch.requests[self.cursor].transaction().is_some_and(Transaction::writes)
     }
 
-    /// Its request, if that is a poll.
+    /// Returns the poll, if the batch consists of a single poll.
     #[inline]
     pub(super) fn poll(&self) -> Option<&Poll> {
         if let [only] = &self.batch.requests[..] { only.poll() } else { None }
     }
 
-    /// Its request, if that is a single transaction.
+    /// Returns the transaction, if the batch consists of a single transaction.
     #[inline]
     pub(super) fn only_transaction(&self) -> Option<&Transaction> {
         let [Request::Transaction(only)] = &self.batch.requests[..] else { return None };
@@ -371,20 +381,20 @@ impl Job {
         self.batch.leave(Left { requests: self.left().len(), keys: 0 });
     }
 
-    /// Answers its only request.
+    /// Answers the batch's only request and finishes the batch.
     pub(super) fn finish_with(mut self: Box<Self>, reply: &Reply) {
         self.batch.responder(0).send(Response::Replied(reply));
         self.finish();
     }
 
-    /// Whether the outcome of its writes is worth waiting for after its deadline: see
-    /// [`Batch::needs_outcome`] and [`Batch::overtime`].
+    /// Returns whether the outcome of the batch's writes is worth waiting for past its deadline.
+    /// See [`Batch::needs_outcome`] and [`Batch::overtime`].
     pub(super) fn awaits_outcome(&self, now: Duration) -> bool {
         self.batch.needs_outcome()
             || (now < self.paused_until && self.has_writes() && !self.batch.is_abandoned())
     }
 
-    /// Whether it waits for a leader beyond its deadline.
+    /// Returns whether the batch keeps waiting for a leader past its deadline.
     pub(super) fn persists(&self, now: Duration) -> bool {
         self.attempt.is_exposed() && self.awaits_outcome(now)
     }
@@ -436,13 +446,13 @@ impl Job {
         self.finish();
     }
 
-    /// Whether its next entry is that of a transaction.
+    /// Returns whether the next request that needs a log entry is a transaction.
     pub(super) fn proposes_transactions(&self) -> bool {
         self.has_transactions
             && self.entries().next().is_some_and(|(_, it)| it.transaction().is_some())
     }
 
-    /// Whether the request at the cursor has turned out to need more than a turn.
+    /// Returns whether the request at the cursor has turned out to need more than one turn.
     #[inline]
     pub(super) fn is_at_long_read(&self) -> bool {
         self.long_read == Some(self.cursor)
@@ -468,29 +478,29 @@ pub enum Forwarder {
     LoadBalancer(u64),
 }
 
-/// The sender's name for a batch that it forwarded to this server.
+/// Identifies a batch that was forwarded to this server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ForwardId {
-    /// The sender.
+    /// The forwarder that sent the batch.
     pub from: Forwarder,
     /// The sender's number for the batch.
     pub number: u64,
 }
 
-/// Where a batch goes after a part of the driver has worked on it.
+/// What happens to a batch after one of the driver's components has processed it.
 #[must_use]
 pub(super) enum Step {
-    /// Nowhere: the part has answered it, or keeps it.
+    /// The component has answered the batch or keeps it.
     Done,
-    /// Its remaining requests are routed like new ones.
+    /// Route the remaining requests like a new batch.
     Route(Box<Job>),
-    /// To the leader.
+    /// Forward the batch to the leader.
     Forward(Box<Job>),
-    /// Back to its forwarder, or among the parked batches: this attempt has not executed it.
+    /// This attempt did not execute the batch. Return it to its forwarder, or park it.
     Retry(Box<Job>),
-    /// It waits for the cluster's time, for an entry that carries it, or for a checkpoint.
+    /// Wait for the cluster time, for an entry that carries it, or for a checkpoint.
     AwaitTime(Box<Job>),
-    /// It waits for a later turn, or is refused as busy if its deadline is near.
+    /// Wait for a later turn, or refuse the batch as busy if its deadline is near.
     Throttle(Box<Job>),
 }
 
@@ -501,12 +511,12 @@ pub(super) fn take_matching(jobs: &mut Jobs, matches: impl Fn(&Job) -> bool, tak
     }
 }
 
-/// The approximate length of the item under `key` in an answer.
+/// Returns the approximate size of the item under `key` in a reply.
 fn answer_bytes(items: &impl Items, key: &[u8]) -> usize {
     items.look(key, false).map_or(0, |found| bytes_of(&found))
 }
 
-/// No items at all. [`split_point`] then only counts keys.
+/// An empty item source, with which [`split_point`] only counts keys.
 pub(crate) struct NoItems;
 
 impl Items for NoItems {
@@ -519,8 +529,8 @@ impl Items for NoItems {
     }
 }
 
-/// Finds the requests that do not fit into an answer of about `room` bytes and [`MAX_KEYS`]. The
-/// first request may exceed the room; a `get` of several keys is then cut at `limit`.
+/// Finds the requests that do not fit into a reply of about `room` bytes and [`MAX_KEYS`] keys. The
+/// first request may exceed `room`, but a multi-key `get` is split at `limit`.
 fn split_point(
     requests: &[Request],
     items: &impl Items,
@@ -529,7 +539,7 @@ fn split_point(
     if let [Request::Get { keys: Keys::One(_), .. }] = requests {
         return None;
     }
-    // Keys are announced across requests, because those of a pipeline mostly have one each.
+    // Prefetch across requests, because pipelined requests usually have one key each.
     let mut prefetcher = Prefetcher::new(requests.iter().flat_map(Request::keys_to_read));
     let mut size = |key| {
         prefetcher.step(items);
@@ -586,7 +596,7 @@ mod tests {
 
     use super::*;
 
-    /// Has no items, and notes each announcement and lookup.
+    /// An empty item source that records each prefetch and lookup.
     #[derive(Default)]
     struct Watched {
         announced: RefCell<Vec<Vec<Vec<u8>>>>,

@@ -1,7 +1,8 @@
-//! Reads items into the processor's cache before they are needed.
+//! Prefetches items into the CPU cache before they are needed.
 //!
-//! A turn often has dozens of writes to apply, or reads to answer. Each would wait for memory on its
-//! own, which takes about a third of the time of a set with a hundred thousand items.
+//! A turn often has dozens of writes to apply or reads to answer. Without prefetching, each would
+//! stall on memory separately, which accounts for about a third of the time of a set when there are
+//! 100,000 items.
 
 use model::request::Request;
 use model::response::Items as _;
@@ -11,7 +12,7 @@ use state::keystore::{Keystore, PREFETCH_KEYS};
 
 use super::{Job, Jobs};
 
-/// The command of an entry, if it has one.
+/// The result of decoding an entry's command, or `None` if the entry has no command.
 pub(crate) type Decoded<'a> = Option<Result<Command<'a>, CommandError>>;
 
 /// Decodes the command of an entry.
@@ -22,7 +23,8 @@ pub(crate) fn decode(entry: &Entry<Payload>) -> Decoded<'_> {
     }
 }
 
-/// Reads the items that these commands write, [`PREFETCH_KEYS`] at most. Returns the hashes of their keys.
+/// Prefetches the items that at most [`PREFETCH_KEYS`] commands write. Returns the hashes of their
+/// keys.
 pub(crate) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; PREFETCH_KEYS] {
     let mut hashes = [0; PREFETCH_KEYS];
     for (hash, command) in hashes.iter_mut().zip(commands) {
@@ -48,7 +50,7 @@ pub(crate) fn of_bundle(keystore: &Keystore, bundle: &[Command<'_>]) -> [u64; PR
     hashes
 }
 
-/// Reads the items that the first of these batches ask for. Returns their number, [`PREFETCH_KEYS`] at most.
+/// Prefetches up to [`PREFETCH_KEYS`] items that the first of these batches read. Returns how many.
 pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     let (mut hashes, mut count) = ([0; PREFETCH_KEYS], 0);
     let jobs = jobs.iter().take(PREFETCH_KEYS);
@@ -60,8 +62,8 @@ pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     count
 }
 
-/// Reads the items that the next [`PREFETCH_KEYS`] requests of a batch ask for. This is for reads between
-/// writes, and for those of a long batch.
+/// Prefetches the items that the batch's next [`PREFETCH_KEYS`] requests read. This is used for
+/// reads between writes, and for long batches.
 pub(crate) fn of_next_reads(keystore: &Keystore, job: &Job) {
     if let next @ [_, _, ..] = &job.batch.requests[job.cursor..] {
         keystore.prefetch(next.iter().take(PREFETCH_KEYS).flat_map(Request::keys_to_read));
@@ -69,7 +71,7 @@ pub(crate) fn of_next_reads(keystore: &Keystore, job: &Job) {
 }
 
 impl Job {
-    /// The keys of all reads.
+    /// Returns the keys of all reads in the batch.
     pub(crate) fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         self.batch.requests.iter().flat_map(Request::keys_to_read)
     }

@@ -1,4 +1,4 @@
-//! What a replica knows of its cluster: the leader, the members and their versions.
+//! A replica's knowledge of its cluster: the leader, the members and their protocol versions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,28 +14,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::requests::local::{Node, Now};
 
-// The members with their names and addresses. The core carries these as JSON in the log.
+// Member records hold a member's name and addresses. The Raft core stores them as JSON in the log.
 
-/// At most this many decoded records are remembered.
+/// The maximum number of decoded records in the cache.
 const REMEMBERED: usize = 256;
 
-/// Records by their bytes, each with the number of its moves.
+/// Maps an encoded record to its decoded form and the number of times the member has moved.
 type Decoded = HashMap<Arc<[u8]>, (MemberInfo, u64), foldhash::fast::RandomState>;
 
 thread_local! {
-    /// The decoded records. A leader looks at the same few records several times a second, and a
-    /// simulated cluster would spend a sixth of its time on decoding them.
+    /// A cache of decoded records. A leader reads the same few records several times a second, and
+    /// without the cache a simulated cluster would spend a sixth of its time decoding them.
     static DECODED: RefCell<Decoded> = RefCell::default();
 }
 
-/// The members that the core knows, with their records decoded.
+/// A view of the members known to the Raft core, with their records decoded.
 #[derive(Clone, Copy)]
 pub struct Roster<'a> {
     pub(crate) node: &'a Node,
 }
 
 impl Roster<'_> {
-    /// The role, as people and load balancers see it.
+    /// Returns this server's role as it is shown to operators and load balancers.
     pub fn own_role(self) -> Role {
         match self.node.role() {
             RoleKind::Leader => Role::Leader,
@@ -45,19 +45,21 @@ impl Roster<'_> {
         }
     }
 
-    /// A member's name and addresses, if its record can be read.
+    /// Returns a member's name and addresses, if its record can be decoded.
     pub fn info_of(self, id: NodeId) -> Option<MemberInfo> {
         let member = self.node.membership().members.get(&id)?;
         info_of(&member.info)
     }
 
-    /// All members with a readable record, by the membership in force. It may not be committed yet.
+    /// Returns all members of the effective membership whose records can be decoded. That
+    /// membership may not be committed yet.
     pub fn in_force(self) -> Vec<MemberRecord> {
         records(self.node.membership())
     }
 
-    /// The members that this server keeps links with: those in force, and those whose removal is
-    /// not committed yet. Another leader may undo the removal, and may be the removed member itself.
+    /// Returns the members that this server keeps links with: the effective members, and those
+    /// whose removal is not committed yet. Another leader may undo the removal, and that leader may
+    /// be the removed member itself.
     pub fn linked(self) -> Vec<MemberRecord> {
         let mut members = self.in_force();
         let mut leaving = self.committed();
@@ -66,34 +68,35 @@ impl Roster<'_> {
         members
     }
 
-    /// All members with a readable record, by the committed membership. Only this one is safe for
-    /// load balancers to act on: an uncommitted change can be lost with its leader.
+    /// Returns all members of the committed membership whose records can be decoded. Load balancers
+    /// may act only on this membership, because an uncommitted change can be lost with its leader.
     pub fn committed(self) -> Vec<MemberRecord> {
         self.node.committed_membership().map_or_else(Vec::new, records)
     }
 
-    /// The members that operators have removed, by the membership in force.
+    /// Returns the members that operators have removed, according to the effective membership.
     pub fn dismissed(self) -> Vec<MemberRecord> {
         dismissed(self.node.membership())
     }
 
-    /// Whether a member is a standby, by the membership in force.
+    /// Returns whether a member is a standby in the effective membership.
     pub fn is_standby(self, id: NodeId) -> bool {
         !self.node.membership().is_voter(id) && self.info_of(id).is_some_and(|info| info.standby)
     }
 
-    /// Whether any member is a standby, by the membership in force.
+    /// Returns whether the effective membership contains a standby.
     pub fn has_standbys(self) -> bool {
         self.node.membership().members.keys().any(|id| self.is_standby(*id))
     }
 
-    /// The change that gives a member this record.
+    /// Returns the membership change that replaces a member's record with `info`.
     pub fn update_of(self, id: ServerId, info: &MemberInfo) -> Change {
         let id = NodeId(id.0);
         Change::Update { id, info: self.next_record(id, info) }
     }
 
-    /// The change that makes a member a standby, or else a voter.
+    /// Returns the membership change that makes a member a standby or, if `standby` is false, a
+    /// voter.
     pub(crate) fn assignment_of(self, member: &MemberRecord, standby: bool) -> Change {
         let id = NodeId(member.id.0);
         let info = self.next_record(id, &MemberInfo { standby, ..member.info.clone() });
@@ -101,7 +104,7 @@ impl Roster<'_> {
         Change::Assign { id, member: raft::Member { suffrage, info } }
     }
 
-    /// Encodes a member's next record. It counts a new address for clients as a move.
+    /// Encodes a member's next record, counting a changed client address as a move.
     fn next_record(self, id: NodeId, info: &MemberInfo) -> Arc<[u8]> {
         let moves = self.node.membership().members.get(&id).map_or(0, |member| {
             let has_moved = info_of(&member.info).is_none_or(|old| old.client != info.client);
@@ -111,7 +114,7 @@ impl Roster<'_> {
     }
 }
 
-/// The members of a membership, as load balancers are told of them.
+/// Returns the members of `membership` in the form that is reported to load balancers.
 pub(crate) fn records(membership: &raft::Membership) -> Vec<MemberRecord> {
     let records = membership.members.iter().filter_map(|(id, member)| {
         record(*id, member.suffrage == raft::Suffrage::Voter, &member.info)
@@ -132,7 +135,7 @@ pub fn info_bytes(info: &MemberInfo) -> Arc<[u8]> {
     serde_json::to_vec(info).unwrap_or_default().into()
 }
 
-/// How often a member has changed its address for clients. It stands beside the other fields.
+/// A member record with an additional field: the number of times its client address has changed.
 #[derive(Serialize, Deserialize)]
 struct Moved<T> {
     #[serde(flatten)]
@@ -141,12 +144,12 @@ struct Moved<T> {
     moves: u64,
 }
 
-/// Like [`info_bytes`], for a member that has moved so often.
+/// Like [`info_bytes`], but for a member that has moved `moves` times.
 fn moved_bytes(info: &MemberInfo, moves: u64) -> Arc<[u8]> {
     serde_json::to_vec(&Moved { info, moves }).unwrap_or_default().into()
 }
 
-/// How often the member with this `info` has moved.
+/// Returns the number of moves in an encoded member record.
 pub(crate) fn moves_of(bytes: &Arc<[u8]>) -> u64 {
     decode(bytes).map_or(0, |(_, moves)| moves)
 }
@@ -171,21 +174,21 @@ fn decode(bytes: &Arc<[u8]>) -> Option<(MemberInfo, u64)> {
     })
 }
 
-// Records changes of the leader, for this server's log and for the events of load balancers.
+// Tracking of leader changes, for this server's log output and for the load balancers' events.
 
-/// While there is no leader, this is logged so often.
+/// How often a reminder is logged while there is no leader.
 const REMINDER_US: Time = 60_000_000;
 
-/// Logs the changes of this server's role. Without a majority, it campaigns several times a second,
-/// for hours perhaps. Only the first time is logged, and then a reminder now and then.
+/// Logs changes of this server's role. Without a majority, a server campaigns several times a
+/// second, possibly for hours, so only the first change is logged, followed by periodic reminders.
 #[derive(Default)]
 pub(crate) struct RoleLog {
-    /// Since when there is no leader, and when that was logged last.
+    /// When the cluster lost its leader, and when that was last logged.
     leaderless: Option<(Time, Time)>,
 }
 
 impl RoleLog {
-    /// Notes a change. Returns whether it was logged.
+    /// Records a role change. Returns whether it was logged.
     pub(crate) fn note(
         &mut self,
         now: Now,
@@ -212,36 +215,37 @@ impl RoleLog {
     }
 }
 
-/// How this server came to lead, and how it ceased to, for the events of load balancers. It only
-/// has what the server knows for certain.
+/// Records why this server became leader and why it gave up leadership, for the load balancers'
+/// events. It holds only what the server knows for certain.
 #[derive(Default)]
 pub(crate) struct Succession {
-    /// The last other leader, unless this server has led since.
+    /// The last leader that this server followed, unless it has been leader since.
     followed: Option<NodeId>,
-    /// Why this server campaigns, or has won.
+    /// The reason why this server is campaigning, or was elected.
     cause: Option<Cause>,
-    /// The term in which it last handed over, and why.
+    /// The term in which this server last transferred leadership, and the reason.
     handed_over: Option<(Term, HandOver)>,
-    /// That has just changed. Load balancers hear of it before another server leads.
+    /// Whether `handed_over` has just changed. Load balancers should learn of it before another
+    /// server leads.
     pub(crate) is_news: bool,
 }
 
 impl Succession {
-    /// Notes a change of role or leader.
+    /// Records a change of role or leader.
     pub(crate) fn note(&mut self, now: Now, node: &Node, role: RoleKind, leader: Option<NodeId>) {
         match (role, leader) {
             (RoleKind::Candidate, _) => self.cause = self.cause_now(now, node).or(self.cause),
             (RoleKind::Leader, _) => self.followed = None,
             (RoleKind::Follower, Some(_)) => (self.followed, self.cause) = (leader, None),
-            // The core soon forgets that the leader's process has ended. If this server itself has
-            // led, its next election has another cause.
+            // Save the cause now, because the core soon forgets that the leader's process exited.
+            // If this server was the leader itself, its next election has a different cause.
             (RoleKind::Follower, None) => {
                 self.cause = gone(node).or(self.cause).filter(|_| self.followed.is_some());
             }
         }
     }
 
-    /// Why this server campaigns at this moment. `None` if that is not known, or no longer.
+    /// Returns why this server is campaigning now, or `None` if the cause is unknown or forgotten.
     fn cause_now(&self, now: Now, node: &Node) -> Option<Cause> {
         let followed = self.followed?;
         if node.takes_over() {
@@ -251,7 +255,7 @@ impl Succession {
         gone(node).or_else(|| node.heard_at().map(silence))
     }
 
-    /// Why this server was elected, if it leads.
+    /// Returns why this server was elected, if it is the leader.
     pub(crate) fn elected(&self, node: &Node) -> Option<Cause> {
         self.cause.filter(|_| node.is_leader())
     }
@@ -270,7 +274,7 @@ fn gone(node: &Node) -> Option<Cause> {
     node.gone_leader().map(|(leader, _)| Cause::Gone(ServerId(leader.0)))
 }
 
-/// The newest versions that this program and those of the other members speak.
+/// The newest protocol versions supported by this server and by the other members.
 pub(crate) struct Versions {
     own: u32,
     others: BTreeMap<NodeId, u32>,
@@ -281,34 +285,36 @@ impl Versions {
         Versions { own, others: BTreeMap::new() }
     }
 
-    /// The program of this member speaks versions up to `newest`.
+    /// Records that `peer` supports versions up to `newest`.
     pub(crate) fn set(&mut self, peer: NodeId, newest: u32) {
         self.others.insert(peer, newest);
     }
 
-    /// Takes what a member has reported to a load balancer. Its own hello takes precedence.
+    /// Records the version that a member reported to a load balancer. The version from the member's
+    /// own hello takes precedence.
     pub(crate) fn set_if_unknown(&mut self, peer: NodeId, newest: u32) {
         self.others.entry(peer).or_insert(newest);
     }
 
-    /// Whether this program and that of a member are known to speak `version`.
+    /// Returns whether both this server and `peer` are known to support `version`.
     pub(crate) fn shares(&self, peer: NodeId, version: u32) -> bool {
         self.others.contains_key(&peer) && self.may_share(peer, version)
     }
 
-    /// The newest version that this program and that of a member speak, if that is known.
+    /// Returns the newest version that both this server and `peer` support, if known.
     pub(crate) fn shared_with(&self, peer: NodeId) -> Option<u32> {
         self.others.get(&peer).map(|newest| self.own.min(*newest))
     }
 
-    /// Whether nothing is known against that.
+    /// Returns whether both this server and `peer` may support `version`. A peer whose version is
+    /// unknown is assumed to.
     pub(crate) fn may_share(&self, peer: NodeId, version: u32) -> bool {
         self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)
     }
 
-    /// The newest version that all members speak, learners included. They all speak that of the
-    /// `newest` entry. Beyond it, a member whose version is unknown counts as one that speaks
-    /// only the oldest.
+    /// Returns the version to write new entries in: the newest that all members support, including
+    /// learners. All members support the version of the `newest` entry. Beyond that, a member whose
+    /// version is unknown is assumed to support only the oldest.
     #[inline]
     pub(crate) fn to_write(&self, node: &Node, newest: Stamp) -> u32 {
         if newest.version >= self.own {

@@ -1,11 +1,11 @@
-//! What keeps this server from executing requests.
+//! The conditions that prevent this server from executing requests.
 //!
-//! | obstacle | refused |
+//! | Condition | What is refused |
 //! | --- | --- |
-//! | it is stopping, or its data differ from those of the others | everything |
-//! | its log cannot be written, or those of too many followers | writes, if it leads |
-//! | the disks have no space for a larger checkpoint | writes that add data, if it leads |
-//! | it is cut off from the others | what would wait for a leader |
+//! | the server is stopping, or its data differs from the others' | everything |
+//! | its log, or the logs of too many followers, cannot be written | writes, on a leader |
+//! | the disks have no space for a larger checkpoint | writes that add data, on a leader |
+//! | it is cut off from the other servers | requests that would wait for a leader |
 
 use std::time::Duration;
 
@@ -24,30 +24,30 @@ use crate::requests::local::{Node, Now};
 pub(crate) struct Obstacles {
     pub(crate) stopping: bool,
     pub(crate) trouble: Option<Trouble>,
-    /// The trouble of the followers that keeps a majority from writing the log, even if this leader
+    /// The followers' trouble that prevents a majority from writing the log, even if this leader
     /// can write its own.
     pub(crate) of_followers: Option<Trouble>,
     /// The bytes of the disk reserve that deletes have used. Set only while disks are full, but a
     /// majority still has its reserve.
     reserve_used: Option<usize>,
-    /// The most bytes of items for which the disks of a majority have space. `None` while the data
-    /// are far below that limit.
+    /// The maximum size of the items that the disks of a majority have space for. `None` while the
+    /// data is far below that limit.
     pub(crate) disk_limit: Option<u64>,
-    /// The most bytes of items for which this server's own disk has space. `None` while the data
-    /// are far below that limit.
+    /// The maximum size of the items that this server's own disk has space for. `None` while the
+    /// data is far below that limit.
     pub(crate) own_disk_limit: Option<u64>,
     pub(crate) cut_off: CutOff,
 }
 
 impl Obstacles {
-    /// Notes whether a majority can log deletes.
+    /// Records whether a majority can still log deletes.
     pub(crate) fn set_reserve(&mut self, takes_deletes: bool) {
         let is_in_use = takes_deletes && self.to_commits().is_some();
         self.reserve_used = is_in_use.then(|| self.reserve_used.unwrap_or(0));
     }
 
-    /// Whether a batch may use the reserve of full disks. If so, its size is charged to the
-    /// reserve. Deletes must leave enough for a flush.
+    /// Returns whether a batch may use the reserve of full disks, and if so charges its size to the
+    /// reserve. Deletes must leave enough of the reserve for a flush.
     #[cold]
     pub(crate) fn admits_to_reserve(&mut self, job: &Job) -> bool {
         const FOR_DELETES_BYTES: usize = 2 << 20;
@@ -84,7 +84,7 @@ impl Obstacles {
         is_admitted
     }
 
-    /// The refusal that all reads and writes get, if this server executes none.
+    /// Returns the refusal for all reads and writes, if this server executes none.
     pub(crate) fn to_all(&self) -> Option<Refusal> {
         match self.trouble {
             Some(Trouble::DataDiffer) => Some(Refusal::DataDiffer),
@@ -92,13 +92,13 @@ impl Obstacles {
         }
     }
 
-    /// The refusal that writes get while this server's log cannot be written. A write that is
-    /// proposed now might wait in the log until its deadline.
+    /// Returns the refusal for writes while this server's log cannot be written. A write proposed
+    /// now might wait in the log until its deadline.
     pub(crate) fn to_writes(&self) -> Option<Refusal> {
         refusal_for(self.trouble?)
     }
 
-    /// The refusal that the writes of clients get while this leader's log, or those of too many
+    /// Returns the refusal for client writes while this leader's log, or the logs of too many
     /// followers, cannot be written.
     #[inline]
     pub(crate) fn to_commits(&self) -> Option<Refusal> {
@@ -123,10 +123,10 @@ fn refusal_for(trouble: Trouble) -> Option<Refusal> {
     }
 }
 
-// A leader that is cut off from the other servers, but not from its clients.
+// Handling of a leader that is cut off from the other servers, but not from its clients.
 //
-// The others elect a new leader within a moment, but the clients cannot know that. So the old
-// leader answers all waiting requests as soon as it is certain to be cut off, and does not wait
+// The other servers quickly elect a new leader, but the clients cannot know that. The old leader
+// therefore fails all waiting requests as soon as it is certain that it is cut off, without waiting
 // for their deadlines:
 //
 // | requests | answer |
@@ -134,31 +134,32 @@ fn refusal_for(trouble: Trouble) -> Option<Refusal> {
 // | not proposed yet, and all later ones | not executed |
 // | proposed | outcome unknown, since the others may have them |
 //
-// If the writes of a proposed batch have ids, its sender retries it at the next leader, where it
-// takes effect once. The writes of a client that waits through an outage are kept until their
+// If the writes of a proposed batch have IDs, its sender retries it at the next leader, where it
+// takes effect only once. The writes of a client that waits through an outage are kept until their
 // outcome is known.
 //
-// **When is it certain?** A leader steps down, in its own term, when it has heard no majority for
-// the longest election timeout (CheckQuorum). By then the others had reason to elect a new leader.
-// A silence of 200 ms under load has no effect. The server then waits two more heartbeats, in which
-// it would learn of a new leader if it could hear one. This matters to a process that was suspended
-// until it was replaced: it forwards the waiting requests to the new leader.
+// **When is it certain?** A leader steps down, without changing its term, when it has not heard
+// from a majority for the maximum election timeout (CheckQuorum). By then the others have had
+// reason to elect a new leader, whereas a silence of 200 ms under load has no effect. The server
+// then waits for two more heartbeat intervals, in which it would learn of a new leader if it could
+// hear one. This matters for a process that was suspended until it was replaced, which can then
+// forward its waiting requests to the new leader.
 //
-// A server that only followed keeps requests until their deadline: its leader may have died, and
-// there will soon be another one.
+// A server that was only a follower keeps requests until their deadline, because its leader may
+// have died and will soon be replaced.
 
-/// Whether, and since when, this server is cut off.
+/// Tracks whether, and since when, this server is cut off from the others.
 #[derive(Debug, Default)]
 pub(crate) struct CutOff {
     /// The last term in which this server led.
     led: Term,
-    /// The time at which it stepped down for lack of a majority. `None` once there is a leader, or
-    /// a majority was heard.
+    /// When this server stepped down for lack of a majority. Reset to `None` once a leader is known
+    /// or a majority has responded.
     since: Option<Time>,
 }
 
 impl CutOff {
-    /// Notes a change of this server's role, term or leader.
+    /// Records a change of this server's role, term or leader.
     pub(crate) fn note_role(
         &mut self,
         now: Now,
@@ -176,15 +177,15 @@ impl CutOff {
         }
     }
 
-    /// Whether this server is certain to be cut off.
+    /// Returns whether this server is certain that it is cut off.
     pub(crate) fn is_certain(&self, now: Now, node: &Node) -> bool {
         let certain = |since: Time| since.saturating_add(2 * node.config().heartbeat_us);
         self.since.is_some_and(|since| now.mono_us >= certain(since))
     }
 }
 
-// A request's deadline counts time without a leader or without progress, not time in a queue that
-// moves.
+// A request's deadline counts only time without a leader or without progress, not time spent in a
+// queue that is moving.
 //
 // ```text
 // leader         | a script runs for 5 s              | SET
@@ -192,17 +193,17 @@ impl CutOff {
 // a SET             arrives      its first deadline     answered
 // ```
 //
-// After each sign of progress, all batches get their whole time limit again. So a batch that has
-// waited long still survives a failover. Forwarders have deadlines of their own, and are told of
-// the progress.
+// After each sign of progress, all batches get their full time limit again, so a batch that has
+// waited a long time can still survive a failover. Forwarders have their own deadlines, and are
+// notified of the progress.
 //
-// Work does not count as progress while there is no leader, or while nothing is committed although
-// entries wait. Otherwise, long reads could keep writes waiting for ever.
+// Work does not count as progress while there is no leader, or while entries are waiting and none
+// commits. Otherwise, long reads could keep writes waiting forever.
 //
-// A slow disk is no outage either. If entries wait although a majority answers the leader's
-// heartbeats, the leader is *syncing*. That renews deadlines, too: an error would hide the reply of
-// a write that is about to take effect. Syncing ends when a disk reports an error, or after
-// `MAX_PAUSE` without a commit.
+// A slow disk is not an outage either. If entries are waiting although a majority responds to the
+// leader's heartbeats, the leader is *syncing*. This also renews deadlines, because an error would
+// hide the reply of a write that is about to take effect. Syncing ends when a disk reports an
+// error, or after `MAX_PAUSE` without a commit.
 
 /// If entries wait this long without a commit, a slow disk is taken to be the cause.
 const SLOW_AFTER: Duration = Duration::from_millis(100);
@@ -210,19 +211,20 @@ const SLOW_AFTER: Duration = Duration::from_millis(100);
 /// The log is stuck if entries wait, and none is committed for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// The last signs that waiting requests will be answered.
+/// The most recent signs that waiting requests will eventually be answered.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
-    /// When long work was last under way.
+    /// When long-running work was last in progress.
     pub(crate) at: Option<Duration>,
     /// When the leader was last known to be syncing.
     pub(crate) syncing_at: Option<Duration>,
-    /// While entries wait to be committed: the commit index, and since when it has not moved.
+    /// While entries are waiting to be committed, the commit index and the time since which it has
+    /// not advanced.
     uncommitted: Option<(Index, Duration)>,
 }
 
 impl Progress {
-    /// The time by which a batch must be answered, unless there is more progress.
+    /// Returns the deadline of a batch, assuming that there is no further progress.
     pub(in crate::requests) fn deadline_of(&self, job: &Job) -> Duration {
         let at = self.at.max(self.syncing_at.filter(|_| job.batch.waits_for_disk));
         at.map_or(job.deadline, |at| job.deadline.max(at + job.batch.time_limit()))
@@ -243,7 +245,7 @@ impl Progress {
         }
     }
 
-    /// Notes a sign of progress, unless there is no leader or the log is stuck.
+    /// Records a sign of progress, unless there is no leader or the log is stuck.
     pub(crate) fn note(&mut self, now: Now, node: &Node) {
         let is_stuck = |(_, since)| since + STUCK_AFTER <= now.mono();
         if node.leader().is_some() && !self.uncommitted.is_some_and(is_stuck) {
@@ -252,7 +254,8 @@ impl Progress {
     }
 }
 
-/// The last time at which a majority certainly followed this leader, and could take its entries.
+/// Returns the last time at which a majority was known to follow this leader and be able to accept
+/// its entries.
 fn majority_alive_at(now: Now, node: &Node) -> Option<Duration> {
     let peers = node.status().peers.into_iter();
     let voters = peers.filter(|it| {

@@ -1,18 +1,18 @@
-//! Checks while the cluster runs that all replicas hold the same data.
+//! Verifies at run time that all replicas hold the same data.
 //!
-//! 1. Under load, the leader regularly proposes a *check*. This entry changes nothing. Each replica
-//!    that applies it notes the digest of its keystore at that entry.
+//! 1. Under load, the leader periodically proposes a *check*, an entry that changes nothing. Each
+//!    replica that applies it records the digest of its keystore at that entry.
 //! 2. The followers report their digests to the leader. The leader does not wait for them, and a
 //!    lost report does no harm.
-//! 3. When a majority of the voters has the same digest, the leader proposes it as the *settlement* on
-//!    that check. A replica whose own digest differs knows that its data are wrong: an
-//!    [`IntegrityFailure`]. If it leads, it hands leadership over. The loop stops serving and
-//!    fetches the data again.
-//! 4. If all voters have reported and no majority agrees, nobody can know which data are right. The
-//!    leader logs and counts that, and all replicas continue to serve.
+//! 3. Once a majority of the voters reports the same digest, the leader proposes it as the
+//!    *settlement* of that check (`Action::Verdict`). A replica with a different digest then knows
+//!    that its data is wrong, which is an [`IntegrityFailure`]. If it is the leader, it transfers
+//!    leadership. Its control loop stops serving and refetches the data.
+//! 4. If all voters have reported and no majority agrees, there is no way to tell which data is
+//!    right. The leader logs and counts this, and all replicas keep serving.
 //!
-//! Checks and settlements are in the log. Digests, reports and counts are only in memory: after a
-//! restart, later checks replace them.
+//! Checks and settlements are log entries. Digests, reports and counters exist only in memory, and
+//! later checks replace them after a restart.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,15 +30,16 @@ const ALGORITHM: u8 = 3;
 /// settlement, because newer ones follow.
 const KEPT_CHECKS: usize = 8;
 
-/// The least time between two checks, however many commands are applied.
+/// The minimum interval between two checks, however many commands are applied.
 const LEAST_INTERVAL_US: Time = 1_000_000;
 
 /// The intervals between integrity checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IntegrityOptions {
-    /// Time until the next check, in microseconds, if there are commands without a settlement.
+    /// The time between checks, in microseconds, while there are commands that no settlement
+    /// covers.
     pub interval_us: Time,
-    /// Number of commands until the next check, if that comes sooner.
+    /// The number of applied commands that triggers a check before `interval_us` has passed.
     pub commands: u64,
 }
 
@@ -57,12 +58,12 @@ pub struct DigestReport {
     pub digest: u64,
 }
 
-/// This replica's data differ from those of the majority.
+/// The finding that this replica's data differs from the majority's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IntegrityFailure {
     /// Index of the check's entry.
     pub index: Index,
-    /// The digest here.
+    /// This replica's digest.
     pub own: u64,
     /// The digest that a majority agreed on.
     pub agreed: u64,
@@ -75,15 +76,15 @@ pub(crate) struct Integrity {
     noted: VecDeque<DigestReport>,
     /// Number of applied commands that no settlement covers yet.
     commands: u64,
-    /// The newest check, and the number of those commands that it covers.
+    /// The index of the newest check, and how many of `commands` it covers.
     newest: (Index, u64),
-    /// The time of this server's last proposal of a check.
+    /// When this server last proposed a check.
     proposed_us: Time,
-    /// Reports by check, while this server leads.
+    /// The digests reported to this server as leader, by check index and sender.
     reports: BTreeMap<Index, BTreeMap<NodeId, u64>>,
-    /// The newest check that this server has decided or given up as leader.
+    /// The index of the newest check that this server, as leader, has settled or given up on.
     settled: Index,
-    /// The last settlement: it may be there before this replica has its own digest.
+    /// The latest settlement, which may be applied before this replica has computed its own digest.
     settlement: Option<DigestReport>,
     outgoing: Vec<(NodeId, DigestReport)>,
     failure: Option<IntegrityFailure>,
@@ -96,7 +97,7 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Whether a check has found no majority, and no later one has.
+    /// Returns whether a check found no majority and no later check has been settled.
     pub(crate) fn is_disputed(&self) -> bool {
         self.disagreed_index > self.settlement.map_or(0, |settlement| settlement.index)
     }
@@ -107,7 +108,8 @@ impl Integrity {
         self.failure = None;
     }
 
-    /// Whether this replica's data were found to be wrong, and the loop does not know yet.
+    /// Returns whether this replica's data was found to be wrong and the control loop has not been
+    /// told yet.
     pub(crate) fn has_failed(&self) -> bool {
         self.failure.is_some()
     }
@@ -116,7 +118,7 @@ impl Integrity {
         !self.outgoing.is_empty() || self.failure.is_some()
     }
 
-    /// Moves the reports for the leader to `digests`. Returns a failure once.
+    /// Moves the pending reports for the leader into `digests`. Returns each failure only once.
     pub(crate) fn flush(
         &mut self,
         digests: &mut Vec<(NodeId, DigestReport)>,
@@ -125,7 +127,7 @@ impl Integrity {
         self.failure.take()
     }
 
-    /// The check to propose now, if one is due.
+    /// Returns the check to propose, if one is due.
     pub(crate) fn tick(&mut self, now: Now, node: &Node) -> Option<Action<'static>> {
         let Integrity { options, commands, proposed_us, .. } = *self;
         let since = now.mono_us.saturating_sub(proposed_us);
@@ -143,7 +145,8 @@ impl Integrity {
         Some(Action::Check { algorithm: ALGORITHM })
     }
 
-    /// Takes a voter's digest from a check. Returns the settlement to propose, if there is one now.
+    /// Records a voter's digest for a check. Returns the settlement to propose, if the reports now
+    /// suffice.
     pub(crate) fn reported(
         &mut self,
         node: &Node,
@@ -160,8 +163,7 @@ impl Integrity {
         self.decide(node, report.index)
     }
 
-    /// Notes the command that was just applied. Returns the settlement to propose, if there is one
-    /// now.
+    /// Records a command that was just applied. Returns a settlement to propose, if one is ready.
     #[inline]
     pub(crate) fn applied(
         &mut self,
@@ -181,7 +183,8 @@ impl Integrity {
             | Action::Configure { .. } => {}
             Action::Verdict { index, digest } => {
                 if self.newest.0 == index {
-                    // If a settlement is lost, that on a later check covers these commands.
+                    // If a settlement is lost, the settlement of a later check covers these
+                    // commands.
                     self.commands -= std::mem::take(&mut self.newest.1);
                 }
                 let settlement = DigestReport { index, digest };
@@ -200,9 +203,9 @@ impl Integrity {
         None
     }
 
-    /// Reports the digest of the last check once the keystore has it: at once, unless there are
-    /// items to be swept whose prefix was deleted. The settlement that is to be proposed, if there is
-    /// one.
+    /// Reports the digest of the last check once the keystore has computed it. That happens
+    /// immediately, unless items under a deleted prefix must be swept first. Returns a settlement
+    /// to propose, if one is ready.
     pub(crate) fn note(&mut self, node: &Node, keystore: &mut Keystore) -> Option<Action<'static>> {
         let (index, digest) = keystore.take_digest()?;
         let report = DigestReport { index, digest };
@@ -222,7 +225,7 @@ impl Integrity {
         }
     }
 
-    /// The settlement on the check at `index`, once the reports suffice.
+    /// Returns the settlement of the check at `index`, once a majority agrees.
     fn decide(&mut self, node: &Node, index: Index) -> Option<Action<'static>> {
         let reports = self.reports.get(&index)?;
         let voters: Vec<NodeId> = node.membership().voters().collect();
@@ -247,7 +250,7 @@ impl Integrity {
         agreed.map(|digest| Action::Verdict { index, digest })
     }
 
-    /// Compares a settlement with this replica's digest, if that is there already.
+    /// Compares a settlement with this replica's own digest, if that is available yet.
     fn judge(&mut self, DigestReport { index, digest: agreed }: DigestReport) {
         let noted = self.noted.iter().find(|noted| noted.index == index);
         let Some(DigestReport { digest: own, .. }) = noted.copied() else { return };

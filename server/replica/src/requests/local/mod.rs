@@ -1,4 +1,5 @@
-//! This server's copy of the log and the data, with its clock and its health. It holds no requests.
+//! This server's copy of the log and the data, along with its clock and health. This module holds
+//! no requests.
 
 pub(super) mod cluster;
 mod health;

@@ -1,4 +1,4 @@
-//! Entries that change the settings, or the offset between the cluster's time and Unix time.
+//! Proposes the entries that change the settings, or the offset between cluster time and Unix time.
 
 use cluster::control::OrderOutcome;
 use model::operation::Stamp;
@@ -10,10 +10,10 @@ use super::time::VOTE_OFFSET;
 use super::{LocalState, Now};
 
 impl LocalState {
-    /// As a leader, proposes a change of the settings.
+    /// Proposes a settings change, if this server is the leader.
     ///
     /// # Errors
-    /// What an operator is told: the change must wait, or is refused.
+    /// Returns the outcome for the operator if the change must wait or is refused.
     pub fn configure(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
         let name = self.process.info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
@@ -49,8 +49,8 @@ impl LocalState {
         }
     }
 
-    /// As a leader, sets the cluster's time back to that of the voters' wall clocks. Each item keeps
-    /// the time that it has left.
+    /// Resets the cluster time to the voters' wall clocks, if this server is the leader. Each item
+    /// keeps its remaining lifetime.
     pub fn reset_time(&mut self, now: Now) -> OrderOutcome {
         if !self.node.is_leader() {
             return OrderOutcome::Pending(format!("{} does not lead", self.process.info.name));
@@ -85,7 +85,8 @@ impl LocalState {
         pending()
     }
 
-    /// As a leader, lets Unix times follow the voters' wall clocks while the cluster's time is ahead.
+    /// On a leader, adjusts the offset so that Unix times follow the voters' wall clocks while the
+    /// cluster time is ahead of them.
     pub(crate) fn follow_clocks(&mut self, now: Now) {
         let applied = self.keystore.stamp();
         let (clock, context) = self.clock();
@@ -99,7 +100,8 @@ impl LocalState {
         }
     }
 
-    /// Proposes an entry with the new offset of `stamp`. Returns whether the core has taken it.
+    /// Proposes an entry that carries the new offset in `stamp`. Returns whether the core accepted
+    /// it.
     fn propose_offsets(&mut self, now: Now, stamp: Stamp, vote_offset_ms: u64) -> bool {
         let value = (vote_offset_ms != stamp.offset_ms).then_some(vote_offset_ms);
         if value == self.keystore.settings().get(VOTE_OFFSET) {

@@ -1,4 +1,4 @@
-//! The local state, and the entries that it proposes without a client.
+//! Defines `LocalState`, and proposes the entries that do not originate from a client.
 
 use bytes::BytesMut;
 use cluster::control::{HandOver, Trouble};
@@ -17,7 +17,8 @@ use super::telemetry::{ProcessInfo, Telemetry};
 use super::time::{Clock, Context};
 use super::{Node, Now};
 
-/// The budget of a turn for expiry, eviction, freeing and listings: a few milliseconds.
+/// The budget of one turn for expiry, eviction, freeing and listings. It amounts to a few
+/// milliseconds.
 const TURN_SLOTS: usize = 32 * 1024;
 
 /// The replicated state machine at this server, which all requests read or write.
@@ -25,10 +26,10 @@ pub struct LocalState {
     pub(in crate::requests) node: Node,
     pub(crate) committed: Committed,
     pub(in crate::requests) keystore: Keystore,
-    /// The keystore is empty, because its state made room for that of a snapshot.
+    /// Whether the keystore is empty because its state was released to make space for a snapshot.
     pub awaits_state: bool,
     pub(in crate::requests) write_lock: Option<WriteLock>,
-    /// That of the script which holds the lock.
+    /// The kill switch of the script that holds the write lock.
     pub(in crate::requests) running_script: Option<KillSwitch>,
     pub(in crate::requests) integrity: Integrity,
     pub(in crate::requests) clock: Clock,
@@ -39,11 +40,13 @@ pub struct LocalState {
     pub(in crate::requests) process: ProcessInfo,
 }
 
-/// A long transaction's hold on the log. No other entry may change an item or move the clock.
+/// A long transaction's lock on the log. While it is held, no other entry may change an item or
+/// advance the clock.
 pub(crate) struct WriteLock {
     pub(crate) term: Term,
     pub(crate) stamp: Stamp,
-    /// Whether it is still running. After that, no entry at all may come between its own.
+    /// Whether the transaction is still running. Once it has finished, no other entry at all may
+    /// come between its entries.
     pub(crate) is_running: bool,
 }
 
@@ -67,43 +70,44 @@ impl LocalState {
         }
     }
 
-    /// The leader, if that is another server.
+    /// Returns the leader, if it is another server.
     #[inline]
     pub(crate) fn other_leader(&self) -> Option<NodeId> {
         self.node.leader().filter(|leader| *leader != self.node.id())
     }
 
-    /// Whether this server can serve reads soon. Without a writable log, no new term becomes
-    /// durable, so no read can be confirmed in it. A snapshot may take minutes to arrive.
+    /// Returns whether this server can serve reads promptly. Without a writable log, a new term
+    /// cannot become durable, so no read can be confirmed in it. A snapshot may take minutes to
+    /// arrive.
     pub(crate) fn can_read(&self) -> bool {
         self.obstacles.to_writes().is_none() && !self.node.awaits_snapshot()
     }
 
-    /// Whether other writes, evictions and the clock have to wait.
+    /// Returns whether other writes, evictions and clock updates must wait.
     #[inline]
     pub(crate) fn blocks_writes(&self) -> bool {
         self.write_lock.is_some() || self.keystore.is_half_applied()
     }
 
-    /// Whether committed entries are left for the next turn.
+    /// Returns whether committed entries remain to be applied in the next turn.
     pub(crate) fn has_more_to_apply(&self) -> bool {
         self.committed.len() > 0 || self.keystore.is_half_applied()
     }
 
-    /// The current trouble of this server.
+    /// Returns this server's current trouble, if any.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let repairs = || self.node.status().floor.is_some().then_some(Trouble::Repairing);
         self.obstacles.trouble.or_else(repairs)
     }
 
-    /// The stamp of the newest entry in this server's log, applied or not.
+    /// Returns the stamp of the newest entry in this server's log, whether or not it is applied.
     #[inline]
     pub(crate) fn newest_stamp(&self) -> Stamp {
         let newest = self.node.newest_command().and_then(|it| Command::stamp_of(&it.0).ok());
         newest.unwrap_or_else(|| self.keystore.stamp())
     }
 
-    /// The clock, with the state that it depends on.
+    /// Returns the clock, along with the state that it depends on.
     #[inline]
     pub(crate) fn clock(&mut self) -> (&mut Clock, Context<'_>) {
         let newest = self.newest_stamp();
@@ -111,8 +115,8 @@ impl LocalState {
         (&mut self.clock, Context { node: &self.node, versions: &self.versions, newest, settings })
     }
 
-    /// The stamp for entries that are proposed now. `None`: this server does not lead, or does not
-    /// know the time yet.
+    /// Returns the stamp for entries proposed now, or `None` if this server is not the leader or
+    /// does not know the cluster time yet.
     #[inline]
     pub(crate) fn stamp(&mut self, now: Now) -> Option<Stamp> {
         let (clock, context) = self.clock();
@@ -121,20 +125,22 @@ impl LocalState {
         Some(Stamp { clock_ms, version: versions.to_write(node, newest), ..newest })
     }
 
-    /// The stamp for a transaction without a client, if this leader can write now.
+    /// Returns the stamp for an internal transaction, if this server is the leader and can write
+    /// now.
     pub(crate) fn stamp_for_own_transaction(&mut self, now: Now) -> Option<Stamp> {
         let obstacle = self.obstacles.to_writes().or(self.obstacles.to_all());
         if obstacle.is_some() || self.blocks_writes() { None } else { self.stamp(now) }
     }
 
-    /// Proposes a command without a client. If the core refuses it now, the next such command makes
-    /// up for it. Returns whether the core has taken it.
+    /// Proposes an internal command, and returns whether the core accepted it. If not, the next
+    /// such command makes up for it.
     pub(crate) fn propose_own(&mut self, now: Now, action: Action<'_>) -> bool {
         let stamp = self.stamp(now).unwrap_or_else(|| self.newest_stamp());
         self.propose_stamped(now, stamp, action)
     }
 
-    /// Like [`LocalState::propose_own`], with this stamp or that of the [`WriteLock`].
+    /// Like [`LocalState::propose_own`], but uses `stamp`, or the stamp of the [`WriteLock`] if one
+    /// is held.
     pub(crate) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
         let changes_no_item = matches!(
             action,
@@ -155,32 +161,33 @@ impl LocalState {
         proposed.is_ok()
     }
 
-    /// Notes that long work is under way, for which requests may have to wait.
+    /// Records that long-running work is in progress, which extends the deadlines of waiting
+    /// requests.
     pub(crate) fn note_progress(&mut self, now: Now) {
         self.progress.note(now, &self.node);
     }
 
-    /// The newest version that all members speak: see `cluster.rs`.
+    /// Returns the newest version that all members support. See `cluster.rs`.
     pub fn version(&self) -> u32 {
         self.versions.to_write(&self.node, self.newest_stamp())
     }
 
-    /// The members, with their names and addresses.
+    /// Returns the members, with their names and addresses.
     pub(crate) fn roster(&self) -> Roster<'_> {
         Roster { node: &self.node }
     }
 
-    /// Takes a peer's digest from an integrity check.
+    /// Handles a peer's digest from an integrity check.
     pub(crate) fn handle_digest(&mut self, now: Now, from: NodeId, report: DigestReport) {
         if let Some(verdict) = self.integrity.reported(&self.node, from, report) {
             self.propose_own(now, verdict);
         }
     }
 
-    /// Hands leadership over to `to`, by default to the voter that is furthest along.
+    /// Transfers leadership to `to`, or by default to the most up-to-date voter.
     ///
     /// # Errors
-    /// The core's reason.
+    /// Returns the Raft core's reason for refusing the transfer.
     pub fn transfer(
         &mut self,
         now: Now,
@@ -192,40 +199,43 @@ impl LocalState {
         Ok(())
     }
 
-    /// The members that this server tells of progress: none, unless it leads.
+    /// Returns the members that this server notifies of progress. There are none unless it is the
+    /// leader.
     pub(crate) fn followers_to_tell(&self) -> impl Iterator<Item = NodeId> {
         let members = self.node.membership().members.keys().copied();
         members.filter(|peer| self.node.is_leader() && self.shares_long_work(*peer))
     }
 
-    /// Whether this program and that of a peer know progress and long frames.
+    /// Returns whether both this server and `peer` support progress signals and long frames.
     pub(crate) fn shares_long_work(&self, peer: NodeId) -> bool {
         self.versions.shares(peer, LONG_WORK)
     }
 
-    /// Whether both are known to move leadership to the host that sentinels name.
+    /// Returns whether both this server and `peer` support moving leadership to the Sentinel
+    /// master's host.
     pub(crate) fn shares_colocation(&self, peer: NodeId) -> bool {
         self.versions.shares(peer, model::version::COLOCATION)
     }
 
-    /// Whether this program and that of a member are known to keep a list of load balancers.
+    /// Returns whether both this server and `peer` are known to maintain the list of load
+    /// balancers.
     pub(crate) fn shares_lb_list(&self, peer: NodeId) -> bool {
         self.versions.shares(peer, model::version::LB_LIST)
     }
 
-    /// Obeys these settings from now on.
+    /// Applies new keystore limits and the lease read setting.
     pub(crate) fn set_rules(&mut self, limits: KeystoreLimits, lease_reads: bool) {
         self.keystore.set_limits(limits);
         self.node.set_lease_reads(lease_reads);
     }
 
-    /// Notes a link to a peer whose program speaks versions up to `newest`.
+    /// Records a new link to a peer that supports versions up to `newest`.
     pub(crate) fn meet(&mut self, peer: NodeId, newest: u32) {
         self.versions.set(peer, newest);
         self.clock.meet(peer);
     }
 
-    /// Whether a member is known to have a program without settings.
+    /// Returns whether a member is known to run a release without cluster settings.
     pub(crate) fn lacks_settings(&self, peer: NodeId) -> bool {
         !self.versions.may_share(peer, SINCE_VERSION)
     }
@@ -235,7 +245,8 @@ impl LocalState {
         self.integrity.options = options;
     }
 
-    /// Replaces the keystore by `state`, a snapshot at `index`, and leaves the old one in its place.
+    /// Swaps the keystore with `state`, a snapshot at `index`. On return, `state` holds the old
+    /// keystore.
     pub(crate) fn install(&mut self, index: Index, state: &mut Keystore) {
         self.committed.skip(index);
         state.set_limits(self.keystore.limits());
@@ -248,10 +259,10 @@ impl LocalState {
         self.integrity.restart();
     }
 
-    /// Gives up the keystore, to make room for that of a snapshot.
+    /// Gives up the keystore to free memory for a snapshot.
     pub(crate) fn release(&mut self) -> Option<Keystore> {
         let mut empty = Keystore::new(self.keystore.limits());
-        // A program keeps its own state until it gets that of the snapshot.
+        // An embedding program keeps its own state until it receives the snapshot's.
         empty.succeed(&mut self.keystore).ok()?;
         self.committed.skip(Index::MAX);
         self.awaits_state = true;
@@ -259,8 +270,8 @@ impl LocalState {
     }
 }
 
-/// The entries in their order. After one that this server cannot read, none follows: without it, the
-/// data would differ from those of servers that can read it.
+/// The queue of committed entries to apply. Nothing is applied after an entry that this server
+/// cannot decode, because skipping it would make the data diverge from servers that can.
 #[derive(Default)]
 pub(crate) struct Committed {
     entries: Vec<Entry<Payload>>,
@@ -276,44 +287,45 @@ impl Committed {
         }
     }
 
-    /// The number of entries that can be applied.
+    /// Returns the number of entries that can be applied.
     pub(crate) fn len(&self) -> usize {
         if self.unreadable.is_some() { 0 } else { self.entries.len() }
     }
 
-    /// The entry at `index`, if it is among them.
+    /// Returns the entry at `index`, if it is in the queue.
     pub(crate) fn get(&self, index: Index) -> Option<&Entry<Payload>> {
         self.entries.get(usize::try_from(index.checked_sub(self.entries.first()?.index)?).ok()?)
     }
 
-    /// Whether the first entry is of this term.
+    /// Returns whether the first queued entry belongs to `term`.
     pub(crate) fn begins_in(&self, term: Term) -> bool {
         self.entries.first().is_some_and(|first| first.term == term)
     }
 
-    /// Takes the first entries, to apply them.
+    /// Removes and returns up to `most` entries from the front of the queue.
     pub(crate) fn take(&mut self, most: usize) -> Vec<Entry<Payload>> {
         let rest = self.entries.split_off(self.len().min(most));
         std::mem::replace(&mut self.entries, rest)
     }
 
-    /// Takes back the buffer of the entries that were taken, with those that are not applied yet.
+    /// Takes back the buffer that `take` returned, along with any entries in it that were not
+    /// applied.
     pub(crate) fn reuse(&mut self, mut left: Vec<Entry<Payload>>) {
         left.append(&mut self.entries);
         self.entries = left;
     }
 
-    /// A snapshot contains the entries up to `index`.
+    /// Discards the entries up to `index`, which a snapshot already contains.
     pub(crate) fn skip(&mut self, index: Index) {
         self.entries.retain(|entry| entry.index > index);
     }
 
-    /// An entry cannot be applied, for this reason.
+    /// Stops applying entries, for the given reason.
     pub(crate) fn end(&mut self, why: String) {
         self.unreadable = Some(why);
     }
 
-    /// Why no more entries are applied, if that is so.
+    /// Returns the reason why entries are no longer applied, if any.
     pub(crate) fn unreadable(&self) -> Option<&str> {
         self.unreadable.as_deref()
     }

@@ -1,4 +1,4 @@
-//! A server's report to the load balancers, and its answer to `stats`.
+//! Builds a server's report to the load balancers, and its reply to `stats`.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ pub(crate) struct Backlog {
     pub(crate) watches: usize,
 }
 
-/// The report to the load balancers.
+/// Builds the report for the load balancers.
 pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64) -> Report {
     let process = &local.process;
     let Telemetry { counts, published, succession, .. } = &local.telemetry;
@@ -197,23 +197,24 @@ fn put_raft_stats(local: &LocalState, backlog: Backlog, out: &mut Statistics) {
     }
 }
 
-// The servers that clients are told of: `get-servers` and `config get cluster`.
+// Server discovery for clients: `get-servers` and `config get cluster`.
 
-/// In an earlier release, the first version of a load balancer was the Unix time of its start.
-/// Clients that still run would ignore every lower one. A signed number of 32 bits leaves room for
-/// 7,000 servers that come and go.
+/// The base of the server list's version. In an earlier release, a load balancer's first version
+/// was the Unix time of its start, and clients that are still running would ignore any lower
+/// version. A signed 32-bit number leaves room for 7,000 servers to join and leave.
 const FIRST_VERSION: u64 = 2_000_000_000;
 
-/// What a step in the life of a member adds to the version. The moves of a member no longer count
-/// once it is removed, so this is more than it will ever move.
+/// The amount that each step in a member's lifecycle adds to the version. A member's moves stop
+/// counting once it is removed, so this must exceed the number of times it can move.
 const STEP: u64 = 10_000;
 
-/// The version of the list of voters. It is higher after each change of that list.
+/// Returns the version of the voter list, which increases with each change to that list.
 ///
-/// It is derived from the membership alone, so all servers agree on it. The index of the membership's
-/// entry cannot serve, as checkpoints do not keep it. Each id goes one way: learner, voter, removed.
-/// A voter that becomes a standby goes one step back, but uses up an id, which counts as two.
-/// So the steps of all ids only ever grow, and between two steps, the moves do.
+/// The version is derived from the membership alone, so all servers agree on it. The index of the
+/// membership entry cannot be used, because checkpoints do not store it. Each ID only moves
+/// forward: learner, voter, removed. A voter that becomes a standby goes back one step, but uses up
+/// an ID, which counts as two. The total number of steps therefore only grows, and between two
+/// steps the number of moves only grows.
 fn list_version(membership: &Membership) -> u64 {
     let removed = (membership.next_id - 1).saturating_sub(membership.members.len() as u64);
     let steps = membership.voters().count() as u64 + 2 * removed;
@@ -221,8 +222,8 @@ fn list_version(membership: &Membership) -> u64 {
     FIRST_VERSION.saturating_add(steps.saturating_mul(STEP)).saturating_add(moves)
 }
 
-/// Answers `config get cluster`; or `get-servers` with the leader first, and with no server if
-/// there is no leader.
+/// Answers `config get cluster` or `get-servers`. The latter lists the leader first, and lists no
+/// servers if there is no leader.
 pub(crate) fn answer_discovery(local: &LocalState, elasticache: bool, to: &mut Responder<'_>) {
     if elasticache {
         let version = local.node.committed_membership().map_or(0, list_version);

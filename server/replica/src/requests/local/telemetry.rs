@@ -1,4 +1,4 @@
-//! What a server counts and remembers for its reports.
+//! The counters and other state that a server keeps for its reports.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -16,77 +16,77 @@ use state::keystore::{Evicted, Keystore, Reclaimed};
 use super::Now;
 use super::cluster::{RoleLog, Succession};
 
-/// What is fixed while the process runs.
+/// Information that stays fixed while the process runs.
 #[derive(Clone, Debug)]
 pub struct ProcessInfo {
     /// This server's name and addresses.
     pub info: MemberInfo,
     /// The cluster that this server belongs to.
     pub cluster: ClusterId,
-    /// Process id.
+    /// The operating system's process ID.
     pub pid: u32,
-    /// Counters of the port for clients.
+    /// The counters of the client port.
     pub counters: Arc<Counters>,
-    /// Start of the process, in unix milliseconds.
+    /// When the process started, in Unix milliseconds.
     pub started_ms: u64,
-    /// Determines the ids of this server's sessions for forwarded writes. It is random and differs
-    /// in each life of the server.
+    /// A random seed for the IDs of this server's sessions for forwarded writes. It differs for
+    /// each run of the server.
     pub session_seed: u64,
-    /// The newest version that this program speaks.
+    /// The newest protocol version that this program supports.
     pub newest: u32,
 }
 
-/// What the control loop knows, and the driver only adds to reports.
+/// State that the control loop maintains and the driver only copies into reports.
 #[derive(Default, Debug)]
 pub struct Published {
-    /// What this server knows of scheduled backups. `None`: it has no schedule.
+    /// The state of scheduled backups, or `None` if this server has no schedule.
     pub backups: Option<Backups>,
     /// The list of load balancers, if one is kept.
     pub lb_list: Option<LbList>,
     /// The latest counters of each load balancer.
     pub lb_ports: Vec<LbPort>,
-    /// If this server leads: the lag of each standby that has answered.
+    /// On a leader, the lag of each standby that has responded.
     pub standbys: Vec<(ServerId, StandbyLag)>,
     /// The voters that this server has had no link to for some seconds.
     pub unlinked: Vec<ServerId>,
-    /// The settings in force.
+    /// The effective cluster settings.
     pub settings: SettingsReport,
-    /// Whether this server was slow within the last seconds.
+    /// Whether this server was slow within the last few seconds.
     pub was_slow: bool,
 }
 
-/// What this server tells about itself: in reports, in `stats` and in its log.
+/// The data that this server exposes about itself in reports, in `stats` and in its log output.
 #[derive(Default)]
 pub(crate) struct Telemetry {
     pub(crate) counts: Counts,
     /// The counts at the last `stats reset`.
     pub(super) counts_at_reset: Counts,
-    /// The same for `CONFIG RESETSTAT`.
+    /// The statistics at the last `CONFIG RESETSTAT`.
     pub(crate) baseline: Baseline,
-    /// The seconds since the last use of the item that was evicted last.
+    /// How long the most recently evicted item had been idle, in seconds.
     pub(crate) evicted_idle_s: u64,
-    /// The blocking pops that no node has acknowledged in time.
+    /// The number of blocking pops that no node acknowledged in time.
     pub(crate) pops_in_doubt: u64,
     pub(crate) published: Published,
     pub(crate) roles: RoleLog,
     pub(crate) succession: Succession,
     pub(crate) recent: Recent,
     pub(crate) saves: Saves,
-    /// The most memory that the items had at any tick.
+    /// The highest memory usage of the items at any tick.
     pub(crate) peak_memory_bytes: u64,
     pub(crate) hot_keys: Sampler,
-    /// Entries that were computed from another state than they met.
+    /// The number of entries that were computed from a different state than they were applied to.
     pub(crate) outdated: u64,
-    /// Transactions that were answered with the reply of an earlier entry.
+    /// The number of transactions that were answered with the reply of an earlier entry.
     pub(crate) repeated: u64,
-    /// The latest time by which reads have missed without an entry.
+    /// The latest time up to which expired items were hidden from reads without a log entry.
     pub(crate) hidden_ms: u64,
-    /// The items with which it has started.
+    /// The number of items that the server loaded at startup.
     pub(crate) loaded_items: u64,
-    /// The writes that it has applied since, also as a follower.
+    /// The number of writes applied since startup, including as a follower.
     pub(crate) changes: u64,
     pub(crate) evicted_scripts: u64,
-    /// The expired fields whose removal it has proposed.
+    /// The number of expired fields whose removal this server has proposed.
     pub(crate) pruned_fields: u64,
     /// Set by `MEMORY PURGE`, which may run on another thread.
     pub(crate) wants_purge: Arc<AtomicBool>,
@@ -95,11 +95,11 @@ pub(crate) struct Telemetry {
     pub(crate) over_limit: Stopwatch,
 }
 
-/// Measures for how long a condition holds, from tick to tick.
+/// Measures how long a condition holds, by sampling it at each tick.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     ticked_ms: u64,
-    /// `None` while the condition does not hold.
+    /// How long the condition has held continuously, or `None` while it does not hold.
     pub(crate) current_ms: Option<u64>,
     pub(crate) total_ms: u64,
 }
@@ -115,7 +115,7 @@ impl Stopwatch {
 }
 
 impl Telemetry {
-    /// That of a server which starts with this keystore.
+    /// Creates the telemetry for a server that starts with `keystore`.
     pub(crate) fn new(keystore: &Keystore) -> Self {
         Telemetry { loaded_items: keystore.len(), ..Telemetry::default() }
     }
@@ -144,25 +144,25 @@ impl Telemetry {
     }
 }
 
-// What a server remembers of the last moments, for its reports. The cluster's health is judged from
-// one status, which has no past.
+// A short history for the server's reports. The cluster's health is judged from a single status, so
+// the reports themselves must describe the recent past.
 
-/// The commit index is noted as often as this. A healthy follower applies an entry much sooner.
+/// How often the commit index is sampled. A healthy follower applies an entry in much less time.
 const NOTE_EVERY_US: Time = 5_000_000;
 
 #[derive(Default)]
 pub(crate) struct Recent {
     /// The time of the last tick.
     now_us: Time,
-    /// The commit index at the last note, with its time, and at the note before.
+    /// The commit index at the last sample, and the time of that sample.
     noted: (Index, Time),
     earlier_commit: Index,
-    /// The commit index after which entries of this leader wait, and since when.
+    /// The commit index beyond which this leader's entries are waiting, and since when.
     stalled: Option<(Index, Time)>,
     refusal: Option<Rejection>,
 }
 
-/// The last write that was refused for want of memory.
+/// The last write that was refused for lack of memory.
 #[derive(Clone, Copy)]
 struct Rejection {
     at_us: Time,
@@ -182,30 +182,32 @@ impl Recent {
         });
     }
 
-    /// Notes the commit index, if this server leads and has entries after it.
+    /// Tracks commit stalls. `commit` is the commit index if this server is the leader and has
+    /// entries beyond it, and `None` otherwise.
     pub(crate) fn waits_after(&mut self, commit: Option<Index>) {
         if self.stalled.map(|(then, _)| then) != commit {
             self.stalled = commit.map(|commit| (commit, self.now_us));
         }
     }
 
-    /// For how many seconds entries have waited, and none was committed.
+    /// Returns how many seconds entries have been waiting without any being committed.
     pub(crate) fn commit_stalled_secs(&self) -> u64 {
         self.stalled.map_or(0, |(_, since_us)| self.now_us.saturating_sub(since_us) / 1_000_000)
     }
 
-    /// Notes that a write was refused for want of memory.
+    /// Records that a write was refused for lack of memory.
     pub(crate) fn refused(&mut self, at_us: Time, keystore: &Keystore) {
         let (items_bytes, limit_bytes) = (keystore.memory_bytes(), keystore.limits().memory_bytes);
         self.refusal = Some(Rejection { at_us, items_bytes, limit_bytes });
     }
 
-    /// The commit index of at least five seconds ago.
+    /// Returns the commit index from at least five seconds ago.
     pub(crate) fn earlier_commit(&self) -> Index {
         self.earlier_commit
     }
 
-    /// Seconds since a write was refused for want of memory, unless room was made since.
+    /// Returns the seconds since a write was refused for lack of memory, unless memory was freed or
+    /// the limit changed since then.
     pub(crate) fn refused_ago_secs(&self) -> Option<u64> {
         self.refusal.map(|refusal| self.now_us.saturating_sub(refusal.at_us) / 1_000_000)
     }

@@ -1,25 +1,28 @@
-//! The cluster's time: what a leader stamps on entries, and by which reads find items expired.
+//! The *cluster time*, which a leader stamps on entries and by which reads decide that items have
+//! expired.
 //!
-//! For example, the leader's clock jumps a day ahead. The two followers do not support that, so the
-//! cluster's time just runs on. If all three clocks are set back a day, it runs on as well, because
-//! it never goes back. It is then a day ahead of them, until an operator [resets](Clock::reset) it.
+//! For example, suppose that the leader's clock jumps a day ahead. The two followers do not support
+//! that time, so the cluster time keeps running normally. If all three clocks are set back a day,
+//! it also keeps running, because it never goes backward. It then stays a day ahead of them until
+//! an operator [resets](Clock::reset) it.
 //!
-//! Unix times [follow](Clock::offset_to_follow) the three clocks at once, by the offset in the stamps.
-//! Votes keep the earlier offset until the reset. So if the clocks were set back by mistake, and jump
-//! ahead again, no item expires by that.
+//! In that case, Unix times [follow](Clock::offset_to_follow) the three clocks immediately, through
+//! an offset in the stamps. Votes keep the earlier offset until the reset, so no item expires if
+//! the clocks were set back by mistake and then jump forward again.
 //!
-//! Five times a second, the leader tells its peers the time and asks for their clocks. Each server
-//! has two of them:
+//! Five times a second, the leader sends the time to its peers and asks for their clocks. Each
+//! server has two clocks:
 //!
 //! - its *wall clock*, which may jump;
-//! - its *steady clock*: the cluster's time when it last learned it, plus the time elapsed since.
+//! - its *steady clock*, which is the cluster time when the server last learned it, plus the time
+//!   elapsed since.
 //!
-//! A server's *vote* is its wall clock, or its steady clock if that is clearly later. The cluster's
-//! time is the latest one that the votes of a majority support. So:
+//! A server's *vote* is its wall clock, or its steady clock if that is clearly later. The cluster
+//! time is the latest time that the votes of a majority support. It follows that:
 //!
-//! - The clocks of a minority cannot move it, neither ahead nor back.
-//! - It never goes back along the log, nor behind a time that a majority was told.
-//! - A leader has no time until a majority has answered. Writes wait for that.
+//! - The clocks of a minority cannot move it in either direction.
+//! - It never decreases along the log, and never falls behind a time that a majority has received.
+//! - A leader does not know it until a majority has responded, and writes wait for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,62 +34,63 @@ use raft::{NodeId, Term, Time};
 use super::cluster::Versions;
 use super::{Node, Now};
 
-/// The hidden setting with the offset for votes, while the stamps have a greater one.
+/// The hidden setting that holds the offset for votes while the stamps have a larger offset.
 pub(crate) const VOTE_OFFSET: &str = "vote-offset";
 
 /// The first version in which servers answer [`ToPeer::AskTime`].
 const POLLED_FROM: u32 = 2;
 
-/// The time between two questions to a peer.
+/// The interval between clock queries to a peer.
 const ASK_EVERY_US: Time = 200_000;
 
 /// If the clocks of the first majority differ, a new leader waits this long for the other voters.
 const UNDECIDED_US: Time = 250_000;
 
-/// A steady clock loses one part in this many. So a cluster that is seconds ahead of its wall clocks
-/// is back within hours, as with NTP's slewing.
+/// A steady clock runs slow by one part in this many. A cluster that is seconds ahead of its wall
+/// clocks therefore converges within hours, as with NTP slewing.
 const SLEW: Time = 2000;
 
-/// A follower takes the leader's time to be at most this much later than its own estimate.
+/// A follower assumes that the leader's time is at most this much later than its own estimate.
 const MARGIN_MS: u64 = 250;
 
-/// A follower has no estimate if it was not told the time for this long.
+/// A follower has no bound on the leader's time if it has not received the time for this long.
 const TOLD_LATELY_US: Time = 1_000_000;
 
-/// Wall clocks agree for a reset if they differ by no more than this, in milliseconds. A cluster
-/// that is less ahead needs none.
+/// For a reset, wall clocks agree if they differ by at most this much. A cluster that is ahead by
+/// less needs no reset.
 const RESET_WITHIN_MS: u64 = 1000;
 
-/// A wall clock counts as far from the cluster's time from here on, in milliseconds.
+/// A wall clock counts as far off if it differs from the cluster time by more than this.
 const FAR_MS: u64 = 60_000;
 
-/// It counts as right again below this, in milliseconds.
+/// A wall clock that was far off counts as correct again once the difference drops to this.
 const NEAR_MS: u64 = 30_000;
 
 /// This server's clocks, and what it knows of the others'.
 #[derive(Default)]
 pub(crate) struct Clock {
-    /// The steady clock has shown this time at this moment.
+    /// A reading of the steady clock, and the monotonic time at which it was taken.
     anchor: (u64, Time),
-    /// The latest time that this server was told, or has found as leader.
+    /// The latest cluster time that this server has received, or has determined as leader.
     told_ms: u64,
-    /// The newest term in which it has asked or was asked, and when it was last told the time then.
+    /// The newest term in which this server sent or received a clock query. `told_at` is when it
+    /// last received the time in that term.
     term: Term,
     told_at: Option<Time>,
     leading: Leading,
-    /// The wall clock, and the cluster's time in Unix milliseconds, at the last comparison.
+    /// The wall clock and the cluster time at the last comparison, both in Unix milliseconds.
     compared: (u64, u64),
     is_far: bool,
 }
 
-/// What a leader knows in its term.
+/// The clock state that a leader keeps for its term.
 #[derive(Default)]
 struct Leading {
     poll: Poll,
     asks_at: Time,
-    /// Peers to ask before that.
+    /// Newly connected peers, which are queried without waiting for `asks_at`.
     new_peers: BTreeSet<NodeId>,
-    /// When a majority had first answered.
+    /// When a majority first responded.
     majority_at: Option<Time>,
     is_decided: bool,
 }
@@ -109,12 +113,12 @@ impl Context<'_> {
         Voters { asked, own: own.len() }
     }
 
-    /// A wall clock's time on the replicated clock.
+    /// Converts a wall-clock time to the scale of the replicated clock.
     fn shifted(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add(self.vote_offset_ms())
     }
 
-    /// What is added to a wall clock for its vote.
+    /// Returns the offset that is added to a wall clock to form its vote.
     pub(crate) fn vote_offset_ms(&self) -> u64 {
         match self.newest.offset_ms {
             0 => 0,
@@ -123,14 +127,14 @@ impl Context<'_> {
     }
 }
 
-/// A server's estimate of the cluster's time. The wall clock wins a near tie: otherwise a fast
-/// monotonic clock would lead the cluster away from Unix time, bit by bit.
+/// Returns a server's vote for the cluster time. The wall clock wins a near tie, because a fast
+/// monotonic clock would otherwise gradually pull the cluster away from Unix time.
 fn vote(wall_ms: u64, steady_ms: u64) -> u64 {
     if steady_ms > wall_ms.saturating_add_signed(AGREE_MS) { steady_ms } else { wall_ms }
 }
 
 impl Clock {
-    /// The steady clock. It is never behind this server's log.
+    /// Returns the steady clock, which is never behind the newest entry in this server's log.
     fn steady_ms(&mut self, now: Now, context: Context<'_>) -> u64 {
         let (shown_ms, at) = self.anchor;
         let elapsed = now.mono_us.saturating_sub(at);
@@ -141,7 +145,8 @@ impl Clock {
         steady_ms.max(context.newest.clock_ms)
     }
 
-    /// As a leader, the cluster's time. `None`: too few voters have answered.
+    /// Returns the cluster time, or `None` if this server is not the leader or too few voters have
+    /// responded.
     pub(crate) fn time_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
         if !context.node.is_leader() {
             return None;
@@ -152,7 +157,8 @@ impl Clock {
         let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
         let supported = self.leading.poll.supported(now.mono_us, vote(wall_ms, steady_ms));
         let (low_ms, high_ms) = supported.filter(|_| self.leading.is_decided)?;
-        // One of the leader's own clocks runs evenly between the bounds, which move with each delay.
+        // Prefer one of the leader's own clocks, which run smoothly, whereas the bounds shift with
+        // each network delay.
         let time_ms = match (low_ms..=high_ms).contains(&wall_ms) {
             true => wall_ms,
             false => steady_ms.clamp(low_ms, high_ms),
@@ -164,7 +170,7 @@ impl Clock {
         Some(self.told_ms)
     }
 
-    /// The cluster's time as well as this server knows it.
+    /// Returns this server's best estimate of the cluster time.
     pub(crate) fn estimate_ms(&mut self, now: Now, context: Context<'_>) -> u64 {
         self.time_ms(now, context).unwrap_or_else(|| {
             let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
@@ -173,7 +179,8 @@ impl Clock {
         })
     }
 
-    /// As a follower, a time that the leader's has not reached yet. `None`: it knows none.
+    /// On a follower, returns a time that the leader's cluster time has not reached yet, or `None`
+    /// if no such bound is known.
     pub(crate) fn bound_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
         let is_lately = |at: &Time| now.mono_us < at + TOLD_LATELY_US;
         self.told_at.filter(is_lately).filter(|_| self.term == context.node.term())?;
@@ -181,13 +188,13 @@ impl Clock {
         Some(estimate_ms.max(self.told_ms).saturating_add(MARGIN_MS))
     }
 
-    /// As a leader, a time that no later leader will be behind, although it is in no entry. Only a
-    /// restart lets a server forget it.
+    /// On a leader, returns a time that no later leader will fall behind, even though no entry
+    /// contains it. A server forgets it only by restarting.
     pub(crate) fn promised_ms(&self) -> u64 {
         self.leading.poll.promised_ms(self.told_ms)
     }
 
-    /// As a leader, decides which readings count.
+    /// On a leader, updates which readings count and whether they determine the time.
     fn count(&mut self, now: Now, context: Context<'_>) {
         if self.term != context.node.term() {
             (self.term, self.told_at, self.leading) =
@@ -202,12 +209,12 @@ impl Clock {
         }
     }
 
-    /// Has this peer asked at once, because there is a new link to it.
+    /// Schedules an immediate query to `peer`, which has just connected.
     pub(crate) fn meet(&mut self, peer: NodeId) {
         self.leading.new_peers.insert(peer);
     }
 
-    /// Whether [`Clock::ask`] has something to do.
+    /// Returns whether [`Clock::ask`] has work to do.
     #[inline]
     pub(crate) fn wants_to_ask(&self, now: Now, node: &Node) -> bool {
         let Leading { asks_at, new_peers, .. } = &self.leading;
@@ -215,7 +222,7 @@ impl Clock {
             && (self.term != node.term() || now.mono_us >= *asks_at || !new_peers.is_empty())
     }
 
-    /// As a leader, tells the peers the time and asks for theirs.
+    /// On a leader, sends the time to the peers and asks for their clocks.
     pub(crate) fn ask(&mut self, now: Now, context: Context<'_>, out: &mut Vec<(NodeId, ToPeer)>) {
         self.count(now, context);
         let time_ms = self.time_ms(now, context);
@@ -236,7 +243,7 @@ impl Clock {
         }
     }
 
-    /// Takes a question or an answer about the time. Returns the answer to a question.
+    /// Handles a clock query or its reply. Returns the reply to a query.
     pub(crate) fn message(
         &mut self,
         now: Now,
@@ -245,7 +252,8 @@ impl Clock {
         message: &ToPeer,
     ) -> Option<ToPeer> {
         match *message {
-            // An earlier leader gets no answer: a later one may already rely on what it was told.
+            // Ignore queries from an earlier leader, because a later leader may already rely on
+            // this server's reply.
             ToPeer::AskTime { term, sent_us, time_ms }
                 if term >= self.term.max(context.node.term()) =>
             {
@@ -274,7 +282,7 @@ impl Clock {
         }
     }
 
-    /// Regular work. Returns the best estimate of the cluster's time.
+    /// Performs the periodic work, and returns the best estimate of the cluster time.
     pub(crate) fn tick(&mut self, now: Now, context: Context<'_>) -> u64 {
         if context.node.is_leader() {
             self.count(now, context);
@@ -291,7 +299,7 @@ impl Clock {
         estimate_ms
     }
 
-    /// Whether this machine's clock is far off now, but was not at the last comparison.
+    /// Returns whether this machine's clock is far off now but was not at the last comparison.
     fn is_news(&mut self, cluster_ms: u64, wall_ms: u64) -> bool {
         self.compared = (wall_ms, cluster_ms);
         let was_far = self.is_far;
@@ -299,28 +307,28 @@ impl Clock {
         self.is_far && !was_far
     }
 
-    /// This machine's clock at the last tick.
+    /// Returns this machine's wall clock at the last tick.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.compared.0
     }
 
-    /// The cluster's time at the last tick, in Unix milliseconds.
+    /// Returns the cluster time at the last tick, in Unix milliseconds.
     pub(crate) fn cluster_ms(&self) -> u64 {
         self.compared.1
     }
 
-    /// How far this machine's clock is behind the cluster's time.
+    /// Returns how far this machine's clock is behind the cluster time.
     pub(crate) fn behind_ms(&self) -> u64 {
         self.compared.1.saturating_sub(self.compared.0)
     }
 
-    /// How far this machine's clock is ahead of the cluster's time.
+    /// Returns how far this machine's clock is ahead of the cluster time.
     pub(crate) fn ahead_ms(&self) -> u64 {
         self.compared.0.saturating_sub(self.compared.1)
     }
 
-    /// As a leader, the offset that Unix times need to agree with the voters' wall clocks. `None`: the
-    /// stamps have about that offset, or the clocks differ.
+    /// On a leader, returns the offset that makes Unix times agree with the voters' wall clocks.
+    /// Returns `None` if the stamps already have about that offset, or if the clocks disagree.
     pub(crate) fn offset_to_follow(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
         let time_ms = self.time_ms(now, context)?;
         let within_ms = RESET_WITHIN_MS.cast_signed();
@@ -330,11 +338,11 @@ impl Clock {
         (offset_ms.abs_diff(context.newest.offset_ms) > RESET_WITHIN_MS).then_some(offset_ms)
     }
 
-    /// As a leader, the offset with which the replicated clock shows the time of the voters' wall
-    /// clocks. `None`: it shows that time already.
+    /// On a leader, returns the offset with which the replicated clock matches the voters' wall
+    /// clocks, or `None` if it already does.
     ///
     /// # Errors
-    /// The answer to the operator, if there is no such time.
+    /// Returns the outcome for the operator if no majority has responded or agrees on the time.
     pub(crate) fn reset(
         &mut self,
         now: Now,
@@ -356,41 +364,42 @@ impl Clock {
     }
 }
 
-// What the voters' clocks have shown to a leader, and the time that a majority of them supports.
+// The clock readings that a leader has collected, and the time that a majority of them supports.
 //
 // ```text
 // leader   asks at 100 ------------------> answer at 104      (its monotonic clock)
 // srv-2                  shows 12:00:00.000
 // ```
 //
-// At 104, the clock of srv-2 shows something from 12:00:00.000 to 12:00:00.004, and both bounds
-// move on with the leader's monotonic clock. A majority *supports* a time if their clocks show it,
-// or a later one.
+// At 104, the clock of srv-2 shows a time between 12:00:00.000 and 12:00:00.004, and both bounds
+// advance with the leader's monotonic clock. A majority *supports* a time if its clocks show that
+// time or a later one.
 
-/// A reading counts for this long after its question.
+/// How long a reading remains valid after its query was sent.
 const MAX_AGE_US: Time = 3_000_000;
 
-/// Bounds are this much wider, because times are cut to whole milliseconds.
+/// Bounds are widened by this much, because times are truncated to whole milliseconds.
 const ROUNDING_MS: i64 = 2;
 
-/// Clocks that differ by no more than this agree, in milliseconds.
+/// Clocks agree if they differ by at most this much.
 const AGREE_MS: i64 = 100;
 
-/// The answer of a peer.
+/// A peer's reply to a clock query.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     asked_at: Time,
     answered_at: Time,
-    /// Its estimate of the cluster's time.
+    /// The peer's vote for the cluster time.
     vote_ms: u64,
-    /// Its wall clock.
+    /// The peer's wall clock.
     wall_ms: u64,
-    /// The latest time that a leader has told it.
+    /// The latest time that the peer has received from a leader.
     told_ms: u64,
 }
 
 impl Reading {
-    /// The bounds of a clock that has shown `shown_ms`, as distances from the monotonic clock.
+    /// Returns the bounds of a clock that showed `shown_ms`, as offsets from the leader's monotonic
+    /// clock.
     fn bounds(&self, shown_ms: u64) -> (i64, i64) {
         let low = distance(shown_ms, self.answered_at).saturating_sub(ROUNDING_MS);
         (low, distance(shown_ms, self.asked_at).saturating_add(ROUNDING_MS))
@@ -405,13 +414,13 @@ fn time_at(distance: i64, mono_us: Time) -> u64 {
     (mono_us / 1000).saturating_add_signed(distance)
 }
 
-/// The voters, as far as a poll concerns them.
+/// The voters, grouped by how a poll counts them.
 #[derive(Clone, Default, Debug)]
 struct Voters {
-    /// Those whose answers count.
+    /// The voters that are queried.
     asked: Vec<NodeId>,
-    /// How many are taken to have the leader's clock: the leader, and those whose programs are too
-    /// old to be asked.
+    /// The number of voters assumed to have the leader's clock: the leader itself, and those whose
+    /// release is too old to be queried.
     own: usize,
 }
 
@@ -422,13 +431,13 @@ struct Poll {
     voters: Voters,
     /// The fresh readings of voters.
     counted: Vec<Reading>,
-    /// Their lower and their upper bounds, each descending.
+    /// The lower and upper bounds of the counted readings, each sorted in descending order.
     lows: Vec<i64>,
     highs: Vec<i64>,
 }
 
 impl Poll {
-    /// Notes a reading. [`Poll::count`] must follow.
+    /// Records a reading. [`Poll::count`] must be called afterward.
     fn note(&mut self, peer: NodeId, reading: Reading) {
         let newest = self.readings.entry(peer).or_insert(reading);
         if reading.asked_at >= newest.asked_at {
@@ -436,7 +445,7 @@ impl Poll {
         }
     }
 
-    /// Decides which readings count.
+    /// Drops expired readings and recomputes the bounds from those of the voters.
     fn count(&mut self, now: Time, voters: Voters) {
         self.readings.retain(|_, reading| now < reading.asked_at + MAX_AGE_US);
         let readings = voters.asked.iter().filter_map(|id| self.readings.get(id));
@@ -447,7 +456,7 @@ impl Poll {
         self.voters = voters;
     }
 
-    /// Whether a reading that counts has become too old.
+    /// Returns whether a counted reading has expired.
     fn is_outdated(&self, now: Time) -> bool {
         self.counted.iter().any(|reading| now >= reading.asked_at + MAX_AGE_US)
     }
@@ -456,7 +465,8 @@ impl Poll {
         (self.voters.asked.len() + self.voters.own) / 2 + 1
     }
 
-    /// The `rank`th highest of `others` and of the votes that are `own`, counted from 1.
+    /// Returns the `rank`th highest value, counting from 1, among `others` and one copy of `own`
+    /// for each voter that shares the leader's clock.
     fn ranked<T: Ord + Copy>(&self, rank: usize, own: T, others: &[T]) -> Option<T> {
         let at_least = others.get(rank - 1).map_or(own, |other| own.max(*other));
         match (rank - 1).checked_sub(self.voters.own) {
@@ -465,8 +475,8 @@ impl Poll {
         }
     }
 
-    /// The bounds of the latest time that a majority supports. `own_ms` is the leader's vote. `None`:
-    /// no majority has answered.
+    /// Returns the bounds of the latest time that a majority supports, or `None` if no majority has
+    /// responded. `own_ms` is the leader's vote.
     #[inline]
     fn supported(&self, now: Time, own_ms: u64) -> Option<(u64, u64)> {
         let (rank, own) = (self.majority(), distance(own_ms, now));
@@ -474,7 +484,8 @@ impl Poll {
         Some((time_at(low, now), time_at(self.ranked(rank, own, &self.highs)?, now)))
     }
 
-    /// Whether the clocks of the silent voters could not make that time much later.
+    /// Returns whether the clocks of the silent voters could not make the supported time much
+    /// later.
     fn is_decided(&self, now: Time, own_ms: u64) -> bool {
         let (rank, own) = (self.majority(), distance(own_ms, now));
         let silent = self.voters.asked.len() - self.counted.len();
@@ -482,15 +493,16 @@ impl Poll {
         self.ranked(rank - silent, own, &self.lows).is_some_and(|low| low - AGREE_MS <= high)
     }
 
-    /// The latest time that a majority has been told. The leader has told `own_ms`.
+    /// Returns the latest time that a majority has received. `own_ms` is the leader's own latest
+    /// time.
     fn promised_ms(&self, own_ms: u64) -> u64 {
         let mut told: Vec<u64> = self.counted.iter().map(|reading| reading.told_ms).collect();
         told.sort_unstable_by(|a, b| b.cmp(a));
         self.ranked(self.majority(), own_ms, &told).unwrap_or(0)
     }
 
-    /// The time on which the wall clocks of a majority agree within `within_ms`, if they do. Of
-    /// these clocks, it is the middle one.
+    /// If the wall clocks of a majority agree within `within_ms`, returns the median of those
+    /// clocks.
     fn agreed_wall_ms(&self, now: Time, own_ms: u64, within_ms: i64) -> Option<u64> {
         let others = self.counted.iter().map(|reading| reading.bounds(reading.wall_ms));
         let own = std::iter::repeat_n(distance(own_ms, now), self.voters.own);
@@ -522,7 +534,8 @@ mod tests {
     const NOW: Time = 5_000_000;
     const NOON_MS: u64 = 1_700_000_000_000;
 
-    /// A poll in which the peers' clocks are this many seconds after noon. `None` is silent.
+    /// Returns a poll in which the peers' clocks are the given numbers of seconds after noon.
+    /// `None` is a silent peer.
     fn poll(own: usize, peers: &[Option<u64>]) -> Poll {
         let mut poll = Poll::default();
         let asked: Vec<NodeId> = (0..peers.len() as u64).map(NodeId).collect();

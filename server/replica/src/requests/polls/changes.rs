@@ -1,5 +1,6 @@
-//! The leader tells ports which keys have changed, for the caches of their clients. It reads the history,
-//! which all servers have, and keeps nothing for a port. So the next leader goes on at the same place.
+//! Tells client ports which keys have changed, so that they can invalidate their clients' caches.
+//! The leader reads the changes from the history, which all servers have, and keeps no state per
+//! port. The next leader can therefore continue from the same position.
 
 use model::operation::EventId;
 use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll};
@@ -12,21 +13,21 @@ use super::table::{Parked, Table};
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Now};
 
-/// Most polls that wait. A port has one.
+/// The maximum number of waiting polls. Each port has one.
 const MOST_POLLS: usize = 4096;
 
-/// An answer has about so many bytes at most, and so have all answers of one turn.
+/// The approximate size limit for one reply, and for all replies of one turn.
 const ANSWER_BYTES: usize = 256 * 1024;
 
-/// The log is stuck if an expiry has no entry after so many milliseconds.
+/// The log is considered stuck if an expiry still has no entry after this long.
 const STUCK_AFTER_MS: u64 = 2000;
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// By the number of their arrival.
+    /// The parked polls, keyed by arrival number.
     table: Table<u64, ChangesPoll>,
     arrivals: u64,
-    /// Whether the last turn has run out of time for answers.
+    /// Whether the last turn exhausted its budget for replies.
     is_behind: bool,
 }
 
@@ -80,7 +81,8 @@ impl Changes {
 }
 
 fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusal> {
-    // After an answer, the port sends tracked transactions to any server.
+    // Once a port has received a reply, it sends tracked transactions to any server, so all must
+    // support them.
     if local.version() < TRACKING {
         return Err(Refusal::NotUpgraded);
     }
@@ -88,7 +90,8 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
     let mut encoded = Vec::new();
     let last = poll.after.and_then(|after| read(keystore, after, &mut encoded));
     let is_overdue = |due_ms: u64| due_ms.saturating_add(STUCK_AFTER_MS) < keystore.now_ms();
-    // Reads then miss items whose expiry has no event. Without answers, the port empties its caches.
+    // While the log is stuck, reads miss items whose expiry has produced no event. Refuse the poll,
+    // so that the port clears its caches.
     if poll.after.is_some()
         && encoded.is_empty()
         && keystore.next_expiry_ms().is_some_and(is_overdue)
@@ -105,7 +108,8 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
     })
 }
 
-/// Appends the changes after a place. Returns the place of the last one if more may follow.
+/// Appends the changes after the position `after`. Returns the position of the last one if more may
+/// follow.
 fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventId> {
     let history = keystore.history();
     let after = in_history(keystore, after);

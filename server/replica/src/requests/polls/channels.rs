@@ -1,8 +1,9 @@
-//! The leader answers the polls of ports from the ring, and drops the subscriptions of ports that have
-//! stopped polling. `model::request::channels` has the idea.
+//! Answers the Pub/Sub polls of client ports from the message ring, and drops the subscriptions of
+//! ports that have stopped polling. See `model::request::channels` for the design.
 //!
-//! A lease counts only the checks of one leader. So no time without a leader, and no pause of this
-//! process, makes a living port's subscribers stop counting.
+//! A port's lease is measured in checks made by a single leader, not in elapsed time. Neither a
+//! period without a leader nor a pause of this process can therefore drop a live port's
+//! subscribers.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +22,22 @@ use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Now};
 use crate::requests::transactions::Executor;
 
-/// A port is dropped after so many checks without a sign of it.
+/// A port is dropped after this many checks without a sign of life.
 const CHECKS_PER_LEASE: Time = 10;
 
-/// Most polls that wait. A port has one, and for a moment those that it has given up.
+/// The maximum number of waiting polls. Each port has one, and briefly also those that it has
+/// abandoned.
 const MOST_POLLS: usize = 4096;
 
-/// An answer has about so many bytes at most, and so have all answers of one turn.
+/// The approximate size limit for one reply, and for all replies of one turn.
 const ANSWER_BYTES: usize = 4 * REPLY_PART_BYTES;
 
 #[derive(Default)]
 pub(crate) struct Channels {
-    /// Each poll's last message, by the number of its arrival.
+    /// The ID of the last message that each poll has seen, keyed by arrival number.
     table: Table<u64, EventId>,
     arrivals: u64,
-    /// Whether the last turn has run out of time for answers.
+    /// Whether the last turn exhausted its budget for replies.
     is_behind: bool,
     leases: BTreeMap<Bytes, Lease>,
     next_check: Time,
@@ -49,7 +51,8 @@ struct Lease {
 }
 
 impl Channels {
-    /// When the next poll is due. Heartbeats bring turns for the checks of leases.
+    /// Returns when the next poll is due. Lease checks need no timer, because heartbeats cause
+    /// enough turns.
     #[inline]
     pub(crate) fn next(&self) -> Time {
         self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
@@ -91,9 +94,10 @@ impl Channels {
         let mut bytes = 0;
         for id in self.table.select(|it| it.poll < ring.newest() || it.deadline <= due_by) {
             let Parked { job, poll: after, .. } = self.table.remove(id).expect("it is parked");
-            // The poll is confirmed, so a cursor in the future is one of another log.
+            // The poll's read is confirmed, so a cursor beyond the applied index must belong to a
+            // different log.
             let is_known = after.revision <= local.keystore.applied();
-            // A port of an earlier release would overlook an omission.
+            // A port of an earlier release would not notice that messages were omitted.
             let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);
             let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
             let encoded = ring.read(after, ANSWER_BYTES).filter(|it| is_known && !misses(it));

@@ -1,7 +1,7 @@
-//! Long polls that wait at this server. `model::request::poll` has the messages.
+//! Long polls that wait at this server. The messages are defined in `model::request::poll`.
 //!
-//! `table.rs` parks them, and keeps their deadlines and bounds. Each kind has its own instance, so that
-//! it cannot crowd out the others, and adds the rule by which a poll is ready:
+//! `table.rs` parks the polls and enforces their deadlines and limits. Each kind of poll has its
+//! own table, so that it cannot crowd out the others, and its own rule for when a poll is ready:
 //!
 //! | kind | is ready when | if the leader changes |
 //! | --- | --- | --- |
@@ -10,7 +10,7 @@
 //! | `channels` | the ring has a new message | it is answered |
 //! | `changes` | the history has any new event | it is answered |
 //!
-//! Nothing here is replicated. The sender of a poll that is given back asks again.
+//! None of this state is replicated. If a poll is given back, its sender repeats it.
 
 mod changes;
 mod channels;
@@ -42,7 +42,7 @@ pub(super) struct Polls {
     watched_in: Option<Term>,
 }
 
-/// Whether a batch is the cluster's first watch, or its first poll for tracking clients.
+/// Returns whether a batch is the cluster's first watch, or its first poll for client tracking.
 #[inline]
 pub(super) fn is_first_watch(local: &LocalState, job: &Job) -> bool {
     local.keystore.history().awaits_watch()
@@ -51,7 +51,8 @@ pub(super) fn is_first_watch(local: &LocalState, job: &Job) -> bool {
 }
 
 impl Polls {
-    /// As the leader, records the [first watch](is_first_watch). If that fails, the next poll does it.
+    /// On the leader, records the [first watch](is_first_watch) in the settings. If that fails, the
+    /// next poll retries.
     #[cold]
     pub(super) fn record_watch(&mut self, now: Now, local: &mut LocalState) {
         let change = Change::of(Source::Membership, WATCHED, Some(true.to_string()));
@@ -61,7 +62,8 @@ impl Polls {
         }
     }
 
-    /// Takes a poll, with its read index applied if it needs one. Returns any other batch.
+    /// Takes over the batch if it is a poll, and otherwise returns it unchanged. If the poll needs
+    /// a read index, that index must already be applied.
     #[inline]
     pub(super) fn take(
         &mut self,
@@ -84,14 +86,14 @@ impl Polls {
         Err(Step::Done)
     }
 
-    /// When there is something to do, apart from new entries.
+    /// Returns when the polls next need attention if no new entries arrive.
     #[inline]
     pub(super) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
         let waiters = self.waiters.next(local, forwarding);
         self.watches.next().min(self.channels.next()).min(self.changes.next()).min(waiters)
     }
 
-    /// Takes out the polls that read the keystore's history or its ring.
+    /// Removes and returns the polls that read the keystore's history or its message ring.
     pub(super) fn take_readers(&mut self) -> Jobs {
         let mut jobs = std::mem::take(&mut self.watches).into_jobs();
         jobs.append(&mut self.channels.take_all());

@@ -1,4 +1,4 @@
-//! The table in which polls are parked. It keeps their batches, their deadlines and their size.
+//! The table in which polls are parked. It tracks their batches, deadlines and total size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,7 +8,7 @@ use raft::Time;
 
 use crate::requests::job::{Job, Jobs};
 
-/// A poll, with the batch that gets its answer.
+/// A parked poll, with the batch that receives its reply.
 pub(super) struct Parked<P> {
     pub(super) job: Box<Job>,
     pub(super) poll: P,
@@ -22,7 +22,7 @@ pub(super) struct Parked<P> {
 pub(super) struct Table<Id, P> {
     polls: BTreeMap<Id, Parked<P>>,
     deadlines: BTreeSet<(Time, Id)>,
-    /// Polls that were woken, and wait for a turn with time to answer them.
+    /// Polls that were woken and are waiting for a turn with enough budget to answer them.
     ready: VecDeque<Parked<P>>,
     bytes: usize,
 }
@@ -34,7 +34,7 @@ impl<Id: Ord, P> Default for Table<Id, P> {
 }
 
 impl<Id: Ord + Copy, P> Table<Id, P> {
-    /// The number of polls, parked or ready.
+    /// Returns the number of polls, parked or ready.
     pub(super) fn len(&self) -> usize {
         self.polls.len() + self.ready.len()
     }
@@ -47,7 +47,7 @@ impl<Id: Ord + Copy, P> Table<Id, P> {
         !self.ready.is_empty()
     }
 
-    /// The size of all polls.
+    /// Returns the total size of all polls.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -84,18 +84,18 @@ impl<Id: Ord + Copy, P> Table<Id, P> {
         self.ready.pop_front().inspect(|woken| self.bytes -= woken.bytes)
     }
 
-    /// The earliest deadline, and the poll that has it.
+    /// Returns the earliest deadline and the ID of its poll.
     #[inline]
     pub(super) fn next_deadline(&self) -> Option<(Time, Id)> {
         self.deadlines.first().copied()
     }
 
-    /// The ids of the parked polls that match.
+    /// Returns the IDs of the matching parked polls.
     pub(super) fn select(&self, matches: impl Fn(&Parked<P>) -> bool) -> Vec<Id> {
         self.polls.iter().filter(|(_, parked)| matches(parked)).map(|(id, _)| *id).collect()
     }
 
-    /// The batches of all polls, unanswered.
+    /// Returns the batches of all polls, without answering them.
     pub(super) fn into_jobs(self) -> Jobs {
         self.ready.into_iter().chain(self.polls.into_values()).map(|it| it.job).collect()
     }

@@ -1,9 +1,10 @@
-//! Waiters are the connections that are in a blocking command. The leader tells each when it is its
-//! turn. `model::request::waiter` has the messages.
+//! Wakes *waiters*, the connections that are blocked in a command such as `BRPOP`. The leader gives
+//! each waiter a *ticket* that fixes its place in line, and tells it when its turn has come. The
+//! messages are defined in `model::request::waiter`.
 //!
-//! A waiter that pops is woken by the lookahead, as soon as the push is proposed. Its pop follows
-//! that push in the log, so it cannot get an element that is never committed. A waiter that only
-//! reads is woken when the entry is applied.
+//! A waiter that pops is woken as soon as the push is proposed, based on the lookahead (the state
+//! at the end of the leader's log). Its pop follows that push in the log, so it cannot receive an
+//! element that is never committed. A waiter that only reads is woken when the entry is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,18 +34,18 @@ use crate::requests::transactions::{Executor, view_of};
 pub(crate) struct Waiters {
     queues: Queues,
     shared_sync: SharedSync,
-    /// The number of the last ticket.
+    /// The number of the last ticket issued.
     issued: u64,
 }
 
 impl Waiters {
-    /// Whether the Raft core's output must be held back until a woken waiter's pop arrives.
+    /// Returns whether the Raft core's output must be held back until a woken waiter's pop arrives.
     #[inline]
     pub(crate) fn hold_output(&mut self, now: Now, node: &Node) -> bool {
         self.shared_sync.holds(now.mono_us, node, self.queues.has_claims())
     }
 
-    /// The latest time at which the held output is released.
+    /// Returns the deadline at which held output is released.
     #[inline]
     pub(crate) fn held_until(&self) -> Option<Time> {
         self.shared_sync.held_until
@@ -77,7 +78,7 @@ impl Waiters {
         }
     }
 
-    /// Takes a waiter's poll. It replaces the previous poll, or the claim, with the same ticket.
+    /// Handles a waiter's poll, which replaces any previous poll or claim with the same ticket.
     pub(crate) fn add(
         &mut self,
         now: Now,
@@ -96,8 +97,8 @@ impl Waiters {
             Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
             None => self.first_answer(local, db, &mut demand),
         };
-        // A server of an earlier release may relay the poll. It passes on neither receipts nor
-        // tags.
+        // A server of an earlier release may be relaying the poll, and would pass on neither
+        // receipts nor tags.
         let has_receipts = local.version() >= RECEIPTS;
         answer.knows_pop = has_receipts && tag != 0;
         let stays_until =
@@ -135,7 +136,7 @@ impl Waiters {
         })
     }
 
-    /// Whether there is neither a poll nor a claim.
+    /// Returns whether there are no polls and no claims.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         !self.queues.table.has_parked() && !self.queues.has_claims()
@@ -162,8 +163,8 @@ impl Waiters {
         self.queues.expire(now.mono_us);
     }
 
-    /// Whether to wake waiters now. None is woken while pops are held up: one element would wake
-    /// one waiter after the other.
+    /// Returns whether waiters may be woken now. None are woken while pops are blocked, because a
+    /// single element would then wake one waiter after another.
     fn may_wake(&self, local: &LocalState, forwarding: &Forwarding) -> bool {
         self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
     }
@@ -182,7 +183,7 @@ impl Waiters {
     }
 }
 
-/// The waiter's stage, if the batch is the poll of a waiter.
+/// Returns the waiter's stage, if the batch is a waiter's poll.
 #[inline]
 pub(crate) fn waiter_stage(job: &Job) -> Option<WaiterStage> {
     job.poll()?.waiter_stage()
@@ -202,10 +203,10 @@ fn read<T>(
     read(&mut draft)
 }
 
-// The waiters of each key, in the order of their tickets.
+// The queues of waiters for each key, ordered by ticket.
 //
 // An element wakes one waiter, which then has a *claim* on it until its pop arrives. A claim only
-// keeps other waiters asleep: any client can still pop the element.
+// keeps other waiters asleep, and any client can still pop the element.
 //
 // ```text
 // RPUSH jobs a b       waiting: 7 8 9       -->  7 and 8 are woken, with a claim each
@@ -213,17 +214,17 @@ fn read<T>(
 // 8 is silent          its claim is late    -->  9 is asked to poll again, and then woken
 // ```
 //
-// A load balancer that dies leaves many polls behind. So when a claim is late, the leader answers
-// all polls of its queue, and only the live waiters poll again. This is a *roll call*. Claims are
-// also late on an overloaded machine, where roll calls would add to the load. So their rate is
-// bounded.
+// A load balancer that dies leaves many polls behind. When a claim is late, the leader therefore
+// answers all polls in its queue, and only the live waiters poll again. This is a *roll call*.
+// Claims are also late on an overloaded machine, where roll calls would add to the load, so they
+// are rate-limited.
 //
 // **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`.
 
 /// A claim is late after this time, and ends after twice as long.
 const CLAIM_US: Time = 200_000;
 
-/// The most keys that are examined, and the most polls that are answered, in one call.
+/// The maximum number of keys examined and polls answered in one call.
 const STEPS: usize = 256;
 
 /// The rate limit of roll calls: each poll, and each of its keys, is charged this much time. A
@@ -232,10 +233,11 @@ const ROLL_CALL_US_PER_POLL: Time = 1000;
 const ROLL_CALL_US_PER_KEY: Time = 10;
 const ROLL_CALL_AHEAD_US: Time = 1_000_000;
 
-/// A stream may expire without a signal. So the keys of a group are examined again this often.
+/// How often a group's keys are reexamined, because a stream may expire without any signal.
 const EXAMINE_EVERY_US: Time = 1_000_000;
 
-/// Polls of up to this size have extra space, so that waiters on many keys cannot crowd them out.
+/// Polls up to this size have an additional memory allowance, so that waiters on many keys cannot
+/// crowd them out.
 const SMALL_POLL_BYTES: usize = 4 * 1024;
 const SMALL_POLLS_BYTES: usize = MAX_POLLS_BYTES / 4;
 
@@ -247,14 +249,14 @@ struct Waiter {
 
 /// The parameters of a waiter's poll, apart from its keys.
 struct Terms {
-    /// The most elements that the waiter pops.
+    /// The maximum number of elements that the waiter pops.
     count: usize,
     /// The delivery tag of the waiter's pop.
     tag: u64,
     /// Set for a first poll. At its deadline the poll gets a receipt, and stays parked until this
     /// time.
     stays_until: Option<Time>,
-    /// The answer that the poll gets if the waiter is not woken.
+    /// The reply to send if the waiter is not woken.
     answer: KeysAnswer,
 }
 
@@ -266,7 +268,7 @@ fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
     job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.terms.answer }).into_reply());
 }
 
-/// Elements that are meant for a woken waiter.
+/// Elements that are reserved for a woken waiter.
 struct Claim {
     db: Db,
     key: Bytes,
@@ -284,7 +286,7 @@ struct Queue {
     waiting: BTreeSet<(QueueTicket, GroupId)>,
     /// The number of elements that woken waiters have claimed.
     claimed: usize,
-    /// The queue has no roll call before this time.
+    /// The earliest time for the queue's next roll call.
     trusted_until: Time,
 }
 
@@ -294,7 +296,7 @@ struct Queues {
     by_key: BTreeMap<Db, BTreeMap<Bytes, BTreeMap<Want, Queue>>>,
     table: Table<QueueTicket, Waiter>,
     groups: Groups,
-    /// The time up to which the roll calls so far have used up their rate limit.
+    /// The time up to which past roll calls have consumed the rate limit.
     roll_calls_until: Time,
     claims: BTreeMap<QueueTicket, Claim>,
     claim_deadlines: BTreeSet<(Time, QueueTicket)>,
@@ -315,7 +317,7 @@ impl Queues {
         !self.claims.is_empty()
     }
 
-    /// The earliest deadline of a poll or a claim.
+    /// Returns the earliest deadline of any poll or claim.
     #[inline]
     fn next_deadline(&self) -> Option<(Time, QueueTicket)> {
         let Some(&claim) = self.claim_deadlines.first() else { return self.table.next_deadline() };
@@ -336,7 +338,7 @@ impl Queues {
         }
     }
 
-    /// Whether one more poll may be parked.
+    /// Returns whether there is capacity to park another poll.
     fn has_room(&self, job: &Job, wanted: &Wanted) -> bool {
         let held = self.table.bytes() + self.groups.bytes();
         let is_small = || bytes_of(job) + self.groups.bytes_for(wanted) <= SMALL_POLL_BYTES;
@@ -396,7 +398,8 @@ impl Queues {
         }
     }
 
-    /// Wakes waiters of the ready keys. `supply` counts the elements for a queue.
+    /// Wakes waiters on the ready keys. `supply` returns the number of elements available to a
+    /// queue.
     fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> usize) {
         let mut steps = 0;
         while steps < STEPS
@@ -460,7 +463,7 @@ impl Queues {
         Some(count)
     }
 
-    /// Handles the polls and claims whose time is up.
+    /// Handles the polls and claims whose deadline has passed.
     fn expire(&mut self, now: Time) {
         for _ in 0..STEPS {
             let Some((_, ticket)) = self.next_deadline().filter(|(at, _)| *at <= now) else {
@@ -559,12 +562,12 @@ impl Queues {
     }
 }
 
-// Waiters with the same wants on the same keys form a *group*, which represents them in the queue
-// of each key. So a thousand workers on the same 400 queues take 400 places, and a worker comes and
-// goes without changing any queue.
+// Waiters that want the same things from the same keys form a *group*, which represents them in
+// each key's queue. A thousand workers on the same 400 queues therefore occupy only 400 places, and
+// a worker can join or leave without changing any queue.
 //
-// **Invariant.** A group's rank is at most the ticket of its first waiter. It is raised only when
-// the group is first in a queue that has an element.
+// **Invariant.** A group's rank is at most the ticket of its first waiter. The rank is raised only
+// when the group is at the front of a queue that has an element.
 
 /// The approximate memory of a group's place in one queue.
 const PLACE_BYTES: usize = 128;
@@ -573,8 +576,8 @@ const PLACE_BYTES: usize = 128;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Wanted {
     db: Db,
-    /// Sorted, as many workers shuffle their keys. The pop still tries the keys in the client's
-    /// order.
+    /// The keys and wants, sorted because many workers shuffle their keys. The pop still tries the
+    /// keys in the client's order.
     wants: Vec<(Bytes, Want)>,
 }
 
@@ -597,7 +600,7 @@ struct Group {
     waiting: BTreeSet<QueueTicket>,
     /// The group's place in all its queues. `None` until it is queued.
     rank: Option<QueueTicket>,
-    /// The group's keys are examined again when a waiter joins at or after this time.
+    /// The group's keys are reexamined when a waiter joins at or after this time.
     examine_from: Time,
 }
 
@@ -610,12 +613,12 @@ struct Groups {
 }
 
 impl Groups {
-    /// The approximate memory of all groups, with their places in the queues.
+    /// Returns the approximate memory of all groups, including their places in the queues.
     fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The memory that a waiter for these keys would add: 0 if its group exists.
+    /// Returns the memory that a waiter for these keys would add, which is 0 if its group exists.
     fn bytes_for(&self, wanted: &Wanted) -> usize {
         if self.ids.contains_key(wanted) { 0 } else { wanted.bytes() }
     }
@@ -646,7 +649,7 @@ impl Groups {
     }
 }
 
-// A push and the pop of its waiter share one sync.
+// An optimization that lets a push and its waiter's pop share one sync.
 //
 // ```text
 // at once     push | sync ........ | sync ........ | reply
@@ -654,15 +657,15 @@ impl Groups {
 // held back   push  wake --> pop | sync ........ | reply
 // ```
 //
-// So a leader that has woken a waiter holds back the Raft core's output until the pop arrives. It
-// does so only if all earlier entries are committed. Otherwise, the new entries gather behind the
+// A leader that has woken a waiter holds back the Raft core's output until the pop arrives. It does
+// so only if all earlier entries are committed, because new entries otherwise accumulate behind the
 // current sync anyway.
 
-/// The longest time for which output is held back.
+/// The maximum time for which output is held back.
 const HOLD_US: Time = 1000;
 
-/// Nothing is held back for this long after a pop has missed its hold: the waiters are then far
-/// away or busy.
+/// How long holding is disabled after a pop has failed to arrive in time, which suggests that the
+/// waiters are far away or busy.
 const PAUSE_US: Time = 200_000;
 
 /// Decides whether the Raft core's output is held back.
@@ -670,12 +673,13 @@ const PAUSE_US: Time = 200_000;
 struct SharedSync {
     held_until: Option<Time>,
     paused_until: Time,
-    /// The end of the log when output was last taken.
+    /// The last log index when output was last released.
     released: Index,
 }
 
 impl SharedSync {
-    /// Whether to hold the output back now. `awaits_pop`: a woken waiter has not sent its pop yet.
+    /// Returns whether to hold back the output now. `awaits_pop` is whether a woken waiter has yet
+    /// to send its pop.
     #[inline]
     fn holds(&mut self, now: Time, node: &Node, awaits_pop: bool) -> bool {
         self.held_until = match self.held_until {

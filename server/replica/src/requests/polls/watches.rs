@@ -1,4 +1,4 @@
-//! Answers the polls of watches from the history. `model::request::watch` has the idea.
+//! Answers the polls of watches from the event history. See `model::request::watch` for the design.
 //!
 //! ```text
 //! confirmed like a read --> ready --> reads the history --> answered
@@ -8,11 +8,12 @@
 //!          an event of its prefix; its time is up; its cursor is at risk; another leader
 //! ```
 //!
-//! **Invariant.** No event up to [`Watches::seen`] concerns a poll that waits. So a poll goes on from
-//! there, and waiting costs nothing for each poll.
+//! **Invariant.** No event up to [`Watches::seen`] matches a waiting poll. A woken poll can
+//! therefore resume from there, and waiting has no per-poll cost.
 //!
-//! A poll is answered before its cursor is too old, even without an event. If this server fails, the
-//! forwarder sends the same poll to another one, which must still have that cursor.
+//! A poll is answered before its cursor falls out of the history, even if there is no event. If
+//! this server fails, the forwarder sends the same poll to another server, which must still have
+//! that cursor.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,42 +31,43 @@ use super::table::{Parked, Table};
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Node, Now};
 
-/// The work of one turn, as bytes that could be copied in that time. It is a fraction of a
-/// millisecond, so that watchers delay no write for longer.
+/// The work budget of one turn, expressed as the bytes that could be copied in that time. It
+/// amounts to a fraction of a millisecond, so that watchers delay no write for longer.
 const TURN_BYTES: usize = 512 * 1024;
 
-/// An answer, and examining an event, take about as long as copying so many bytes.
+/// The costs of sending a reply and of examining an event, expressed as bytes copied.
 const ANSWER_BYTES: usize = 4 * 1024;
 const EXAMINED_BYTES: usize = 32;
 
-/// Most new events that one turn compares with the waiting polls.
+/// The maximum number of new events that one turn matches against the waiting polls.
 const SEEN_PER_TURN: usize = 32 * 1024;
 
-/// Most polls without events that one turn answers.
+/// The maximum number of polls without events that one turn answers.
 const DUE_PER_TURN: usize = 32;
 
 const NO_HISTORY: Reply = Reply::fixed_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
 );
 
-/// The polls at this server.
+/// The watch polls at this server.
 #[derive(Default)]
 pub(crate) struct Watches {
     waiting: Waiting,
-    /// See the top of this file.
+    /// The last event that was matched against the waiting polls. See the module's invariant.
     seen: EventId,
-    /// Whether there are events after that cursor.
+    /// Whether there are unmatched events after `seen`.
     is_behind: bool,
-    /// No gap of the history up to this cursor concerns a poll that waits.
+    /// The position up to which gaps in the history were matched against the waiting polls.
     gaps_seen: EventId,
     /// The leader that the waiting polls rely on, and whether this server could follow it.
     source: (Option<NodeId>, bool),
-    /// Until then, a follower need not read again: see [`Watches::needs_read`].
+    /// The earliest time at which a follower requests another read index. See
+    /// [`Watches::needs_read`].
     next_read: Time,
 }
 
 impl Watches {
-    /// The number of polls.
+    /// Returns the number of polls, parked or ready.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.waiting.table.len()
@@ -93,14 +95,15 @@ impl Watches {
         self.waiting.table.into_jobs()
     }
 
-    /// Answers polls, as many as one turn has time for.
+    /// Answers as many polls as the turn's budget allows.
     pub(crate) fn serve(&mut self, now: Now, local: &LocalState) {
         let keystore = &local.keystore;
         self.is_behind = self.match_new_events(keystore);
         if !self.is_behind {
             self.seen = keystore.history_end();
         }
-        // Their next polls are routed to a server that gets new events.
+        // If the source of events has changed, answer all polls, so that their successors are
+        // routed to a server that receives new events.
         let source = (local.node.leader(), local.can_read());
         if std::mem::replace(&mut self.source, source) != source {
             self.wake_all();
@@ -112,8 +115,9 @@ impl Watches {
         {
             work += self.answer_or_park(now, watch, keystore, &cluster);
         }
-        // A poll examines all events of the time for which it was ready, and one that is due returns
-        // at once. So these must not make a queue longer.
+        // Answer few due polls while busy. A ready poll must examine all events that arrive while
+        // it is queued, and the sender of a due poll polls again immediately, which would lengthen
+        // that queue.
         let is_busy = self.waiting.table.has_ready() || self.is_behind;
         let at_risk = keystore.history().at_risk_before();
         for _ in 0..if is_busy { 1 } else { DUE_PER_TURN } {
@@ -123,8 +127,9 @@ impl Watches {
         }
     }
 
-    /// Whether a follower with parked polls should ask for a read index now. For a heartbeat after each
-    /// read, the leader tells it at once when entries are committed.
+    /// Returns whether a follower with parked polls should request a read index now. For one
+    /// heartbeat interval after each read, the leader notifies the follower immediately when
+    /// entries commit.
     pub(crate) fn needs_read(&mut self, now: Now, node: &Node) -> bool {
         let follows = node.leader().is_some() && !node.is_leader();
         let waits = self.waiting.table.has_parked() && node.last_index() > node.commit();
@@ -147,7 +152,7 @@ impl Watches {
         }
     }
 
-    /// Wakes the polls that the new events concern. Returns whether some events are left for later.
+    /// Wakes the polls that match new events. Returns whether some events remain to be matched.
     fn match_new_events(&mut self, keystore: &Keystore) -> bool {
         let history = keystore.history();
         for gap in history.gaps_after(std::mem::replace(&mut self.gaps_seen, history.newest())) {
@@ -170,7 +175,8 @@ impl Watches {
         true
     }
 
-    /// Reads the history for a poll. Returns the work in bytes.
+    /// Reads the history for a poll, and either answers or parks it. Returns the work done, in
+    /// bytes.
     fn answer_or_park(
         &mut self,
         now: Now,
@@ -203,17 +209,17 @@ impl Watches {
     }
 }
 
-// The polls that wait for an event, found by a key, by their time and by their client's cursor.
+// The waiting polls, indexed by prefix, by deadline and by their client's cursor.
 //
-// An event costs one search, however many polls wait.
+// Matching an event costs one search, regardless of how many polls are waiting.
 
-/// The numbers of the polls by their prefixes, in one database.
+/// Maps each watched prefix in one database to the numbers of its polls.
 type Prefixes = BTreeMap<Bytes, BTreeSet<u64>>;
 
 /// A poll with its progress.
 struct Watch {
     request: EventsPoll,
-    /// No event up to here is left to deliver.
+    /// All matching events up to this position have been delivered.
     cursor: EventId,
 }
 
@@ -249,20 +255,21 @@ impl Waiting {
         Some(watch)
     }
 
-    /// Takes a poll whose time is up by `now`, or whose client is before `limit`.
+    /// Removes and returns a poll whose deadline has passed, or whose client's cursor is before
+    /// `limit`.
     fn take_due(&mut self, now: Time, limit: EventId) -> Option<Parked<Watch>> {
         let by_time = self.table.next_deadline().filter(|(at, _)| *at <= now).map(|it| it.1);
         let by_start = || self.by_start.first().filter(|(after, _)| *after < limit).map(|it| it.1);
         self.remove(by_time.or_else(by_start)?)
     }
 
-    /// Takes the matching polls, oldest first.
+    /// Removes and returns the matching polls, oldest first.
     fn take_if(&mut self, matches: impl Fn(&EventsPoll) -> bool) -> Vec<Parked<Watch>> {
         let numbers = self.table.select(|it| matches(&it.poll.request));
         numbers.into_iter().filter_map(|number| self.remove(number)).collect()
     }
 
-    /// Takes a poll with a prefix that the event concerns.
+    /// Removes and returns one poll with a prefix that matches the event.
     #[inline]
     fn take_concerned(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
         let prefixes = self.by_prefix.get(&event.db)?;
@@ -276,8 +283,9 @@ impl Waiting {
     }
 }
 
-/// The polls of the longest prefix of `key`. The last prefix up to the key is either one of the key,
-/// or shares with it every shorter one that is.
+/// Returns the polls for the longest watched prefix of `key`. The greatest entry that is not above
+/// `key` is either a prefix of `key`, or starts with every shorter entry that is, so the search can
+/// continue with their common prefix.
 #[inline]
 fn around<'a>(prefixes: &'a Prefixes, mut key: &[u8]) -> Option<&'a BTreeSet<u64>> {
     loop {

@@ -1,4 +1,4 @@
-//! Answers the requests of a batch that need no entry, in their order.
+//! Answers the requests of a batch that need no log entry, in order.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::requests::local::LocalState;
 use crate::requests::local::status::answer_discovery;
 use crate::requests::transactions::Executor;
 
-/// The first reader of a stale item is asked to make a new value. To claim that task is a
-/// write. Returns whether the batch has such a read, also of an item that the batch itself makes
-/// stale before.
+/// Turns reads of stale items into writes. The first reader of a stale item is asked to recompute
+/// its value, and claiming that task is a write. This includes items that an earlier write in the
+/// same batch marks as stale. Returns whether the batch contains such a read.
 pub(crate) fn claim_stale(local: &LocalState, job: &mut Job) -> bool {
     let may_be_stale = local.keystore.may_be_stale();
     let is_stale = |key: &[u8]| {
@@ -40,11 +40,13 @@ pub(crate) fn claim_stale(local: &LocalState, job: &mut Job) -> bool {
     claims
 }
 
-/// Answers requests from the cursor up to the next one that needs an entry or a thread. It also stops
-/// at `stats`, which is about all parts of the driver. Returns whether it has stopped there.
+/// Answers requests from the cursor up to the next one that needs a log entry or a thread. Also
+/// stops at `stats`, which needs all of the driver's components, and returns whether it stopped
+/// there.
 ///
-/// `past` is given if the write after these reads took effect earlier, so the state that they should
-/// see is gone. Unless their items were kept, they are refused: they must not see later writes.
+/// `past` is given if the write after these reads took effect in an earlier attempt, so the state
+/// that they should see is gone. They must not see later writes, and are refused unless their items
+/// were retained.
 #[inline(always)]
 pub(crate) fn answer_each(
     local: &mut LocalState,
@@ -58,7 +60,7 @@ pub(crate) fn answer_each(
             continue;
         }
         let request = &job.batch.requests[job.cursor];
-        // The caller has done this for the first requests.
+        // The caller has already prefetched for the first requests.
         if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
             prefetch::of_next_reads(&local.keystore, job);
         }
@@ -89,7 +91,7 @@ pub(crate) fn answer_each(
                 let lookups = answer_read(&local.keystore, limit, to);
                 local.telemetry.counts.add_read(to.request, &lookups);
             }
-            // It has a batch of its own, and `reads/lists.rs` answers that.
+            // Listings and polls always have a batch of their own, which is answered elsewhere.
             Request::List(_) | Request::Poll(_) => to.send(Response::Unsupported),
             Request::Stats { .. } => return true,
             Request::Discover { elasticache } => answer_discovery(local, *elasticache, to),
@@ -104,9 +106,9 @@ pub(crate) fn answer_each(
     false
 }
 
-/// Answers the transaction at the cursor, which only reads. If the batch has had enough replies
-/// or time, it leaves all remaining requests for later instead.
-/// Returns whether it has answered. It does not answer a [long](Job::is_at_long_read) one.
+/// Answers the read-only transaction at the cursor. If the batch has used up its reply size or
+/// time, leaves all remaining requests for later instead. Returns whether it answered. It does not
+/// answer a [long](Job::is_at_long_read) transaction.
 fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut Job) -> bool {
     let has_had_enough = job.has_many_replies() || executor.pacing.is_spent(false);
     if has_had_enough && job.can_end_here() {
@@ -133,8 +135,9 @@ fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut
     true
 }
 
-/// Answers a `GET` of a plain item as memcached's `get` is answered: the value goes from the item
-/// to the replies. `None` for all else, which has to run as a transaction.
+/// A fast path that answers a `GET` of a plain item like a memcached `get`, passing the value
+/// directly from the item to the replies. Returns `None` for anything else, which must run as a
+/// transaction.
 #[inline]
 fn answer_get(local: &mut LocalState, job: &mut Job, room: usize) -> Option<()> {
     let mut to = job.batch.responder(job.cursor);

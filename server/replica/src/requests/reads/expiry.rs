@@ -1,7 +1,8 @@
-//! Reads of items or fields that have expired in real time, but not yet by the replicated clock.
+//! Handles reads of items or fields that have expired in real time, but not yet by the replicated
+//! clock.
 //!
-//! Such a read must miss. It must also stay a miss for every later read at every server, whoever
-//! leads next. So the log decides, and only these reads pay for that:
+//! Such a read must miss, and every later read on any server must miss too, whichever server leads
+//! next. The expiry is therefore decided through the log, and only these reads pay that cost:
 //!
 //! | this server | the read |
 //! | --- | --- |
@@ -9,8 +10,8 @@
 //! | leads | waits for an entry that carries the time |
 //! | leads, but its log is stuck, as with full disks | misses once a majority was told the time |
 //!
-//! In the last case, a write of the same key may be stuck in the log, and may still extend the
-//! item's TTL. Then the read waits for that write.
+//! In the last case, a write to the same key may be stuck in the log and could still extend the
+//! item's TTL. The read then waits for that write.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +63,8 @@ pub(crate) fn check_expiry(
     Err(Step::AwaitTime(job))
 }
 
-/// Whether the batch may read an item or a field that expires after `after_ms`, and by `until_ms`.
+/// Returns whether the batch may read an item or field that expires after `after_ms` and no later
+/// than `until_ms`.
 fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
     let ends = |(db, key)| {
         keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
@@ -74,18 +76,18 @@ fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) 
         && (lists() || reads_any_key(job) || named_keys(job).any(ends))
 }
 
-/// Whether the batch's transactions may read keys that they do not name.
+/// Returns whether the batch's transactions may read keys that they do not name.
 fn reads_any_key(job: &Job) -> bool {
     job.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
 }
 
-/// The keys that the batch's reads name, each with its database.
+/// Returns the keys that the batch's reads name, each with its database.
 pub(super) fn named_keys(job: &Job) -> impl Iterator<Item = (Db, &[u8])> {
     let plain = job.keys_to_read().map(|key| (0, key));
     plain.chain(job.transactions().flat_map(Transaction::keys)).map(|(db, key)| (db.into(), key))
 }
 
-/// The commands in this server's log that are not applied yet.
+/// Returns the commands in this server's log that are not applied yet.
 fn unapplied(local: &LocalState) -> impl Iterator<Item = Command<'_>> {
     let payloads = local.node.commands_after(local.keystore.applied());
     payloads.filter_map(|payload| Command::decode(&payload.0).ok()).flat_map(|it| it.unbundle())
@@ -97,8 +99,8 @@ fn is_stuck(now: Now, local: &mut LocalState) -> bool {
     local.obstacles.to_writes().is_some() || unapplied(local).next().is_some_and(is_old)
 }
 
-/// Decides a read while the log is stuck. Returns the batch if the time that a majority was told is
-/// enough to answer it.
+/// Decides a read while the log is stuck. Returns the batch if it can be answered using the latest
+/// time that a majority has received.
 fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Result<Box<Job>, Step> {
     let promised_ms = local.clock.promised_ms();
     let matters = |db: Db, key: &[u8]| {
@@ -130,16 +132,16 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
     Ok(job)
 }
 
-// Reads that need not wait for a mass expiry.
+// Lets reads overtake a mass expiry.
 //
-// An entry whose time expires many items takes many turns to apply, and so holds up each read with
-// a later read index. But if no entry up to that index changes or expires the read's keys, the
-// applied state already has the answer.
+// An entry whose timestamp expires many items takes many turns to apply, and so delays every read
+// with a later read index. If no entry up to that index changes or expires the read's keys,
+// however, the applied state already gives the right answer.
 
-/// The most bytes of entries that are examined in a turn.
+/// The maximum size of the entries examined in one turn.
 const MOST_BYTES: usize = 256 * 1024;
 
-/// What the next committed entries change.
+/// A summary of what the next committed entries change.
 pub(super) struct Unapplied {
     /// The index of the last entry that was examined.
     pub(super) through: Index,
@@ -192,7 +194,7 @@ impl Unapplied {
         true
     }
 
-    /// Whether the batch has the same answers before and after each of these entries.
+    /// Returns whether the batch gets the same replies before and after each of these entries.
     pub(super) fn spares(&self, keystore: &Keystore, job: &Job) -> bool {
         let is_about_keys = |request: &Request| {
             matches!(request, Request::Get { .. } | Request::MetaGet { .. } | Request::Replied(_))
@@ -207,8 +209,8 @@ impl Unapplied {
     }
 }
 
-/// Whether a transaction's replies depend only on the items that it names. Commands without keys
-/// report on the whole store, and internal ones may report its revision.
+/// Returns whether a transaction's replies depend only on the items that it names. Commands without
+/// keys report on the whole store, and internal commands may report its revision.
 fn reads_only_items(transaction: &Transaction) -> bool {
     let has_keys = |words: Words<'_>| {
         Spec::of(words).is_some_and(|spec| {

@@ -1,8 +1,8 @@
-//! Listings that clients wait for: one at a time, a piece in each turn, so that they hold up nobody.
+//! Runs key listings one at a time, a slice per turn, so that they do not delay other requests.
 //!
-//! A listing also makes the keystore build an index of its keys, which serves the next pages. Until
-//! that is complete, the pages of watches and those that may end early wait for it, and any other page
-//! scans all items. The index is freed when nobody lists any more.
+//! A listing also makes the keystore build an index of its keys, which serves the following pages.
+//! Until the index is complete, pages for watches and pages that may end early wait for it, and
+//! other pages scan all items. The index is freed once it is no longer used.
 
 use std::collections::VecDeque;
 
@@ -17,20 +17,20 @@ use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::Now;
 
-/// What is done at a time, for pages and for the index: a fraction of a millisecond of work.
+/// The size of one slice of work on a page or on the index. It takes a fraction of a millisecond.
 const SLOTS: usize = 4 * 1024;
 
-/// From one piece to the next one, in microseconds.
+/// The interval between slices.
 const INTERVAL_US: Time = 1000;
 
-/// Those who wait for the index get an empty page after this time, at the latest. It tells them that
-/// this server is alive, however long the index takes.
+/// A listing that waits for the index receives an empty page after this time. That shows the client
+/// that the server is alive, however long indexing takes.
 const EMPTY_PAGE_AFTER_US: Time = 500_000;
 
-/// The index is freed unless the listings in such a period have needed all of it.
+/// The index is freed unless the listings within a period of this length needed all of it.
 const PERIOD_US: Time = 30_000_000;
 
-/// Batches that ask for a listing and nothing else.
+/// The batches that consist of a single listing request.
 #[derive(Default)]
 pub(crate) struct Lists {
     waiting: VecDeque<Waiting>,
@@ -38,7 +38,7 @@ pub(crate) struct Lists {
     advanced_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
-    /// When those who wait for the index get an empty page.
+    /// When the listings that wait for the index receive an empty page.
     empty_page_at: Option<Time>,
     /// The end of the current period, while there is an index.
     period_ends_at: Option<Time>,
@@ -46,12 +46,12 @@ pub(crate) struct Lists {
     needed: Option<Vec<u8>>,
 }
 
-/// A batch, with what it lists.
+/// A batch that waits for a listing.
 struct Waiting {
     job: Box<Job>,
-    /// As the index has it.
+    /// The prefix to list, in the index's key encoding.
     prefix: Vec<u8>,
-    /// Its request, if that is for a watch.
+    /// The request, if the listing is for a watch.
     items: Option<ListItems>,
 }
 
@@ -76,7 +76,7 @@ impl Scan {
         })
     }
 
-    /// Does a piece. Returns whether the batch is answered.
+    /// Performs one slice of the scan. Returns whether the batch is answered.
     fn advance(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
         match self {
             Scan::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
@@ -99,7 +99,7 @@ fn list_of(job: &Job) -> Option<&List> {
     Some(list)
 }
 
-/// The answer to a batch that asks for a listing and nothing else.
+/// Writes a page of keys into the replies of a listing batch.
 struct PageOf<'a>(&'a mut Batch);
 
 impl Page for PageOf<'_> {
@@ -118,7 +118,7 @@ impl Page for PageOf<'_> {
 }
 
 impl Lists {
-    /// Takes a batch whose turn it is, if it asks for a listing.
+    /// Queues a confirmed batch if it is a listing, and otherwise returns it.
     pub(crate) fn take(&mut self, job: Box<Job>) -> Option<Box<Job>> {
         let (prefix, items) = match (list_of(&job), items_of(&job)) {
             (None, None) => return Some(job),
@@ -133,7 +133,7 @@ impl Lists {
         None
     }
 
-    /// Takes out all batches. What is listed so far is dropped.
+    /// Removes and returns all batches, discarding any partial output.
     pub(crate) fn take_all(&mut self) -> Jobs {
         let mut jobs: Jobs = self.waiting.drain(..).map(|waiting| waiting.job).collect();
         if let Some((Waiting { mut job, .. }, _)) = self.under_way.take() {
@@ -147,7 +147,7 @@ impl Lists {
         self.under_way.is_none() && self.waiting.is_empty()
     }
 
-    /// When the next piece is to be done, if there is anything to do.
+    /// Returns when the next slice of work is due, if there is any.
     pub(crate) fn next(&self) -> Option<Time> {
         match self.is_idle() && !self.is_indexing {
             true => self.period_ends_at,
@@ -155,14 +155,14 @@ impl Lists {
         }
     }
 
-    /// Does a piece if it is time, and answers whose listing is done.
+    /// Performs a slice of work if one is due, and answers the listings that complete.
     pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore) {
         if self.next().is_none_or(|at| at > now.mono_us) {
             return;
         }
         self.advanced_at = now.mono_us;
         self.end_late(now);
-        // A snapshot or a swap has ended the index.
+        // A snapshot or a database swap has discarded the index, so restart the scan.
         let is_lost =
             |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
         if let Some((waiting, _)) = self.under_way.take_if(|(_, scan)| is_lost(scan)) {
@@ -173,7 +173,8 @@ impl Lists {
         }
         self.is_indexing = keystore.work_on_index(SLOTS);
         self.send_empty_pages(now, keystore);
-        // A page that was under way has kept the index from changing, so the next one waits.
+        // A page in progress has kept the index from changing, so the next page waits for the next
+        // slice.
         let is_last = self.under_way.is_some();
         let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
         while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
@@ -191,15 +192,15 @@ impl Lists {
         }
     }
 
-    /// Begins the first page that need not wait.
+    /// Starts the first queued listing that does not have to wait for the index.
     fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Scan)> {
         let at = self.waiting.iter().position(|waiting| !waiting.waits_for_index(keystore))?;
         let waiting = self.waiting.remove(at)?;
         Scan::new(&waiting, keystore).map(|scan| (waiting, scan))
     }
 
-    /// Ends late listings, which would only pile up: a forwarder no longer waits for them, and a watcher
-    /// asks again.
+    /// Refuses overdue listings, which would only pile up. A forwarder no longer waits for them,
+    /// and a watcher asks again.
     fn end_late(&mut self, now: Now) {
         let is_late = |Waiting { job, items, .. }: &Waiting| {
             job.deadline <= now.mono() && (job.forwarded.is_some() || items.is_some())
@@ -209,7 +210,8 @@ impl Lists {
         }
     }
 
-    /// Asks for the index that the waiting listings need, and gives up one that is not needed.
+    /// Requests the index that the waiting listings need, and discards an index that is no longer
+    /// needed.
     fn choose_index(&mut self, now: Now, keystore: &mut Keystore) {
         for Waiting { prefix, .. } in &self.waiting {
             let needed = self.needed.get_or_insert_with(|| prefix.clone());
@@ -226,7 +228,8 @@ impl Lists {
         }
     }
 
-    /// Answers those who have long waited for the index with a page that ends where it begins.
+    /// Answers the listings that have waited too long for the index with an empty page and an
+    /// unchanged cursor.
     fn send_empty_pages(&mut self, now: Now, keystore: &Keystore) {
         if !self.waiting.iter().any(|waiting| waiting.waits_for_index(keystore)) {
             self.empty_page_at = None;

@@ -1,7 +1,8 @@
-//! Reads that wait for their read index. The core confirms one index for all reads of a turn. Once
-//! this server has applied up to it, its data are current enough to answer them.
+//! Reads that wait for their read index. The Raft core confirms one index for all reads of a turn.
+//! Once this server has applied up to that index, its data is current enough to answer them.
 //!
-//! Reads under a mandate have their index at once, as their load balancer confirms it.
+//! Reads under a *mandate* (the leader's term and voters) get their index immediately, because
+//! their load balancer confirms the leadership itself.
 
 pub(super) mod answer;
 pub(super) mod expiry;
@@ -27,10 +28,11 @@ use lists::Lists;
 use recalled::Recalled;
 use saves::PendingSaves;
 
-/// A follower that is still behind its read index after this time leaves the reads to the leader.
+/// A follower that is still behind the read index after this time forwards the reads to the leader.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);
 
-/// The request of a group under a mandate. Those to the core count from 1.
+/// The request ID of a group under a mandate, which makes no request to the core. Real IDs start
+/// at 1.
 const NO_REQUEST: u64 = 0;
 
 /// Batches without writes, in groups that share a read index.
@@ -38,22 +40,22 @@ const NO_REQUEST: u64 = 0;
 pub(super) struct Reads {
     /// The reads of this turn.
     arrived: Jobs,
-    /// Groups in the order of their requests to the core. Those under a mandate have made none, and
-    /// stand before all that wait for a round.
+    /// The groups, in the order of their requests to the core. Groups under a mandate make no
+    /// request, and are placed before all groups that wait for a heartbeat round.
     groups: VecDeque<Group>,
     last_request: u64,
     first_index: FirstIndex,
     pub(super) mandates: Mandates,
-    /// Reads that are answered in pieces.
+    /// Listings, which are answered over several turns.
     pub(super) lists: Lists,
     pub(super) long: LongReads,
     pub(super) recalled: Recalled,
     pub(super) saves: PendingSaves,
-    /// When the keystore was last told the time for reads.
+    /// When the keystore's time for reads was last updated.
     timed_at: Time,
 }
 
-/// The read index that a server asks for after its start.
+/// The state of the first read index that a server requests after it starts.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum FirstIndex {
     #[default]
@@ -68,7 +70,7 @@ struct Group {
     /// The read index, once the core has confirmed it. The group is served when this index is
     /// applied.
     index: Option<Index>,
-    /// Whether its reads had their chance to overtake a mass expiry.
+    /// Whether the group's reads were already checked for overtaking a mass expiry.
     is_sifted: bool,
     jobs: Jobs,
 }
@@ -79,7 +81,7 @@ impl Reads {
         self.arrived.push_back(job);
     }
 
-    /// Adds a batch under a mandate, or gives it back if that is not this server's.
+    /// Adds a batch under a mandate, or returns it for a retry if the mandate is not this server's.
     pub(super) fn push_mandated(&mut self, now: Now, node: &Node, job: Box<Job>) -> Step {
         let index = job.mandate.and_then(|mandate| self.mandates.read_index(node, mandate));
         if index.is_none() {
@@ -98,7 +100,8 @@ impl Reads {
         Step::Done
     }
 
-    /// Takes a load balancer's question. A leader asks a majority before it confirms.
+    /// Handles a load balancer's question whether `mandate` holds. A leader checks with a majority
+    /// before confirming.
     pub(super) fn take_question(
         &mut self,
         now: Now,
@@ -133,7 +136,8 @@ impl Reads {
         }
     }
 
-    /// An index that covers all commits before this server's start. Asks the core if there is none yet.
+    /// Returns an index that covers all commits from before this server started. Requests one from
+    /// the core if none is known yet.
     pub(super) fn first_index(&mut self, now: Now, node: &mut Node) -> Option<Index> {
         match self.first_index {
             FirstIndex::Confirmed(index) => return Some(index),
@@ -147,7 +151,7 @@ impl Reads {
         None
     }
 
-    /// Notes the read index that the core has confirmed for `request`.
+    /// Records the read index that the core has confirmed for `request`.
     pub(super) fn confirmed(&mut self, request: u64, index: Index) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.request == request) {
             group.index = Some(index);
@@ -158,7 +162,7 @@ impl Reads {
         }
     }
 
-    /// Takes the reads of a request that the core could not confirm.
+    /// Removes and returns the reads of a request that the core could not confirm.
     pub(super) fn failed(&mut self, request: u64) -> Jobs {
         self.mandates.asked.remove(&request);
         if self.first_index == FirstIndex::Asked(request) {
@@ -169,13 +173,14 @@ impl Reads {
         group.map_or(Jobs::new(), |group| group.jobs)
     }
 
-    /// Takes the next group that can be answered when everything up to `applied` is applied.
+    /// Removes and returns the next group if its read index is at most `applied`.
     pub(super) fn take_confirmed(&mut self, applied: Index) -> Option<Jobs> {
         self.groups.front()?.index.filter(|index| *index <= applied)?;
         self.groups.pop_front().map(|group| group.jobs)
     }
 
-    /// Takes the confirmed reads that the entries up to their index do not concern.
+    /// Removes and returns the confirmed reads that the unapplied entries up to their read index do
+    /// not affect.
     #[cold]
     pub(super) fn take_overtaking(&mut self, local: &LocalState) -> Jobs {
         let mut taken = Jobs::new();
@@ -196,7 +201,7 @@ impl Reads {
         taken
     }
 
-    /// The number of batches in the next group, if that is confirmed.
+    /// Returns the number of batches in the next group, or 0 if that group is unconfirmed.
     pub(super) fn next_confirmed(&self) -> usize {
         self.groups
             .front()
@@ -204,8 +209,9 @@ impl Reads {
             .map_or(0, |group| group.jobs.len())
     }
 
-    /// Takes out reads that have long waited for this server to catch up, if another server can answer
-    /// them. A batch that was cut to fit into this server's answer stays.
+    /// Removes and returns the reads that have waited too long for this server to catch up, if
+    /// another server can answer them. A batch that was split to fit into this server's reply is
+    /// kept.
     pub(super) fn take_behind(&mut self, now: Duration, applied: Index) -> Jobs {
         let is_behind = |group: &Group| {
             group.index.is_some_and(|index| index > applied)
@@ -231,17 +237,18 @@ impl Reads {
         taken
     }
 
-    /// Whether nobody waits for a read.
+    /// Returns whether no read is waiting or running.
     pub(super) fn is_idle(&self) -> bool {
         self.groups.is_empty() && self.lists.is_idle() && !self.long.is_running()
     }
 
-    /// The number of waiting groups.
+    /// Returns the number of waiting groups.
     pub(super) fn len(&self) -> usize {
         self.groups.len()
     }
 
-    /// Tells the keystore the time, once per turn. Replies have the milliseconds that items have left.
+    /// Updates the keystore's time once per turn, because replies may contain an item's remaining
+    /// lifetime in milliseconds.
     #[inline]
     pub(super) fn refresh_time(&mut self, now: Now, local: &mut LocalState) {
         if std::mem::replace(&mut self.timed_at, now.mono_us) != now.mono_us {
@@ -252,27 +259,27 @@ impl Reads {
     }
 }
 
-// This server's part in reads for which a load balancer confirms the leader.
-// `common/cluster/src/forward/mandate.rs` says why these rules make them linearizable.
+// This server's part in reads for which a load balancer confirms the leadership.
+// `common/cluster/src/forward/mandate.rs` explains why these rules make such reads linearizable.
 
-/// Compares mandates with the core's state, and keeps the questions about them.
+/// Checks mandates against the core's state, and tracks the load balancers' questions about them.
 #[derive(Default)]
 pub(crate) struct Mandates {
-    /// The last membership that was compared, with its digest if all its records can be read.
+    /// The membership that was last compared, with its digest if all its records can be decoded.
     known: Option<(Arc<Membership>, Option<u64>)>,
-    /// The questions to this leader that wait for a round, by their requests to the core.
+    /// The questions to this leader that wait for a heartbeat round, keyed by read request ID.
     asked: BTreeMap<u64, ForwardId>,
-    /// The questions whose confirmations can leave.
+    /// The questions whose confirmations are ready to send.
     pub(crate) confirmed: Vec<ForwardId>,
 }
 
 impl Mandates {
-    /// The index for reads under `mandate`, if that is this leader's.
+    /// Returns the read index for reads under `mandate`, if it is this leader's mandate.
     fn read_index(&mut self, node: &Node, mandate: Mandate) -> Option<Index> {
         node.unconfirmed_read_index().filter(|_| self.holds(node, mandate))
     }
 
-    /// Whether this follower confirms `mandate`.
+    /// Returns whether this follower can confirm `mandate`.
     fn follows(&mut self, node: &Node, mandate: Mandate) -> bool {
         node.leader().is_some() && self.holds(node, mandate)
     }
@@ -281,7 +288,7 @@ impl Mandates {
         node.term() == mandate.term && self.voters(node) == Some(mandate.voters)
     }
 
-    /// The digest of the voters, if this server is one of them.
+    /// Returns the digest of the voters, if this server is one of them.
     fn voters(&mut self, node: &Node) -> Option<u64> {
         let membership = node.membership();
         self.known.take_if(|(known, _)| !std::ptr::eq(&**known, membership));
@@ -294,10 +301,10 @@ impl Mandates {
     }
 }
 
-/// One long read runs at a time. Further ones wait in their order.
+/// Runs long reads on a thread, one at a time. Further long reads wait in arrival order.
 #[derive(Default)]
 pub(crate) struct LongReads {
-    /// The number of the task, and its batch unless that has ended.
+    /// The number of the running task, and its batch unless that was aborted.
     running: Option<(u64, Option<Box<Job>>)>,
     waiting: Jobs,
 }
@@ -308,12 +315,13 @@ impl LongReads {
         self.running.is_some()
     }
 
-    /// Whether this is the result of the running read.
+    /// Returns whether `ran` is the result of the running read.
     pub(crate) fn awaits(&self, ran: &Ran) -> bool {
         self.running.as_ref().is_some_and(|(number, _)| *number == ran.number)
     }
 
-    /// Runs the transaction at the cursor of a confirmed batch, or lets it wait for the thread.
+    /// Starts the transaction at the cursor of a confirmed batch, or queues it if another is
+    /// running.
     pub(crate) fn begin(&mut self, local: &LocalState, executor: &mut Executor, job: Box<Job>) {
         if self.is_running() {
             return self.waiting.push_back(job);
@@ -323,8 +331,8 @@ impl LongReads {
         executor.spawn(task);
     }
 
-    /// Answers the running read. Those that have waited move to `deferred`, to be checked again like
-    /// all confirmed reads: their items may have expired meanwhile.
+    /// Answers the running read. The queued batches move to `deferred` to be rechecked like other
+    /// confirmed reads, because their items may have expired in the meantime.
     pub(crate) fn finish(&mut self, reply: Replies, deferred: &mut Jobs) -> Step {
         deferred.append(&mut self.waiting);
         let Some((_, Some(mut job))) = self.running.take() else { return Step::Done };

@@ -1,11 +1,11 @@
-//! The items that memcached's reads have seen before a write.
+//! Retains the items that memcached reads saw before a write in the same batch.
 //!
-//! The entry of the write names the keys of these reads. Each server that applies it keeps their
-//! items until the forwarder has its answer. So any next leader can repeat that answer, and no value
-//! enters the log.
+//! The write's entry names the keys of these reads, and every server that applies it retains their
+//! items until the forwarder has its reply. Any later leader can then repeat that reply, although
+//! no value enters the log.
 //!
-//! This is not part of the replicated state. A server lacks the items if it has since restarted or
-//! received a snapshot, or has had no room. Then it refuses the reads.
+//! The retained items are not part of the replicated state. A server lacks them if it has since
+//! restarted, received a snapshot, or run out of space for them, and it then refuses the reads.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::requests::job::Job;
 use crate::requests::job::items::answer_read;
 use crate::requests::local::{LocalState, Now};
 
-/// Most bytes that are kept, including values that the keystore still has.
+/// The maximum size of the retained items, including values that are shared with the keystore.
 const MOST_BYTES: usize = 64 * 1024 * 1024;
 
-/// The items before the unanswered writes of all sessions.
+/// The items retained for the unacknowledged writes of all sessions.
 #[derive(Default)]
 pub(crate) struct Recalled {
     sessions: BTreeMap<u64, Session>,
@@ -35,14 +35,14 @@ pub(crate) struct Recalled {
 #[derive(Default)]
 struct Session {
     used_at: Duration,
-    /// By their sequences.
+    /// The retained items, keyed by the write's sequence number.
     writes: BTreeMap<u64, RecalledItems>,
 }
 
-/// An item without its bytes, its value, and its chunks.
+/// A retained lookup result: the item's metadata, its value, and its chunks.
 type Kept = Result<(Found<'static>, Bytes, Option<Box<Tree>>), Missing>;
 
-/// What the reads before one write have seen.
+/// The items that the reads before one write saw.
 struct RecalledItems {
     packed_keys: Box<[u8]>,
     items: Vec<Kept>,
@@ -65,7 +65,7 @@ impl RecalledItems {
     }
 }
 
-/// The same, by key.
+/// The items retained for one write, indexed by key.
 struct Past<'a>(BTreeMap<&'a [u8], &'a Kept>);
 
 impl Items for Past<'_> {
@@ -109,22 +109,22 @@ impl Recalled {
         Some(Past(packed_keys(&seen.packed_keys).zip(&seen.items).collect()))
     }
 
-    /// Frees what nobody can ask for any more.
+    /// Frees the items of sessions that have expired.
     pub(crate) fn tick(&mut self, now: Duration) {
         for (_, session) in self.sessions.extract_if(.., |_, it| it.used_at + SESSION_TTL <= now) {
             self.bytes -= session.writes.values().map(|seen| seen.bytes).sum::<usize>();
         }
     }
 
-    /// Keeps the items that were read before this write, which is about to be applied.
+    /// Retains the items that were read before this write, which is about to be applied.
     pub(crate) fn keep_early_reads(&mut self, now: Now, local: &LocalState, command: &Command<'_>) {
         if let Some(id) = command.id.filter(|_| local.keystore.is_new(command)) {
             self.keep(now.mono(), id, RecalledItems::of(command.reads, &local.keystore));
         }
     }
 
-    /// Answers the read at the cursor and those right behind it, as far as their items are kept. The
-    /// next write has taken effect earlier. Returns whether it has answered any.
+    /// Answers the read at the cursor, and those directly after it, from retained items. Used when
+    /// the next write took effect in an earlier attempt. Returns whether any read was answered.
     #[cold]
     pub(super) fn answer_recalled(&self, job: &mut Job) -> bool {
         let write = job.entries().next().and_then(|(position, _)| job.id_of(position));

@@ -1,8 +1,9 @@
-//! `SAVE` and `BGSAVE`: reads that freeze the keystore for Redis's snapshot.
+//! Handles `SAVE` and `BGSAVE`, which are reads that freeze the keystore for a Redis snapshot.
 //!
 //! The snapshot is written just before the next checkpoint, which may have to wait for a running
-//! one. So the state is frozen when the command is answered, and kept here until then. If several
-//! saves wait, only the newest state is kept, as its snapshot would replace the others.
+//! one. The state is therefore frozen when the command is answered, and held here until then. If
+//! several saves are waiting, only the newest state is kept, because its snapshot would replace the
+//! others.
 
 use model::commands::MEMORY_ONLY;
 use model::transaction::{Reply, SaveMode};
@@ -16,7 +17,7 @@ const NOT_WRITTEN: Reply = Reply::fixed_error(
     "ERR the checkpoint could not be written: the leader's log says why. No data are lost",
 );
 
-/// The state to write as Redis's snapshot.
+/// The state to write as a Redis snapshot.
 #[derive(Debug)]
 pub struct DumpState {
     /// The frozen keystore.
@@ -28,7 +29,7 @@ pub struct DumpState {
 }
 
 impl DumpState {
-    /// Freezes the keystore. `None` if this server keeps no snapshot for Redis.
+    /// Freezes the keystore, or returns `None` if this server does not keep a Redis snapshot.
     fn capture(local: &LocalState) -> Option<Self> {
         let telemetry = &local.telemetry;
         let writes = telemetry.counts.writes();
@@ -53,8 +54,8 @@ pub(crate) struct PendingSaves {
 }
 
 impl PendingSaves {
-    /// Answers a batch that consists of one `SAVE` or `BGSAVE`, or returns the step by which it
-    /// waits. Its read index must be applied.
+    /// Answers a batch that consists of a single `SAVE` or `BGSAVE`, or returns the step with which
+    /// it waits. The batch's read index must already be applied.
     #[cold]
     pub(crate) fn answer(
         &mut self,
@@ -111,13 +112,13 @@ impl PendingSaves {
         }
     }
 
-    /// Whether a frozen state waits for the next checkpoint.
+    /// Returns whether a frozen state is waiting for the next checkpoint.
     pub(crate) fn holds_state(&self) -> bool {
         self.state.is_some()
     }
 
-    /// Takes the state for the snapshot that precedes the checkpoint which begins now, if a save
-    /// was requested. A save point has frozen nothing, and gets the current state.
+    /// Takes the state for the Redis snapshot that precedes the checkpoint now starting, if a save
+    /// was requested. A save point has no frozen state, and uses the current one.
     pub(crate) fn take_state(&mut self, local: &LocalState) -> Option<DumpState> {
         if !local.telemetry.saves.has_queued_save() {
             return None;

@@ -1,4 +1,4 @@
-//! Batches with writes on the leader.
+//! Tests for batches with writes on the leader.
 
 use super::*;
 
@@ -92,7 +92,7 @@ fn a_batch_waits_until_the_core_has_room_for_it() {
     }
     first.expect("STORED\r\n");
     second.expect(&["STORED\r\n", &hit("a", "1")].concat());
-    // Its time is limited.
+    // A batch waits for the core only until its deadline.
     cluster.play(1, &set("a", "2")).expect_none();
     let late = cluster.play_punctual(1, &[&set("b", "2"), "get a\r\n"].concat());
     cluster.advance_ms(PAST_THE_DEADLINE_MS);

@@ -1,4 +1,4 @@
-//! What waits and what is answered stays within bounds.
+//! Tests for the limits on batches that are parked while there is no leader.
 
 use model::limits::{MAX_PARKED_BATCHES, MAX_PARKED_BYTES};
 

@@ -1,4 +1,5 @@
-//! The transactions of a batch share an entry, and behave as if each had its own.
+//! Tests for bundles: the transactions of a batch share an entry, but behave as if each had its
+//! own.
 
 use raft::NodeId;
 

@@ -1,9 +1,9 @@
-//! Leaders that are cut off from the other servers, and not from their clients.
+//! Tests for leaders that are cut off from the other servers, but not from their clients.
 
 use super::*;
 
-/// The longest election timeout, looked at once in a heartbeat; two more of them; two
-/// steps of the clock.
+/// The time until a leader is certain to be cut off: the maximum election timeout, one heartbeat
+/// interval until it is checked, two more heartbeat intervals, and two clock steps.
 const CERTAIN_MS: u64 = 400 + 50 + 100 + 20;
 
 #[test]
@@ -34,7 +34,7 @@ fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answer = cluster.ask(1, "incr n 1\r\nget n\r\n");
     cluster.turn(1);
-    // The others have the entry, and its leader does not hear of it.
+    // The followers receive the entry, but the leader never gets their acknowledgements.
     cluster.isolate(1);
     cluster.run();
     cluster.elect(2);
@@ -45,7 +45,7 @@ fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
 
 #[test]
 fn the_write_of_a_patient_client_stays_until_it_is_decided() {
-    // The first server is asked as the leader, or as its follower.
+    // The client sends its write either to the leader or to a follower.
     for (asked, is_replaced) in [(1, false), (1, true), (2, false)] {
         let mut cluster = Cluster::led(3);
         cluster.play(asked, &set("n", "0")).expect("STORED\r\n");
@@ -64,7 +64,7 @@ fn the_write_of_a_patient_client_stays_until_it_is_decided() {
             cluster.heal();
         }
         cluster.advance_ms(3000);
-        // Otherwise its connection sends it again.
+        // If the write is refused as not executed, the client's connection would resend it.
         let count = if answer.text().as_deref() == Some(NO_LEADER) { "0" } else { "1" };
         answer.expect(if count == "0" { NO_LEADER } else { "1\r\n" });
         cluster.play(3, "get n\r\n").expect(&hit("n", count));

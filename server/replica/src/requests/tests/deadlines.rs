@@ -1,4 +1,5 @@
-//! A read that begins after a deadline misses, and one before it does not.
+//! Tests that a read which begins after an item's deadline misses, and that an earlier read does
+//! not.
 
 use cluster::control::Trouble;
 
@@ -7,7 +8,8 @@ use super::{Cluster, Kind, hit, set};
 
 const MISS: &str = "END\r\n";
 
-/// With a history, the leader would move the clock at each deadline, mostly before a read comes.
+/// Returns a cluster without a history. With one, the leader would advance the clock at each
+/// deadline, usually before a read arrives.
 fn without_history() -> Cluster {
     let mut cluster = Cluster::led(3);
     (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(0));
@@ -79,7 +81,8 @@ fn the_first_reads_of_a_new_leader_miss_what_expired_without_one() {
     reads.iter().for_each(|read| read.expect(MISS));
 }
 
-/// A cluster whose disks take nothing more, with `k` for a second and `j` for a minute.
+/// Returns a cluster whose disks complete no more writes, in which `k` expires in a second and `j`
+/// in a minute.
 fn stuck() -> Cluster {
     let mut cluster = without_history();
     cluster.play(1, &[lives("k", 1), lives("j", 60)].concat());

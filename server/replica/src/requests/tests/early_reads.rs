@@ -1,11 +1,12 @@
-//! Reads before a write have their answers after a failover, and their large replies stay out of
-//! the log.
+//! Tests that reads before a write keep their replies across a failover, and that large replies
+//! stay out of the log.
 
 use super::once::{counting, fail_over};
 use super::*;
 
 impl Cluster {
-    /// Sends what a batch has left until all is answered, as a connection does. Returns all replies.
+    /// Resends the unanswered rest of a batch until all of it is answered, as a connection does.
+    /// Returns all replies.
     fn complete(&mut self, id: u64, mut answer: Answer) -> String {
         let mut replies = String::new();
         loop {

@@ -1,4 +1,4 @@
-//! Items expire by the clock of the log, on every server alike.
+//! Tests that items expire by the replicated clock, identically on every server.
 
 use std::ops::Range;
 
@@ -39,7 +39,7 @@ fn time_makes_no_entries_while_nothing_expires() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &[lives("k", 600), set("j", "1")].concat()).expect("STORED\r\nSTORED\r\n");
     let before = cluster.last_index(1);
-    // Less than the integrity checks take.
+    // Stay below the interval of the integrity checks, which would add entries.
     cluster.advance_ms(5_000);
     assert_eq!(cluster.last_index(1), before);
 }
@@ -65,12 +65,12 @@ fn touch_and_gat_move_the_deadline_and_nothing_else() {
     cluster.play(1, &[lives("a", 2), lives("b", 2)].concat()).expect("STORED\r\nSTORED\r\n");
     let item = |key: &str, cas| format!("VALUE {key} 0 1 {cas}\r\nx\r\n");
     let both = [&item("a", 1), &item("b", 2), "END\r\n"].concat();
-    // Through a follower, too.
+    // These commands also work through a follower.
     cluster.play(2, "touch a 10\r\ntouch nobody 10\r\n").expect("TOUCHED\r\nNOT_FOUND\r\n");
     cluster.play(3, "gats 10 a nobody b\r\n").expect(&both);
     cluster.advance_ms(5_000);
     cluster.play(1, "gets a b\r\n").expect(&both);
-    // As with memcached, they are given once more.
+    // As in memcached, `gat` with a negative expiry time returns the items one last time.
     let last = both.replace(" 1 1\r\n", " 1\r\n").replace(" 1 2\r\n", " 1\r\n");
     cluster.play(1, "gat -1 a b\r\nget a b\r\n").expect(&[&last, "END\r\n"].concat());
 }
@@ -95,7 +95,7 @@ fn a_prefix_goes_at_once_and_leaves_what_comes() {
     let mut cluster = Cluster::led(3);
     let sets = ["user/1", "user/2", "users"].map(|key| set(key, "1")).concat();
     cluster.play(1, &sets).expect(&"STORED\r\n".repeat(3));
-    // Through a follower.
+    // Send the batch through a follower.
     let batch =
         ["get user/1\r\nmx user/ k O7\r\n", &set("user/2", "2"), "add user/1 0 0 1\r\n3\r\n"];
     let answer = [&hit("user/1", "1"), "HD kuser/ O7\r\n", "STORED\r\nSTORED\r\n"].concat();
@@ -119,7 +119,7 @@ fn the_sweep_takes_its_time_unless_it_has_to_keep_up_with_writes() {
         cluster.play(1, &sets(from..from + 500)).expect(&"STORED\r\n".repeat(500));
     }
     cluster.play(1, "flush_all\r\n").expect("OK\r\n");
-    // The first step makes up for all those writes.
+    // Skip the first sweep step, which is larger to make up for all those writes.
     cluster.advance_ms(10);
     let mut freed_after = |writes: usize| {
         if writes > 0 {

@@ -1,4 +1,5 @@
-//! Fields of hashes expire as exactly as items do, and their memory comes back without a client.
+//! Tests that hash fields expire as precisely as items do, and that their memory is freed without
+//! any client request.
 
 use cluster::control::Trouble;
 
@@ -7,14 +8,14 @@ use super::*;
 const TIMED: &str = "hset h a 1 b 2; hpexpire h 1000 fields 1 a";
 
 impl Cluster {
-    /// Stores a hash with one lasting field, and so many that expire after a second.
+    /// Stores a hash with one permanent field and `count` fields that expire after a second.
     fn fill_timed(&mut self, key: &str, count: usize) {
         self.command(1, &format!("hset {key} stays 1")).is(":1");
         for first in (0..count).step_by(100) {
             let fields: Vec<_> = (first..first + 100).map(|number| number.to_string()).collect();
             let (pairs, names) = (fields.join(" 1 "), fields.join(" "));
             self.command(1, &format!("hset {key} {pairs} 1; hexpire {key} 1 fields 100 {names}"));
-            // Pays off the work, so that the next transaction need not wait.
+            // Let the pacing debt be paid off, so that the next transaction does not have to wait.
             self.pass_ms(2);
         }
     }

@@ -1,4 +1,5 @@
-//! A follow-up takes effect behind the batch before it, or comes back unexecuted.
+//! Tests that a follow-up batch either takes effect after the preceding batch or is returned
+//! unexecuted.
 
 use cluster::forward::open_session;
 use frontend::{Batch, LogPlace};
@@ -9,7 +10,7 @@ use super::*;
 use crate::requests::{ForwardId, Forwarder};
 
 impl Cluster {
-    /// That of the last batch that server 1 has logged with a guard.
+    /// Returns the log place of the last batch that server 1 logged with a guard.
     fn log_place(&mut self) -> LogPlace {
         let driver = self.driver(1);
         LogPlace { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
@@ -50,14 +51,14 @@ fn those_behind_an_outdated_batch_come_back() {
         cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
-    // The leader does not foresee that a forwarder's session pushes out the client's.
+    // The leader does not predict that the forwarder's session will evict the client's session.
     let (now, from) = (cluster.now(), ForwardId { from: Forwarder::LoadBalancer(1), number: 1 });
     let open = Batch::unheard(vec![open_session(0xb)]);
     cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
     cluster.ask(1, "incr n 100 @a.1.1\r\n");
     let first = cluster.submit(1, "incr n");
     let place = cluster.log_place();
-    // By itself, this command needs no guard.
+    // On its own, this command would need no guard.
     let early = cluster.follow_up(place, "set n 50");
     cluster.run();
     first.is(":1");

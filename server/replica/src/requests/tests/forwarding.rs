@@ -1,4 +1,4 @@
-//! Batches with writes on a follower.
+//! Tests for batches with writes on a follower.
 
 use bytes::Bytes;
 use cluster::forward::{ForwardReply, Rejection, WriteIds};
@@ -30,7 +30,7 @@ fn a_refused_batch_waits_for_the_next_leader_and_is_executed_once() {
     cluster.isolate(3);
     cluster.elect(2);
     cluster.heal();
-    // It still takes server 1 for the leader.
+    // Server 3 still believes that server 1 is the leader.
     let answer = cluster.play(3, "incr n 1\r\nget n\r\n");
     assert_eq!(cluster.take_sent(1, Kind::Rejection), 1);
     answer.expect_none();
@@ -113,7 +113,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
     cluster.isolate(1);
     let answer = cluster.play(3, &set("k", "v"));
     let now = cluster.now();
-    // Two numbers went to the session and to the first write.
+    // Two batch numbers were already used, for the session and for the first write.
     let number = (cluster.driver(3).local.process.started_ms << 20) + 2;
     let driver = cluster.driver(3);
     for stale in [0, number, number + 2, u64::MAX] {
@@ -126,7 +126,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
         driver.handle_forward_reply(now, NodeId(1), stale, &done("STORED\r\n"));
         driver.handle_forward_failed(now, NodeId(1), stale);
     }
-    // The right number from a peer that was not asked.
+    // Send the right number, but from a peer that did not receive the batch.
     driver.handle_forward_reply(now, NodeId(2), number + 1, &done("DELETED\r\n"));
     driver.handle_forward_reply(
         now,
@@ -154,8 +154,8 @@ fn a_leader_without_room_for_all_of_a_batch_takes_it_in_parts() {
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &"incr n 1\r\n".repeat(30));
     answer.expect_none();
-    // The answer is lost, so everything comes again. The leader cannot refuse the end of it, which
-    // may have been executed.
+    // The reply is lost, so the whole batch is resent. The leader cannot refuse the end of it,
+    // which may have been executed.
     cluster.release(0);
     cluster.break_link(3, 1);
     cluster.take_sent(3, Kind::Requests);

@@ -1,4 +1,5 @@
-//! A full store, as Redis programs meet it: what frees room, what counts as use, and what is evicted.
+//! Tests for a full store as Redis clients see it: what frees memory, what counts as a use, and
+//! what is evicted.
 
 use model::operation::SCRIPTS_DB;
 use model::settings::EvictionPolicy;
@@ -14,7 +15,8 @@ const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const ZERO: &str = "32ffbd4626940b1f6a9c77ba13acf5b2e95c350c";
 
 impl Cluster {
-    /// Limits the memory of server 1 to what it uses, divided by `divisor`. Returns that limit.
+    /// Sets the memory limit of server 1 to its current usage divided by `divisor`, and returns
+    /// that limit.
     pub(super) fn make_full(&mut self, policy: EvictionPolicy, divisor: u64) -> u64 {
         let keystore = &mut self.driver(1).local.keystore;
         let limit = keystore.memory_bytes() / divisor;
@@ -99,14 +101,14 @@ fn asking_about_an_item_is_no_use_of_it() {
 
 #[test]
 fn volatile_lru_evicts_only_items_that_expire() {
-    // Among many, the few with a deadline are found in another way.
+    // When only a few of many items have a deadline, eviction finds them by a different method.
     for jobs in [1, 40] {
         let mut cluster = Cluster::led(1);
         (0..jobs).for_each(|job| cluster.command(1, &format!("set job{job} 1")).is("+OK"));
         cluster.command(1, "set a 1 ex 100, set b 1 ex 200").is("+OK +OK");
         cluster.make_full(EvictionPolicy::VolatileLru, 1);
         cluster.command(1, "get a").is("$1 1");
-        // With this value, an item counts as much as one with a deadline.
+        // With this value, an item uses as much memory as one with a deadline.
         let value = "1".repeat(20);
         cluster.command(1, &format!("set c {value}")).is("+OK");
         cluster.command(1, "exists a, exists b").is(":1 :0");

@@ -1,4 +1,4 @@
-//! The databases from 16 on, which need format 6.
+//! Tests for databases 16 and above, which need format 6.
 
 use model::operation::EventKind;
 use model::version::NEWEST;
@@ -31,7 +31,7 @@ fn they_are_apart_from_the_scripts_and_from_each_other() {
 #[test]
 fn flushall_finds_those_that_are_in_use_and_spares_the_others() {
     let many: String = (0..101).map(|key| format!(" {key} v")).collect();
-    // The database gets its items in an entry that is not applied yet, or in the same transaction.
+    // The database receives its items either in an unapplied entry or in the same transaction.
     for next in [",", ";"] {
         for fill in ["copy 0 0 db 200", "swapdb 0 200"] {
             let mut cluster = Cluster::led(3);

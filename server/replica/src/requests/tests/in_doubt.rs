@@ -1,4 +1,4 @@
-//! Pops that no node acknowledges.
+//! Tests for pops that no node acknowledges.
 
 use model::request::Request;
 use model::settings::{Change, RETURN_IN_DOUBT, Source};
@@ -6,7 +6,8 @@ use model::settings::{Change, RETURN_IN_DOUBT, Source};
 use super::transactions::batch;
 use super::*;
 
-/// A cluster that has lost the replies to a pop of `jobs` and one of `tokens`. Only jobs return.
+/// Returns a cluster that has lost the replies to one pop from `jobs` and one from `tokens`. The
+/// `return-in-doubt` setting covers only `jobs`.
 fn with_lost_pops() -> Cluster {
     let mut cluster = Cluster::led(3);
     let now = cluster.now();

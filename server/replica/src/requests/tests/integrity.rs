@@ -1,4 +1,4 @@
-//! Replicas compare their data.
+//! Tests for the integrity checks with which replicas compare their data.
 
 use raft::NodeId;
 
@@ -7,7 +7,7 @@ use crate::requests::{Actions, IntegrityOptions};
 
 const INTERVAL_MS: u64 = 10_000;
 
-/// A cluster that holds some keys, on which all have agreed once.
+/// Returns a cluster that holds some keys and has passed one integrity check.
 fn agreed(count: u64) -> Cluster {
     let mut cluster = Cluster::led(count);
     for key in ["a", "b", "c"] {
@@ -30,8 +30,8 @@ fn agreed_index(cluster: &mut Cluster, id: u64) -> u64 {
     stat(cluster, id, "integrity_agreed_index")
 }
 
-/// A bit of the item under `key` flips in the memory of one server, and it is
-/// written again: from then on the server is not like the others.
+/// Flips a bit of the item under `key` in one server's memory, and then overwrites the item. From
+/// then on, that server's digest differs from the others'.
 fn rot(cluster: &mut Cluster, id: u64, key: &str) {
     assert!(cluster.driver(id).keystore_mut().rot(key.as_bytes()));
     cluster.play(1, &set(key, "again")).expect("STORED\r\n");
@@ -68,7 +68,7 @@ fn commands_bring_a_check_forward() {
 #[test]
 fn checks_go_on_while_prefixes_are_deleted_all_the_time() {
     let mut cluster = agreed(3);
-    // So many that a sweep takes longer than it is to the next delete.
+    // Store so many items that a sweep takes longer than the interval between deletes.
     for hundred in 0..60 {
         let sets: String = (0..100).map(|key| set(&format!("kept/{hundred}/{key}"), "x")).collect();
         cluster.play(1, &sets).expect(&"STORED\r\n".repeat(100));
@@ -123,7 +123,7 @@ fn a_server_that_is_away_does_not_keep_the_others_from_a_verdict() {
     assert_eq!(agreed_index(&mut cluster, 1), before, "one against one: nobody knows");
     assert!(cluster.take_failures(2).is_empty());
     cluster.heal();
-    // It applies the check late, and its report decides.
+    // Server 3 applies the check late, and its report breaks the tie.
     cluster.advance_ms(INTERVAL_MS);
     assert!(agreed_index(&mut cluster, 1) > before);
     assert!(!cluster.take_failures(2).is_empty());

@@ -1,4 +1,4 @@
-//! Requests whose replies are large.
+//! Tests for requests with large replies.
 
 use frontend::Finished;
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FORWARDED_REPLY_BYTES, MAX_KEYS};
@@ -7,8 +7,8 @@ use super::*;
 
 const LARGE: usize = DEFAULT_MAX_VALUE_BYTES;
 
-/// Asks as a connection does: what was left comes again. Returns the replies, and the length of each
-/// part.
+/// Sends `text` as a connection does, resending whatever is left unanswered. Returns the replies
+/// and the length of each part.
 fn converse(cluster: &mut Cluster, id: u64, text: &str) -> (String, Vec<usize>) {
     let (mut replies, mut left, mut parts) = (BytesMut::new(), requests(text), Vec::new());
     while !left.is_empty() {

@@ -1,4 +1,4 @@
-//! Batches whose leader is deposed while they wait for their entries.
+//! Tests for batches whose leader is deposed while they wait for their entries.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use raft::NodeId;
 use super::*;
 use crate::requests::local::cluster::RoleLog;
 
-/// Proposes on server 1, which is cut off from the others.
+/// Isolates server 1 from the others, and proposes these batches on it.
 fn propose_alone(cluster: &mut Cluster, batches: &[&str]) -> Vec<Answer> {
     cluster.isolate(1);
     let answers: Vec<_> = batches.iter().map(|batch| cluster.play(1, batch)).collect();
@@ -49,7 +49,7 @@ fn an_entry_that_a_new_leader_commits_is_answered_by_the_old_one() {
 
 #[test]
 fn the_rest_of_a_batch_whose_first_entries_survived_is_forwarded_and_appended() {
-    // One entry is enough for an append, so that the second waits.
+    // Limit each append to one entry, so that the second entry is not sent yet.
     let mut cluster = Cluster::with(3, |config| config.max_append_bytes = 1);
     cluster.elect(1);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
@@ -75,9 +75,8 @@ fn a_leader_that_was_deposed_and_elected_again_keeps_its_batches_apart() {
     cluster.elect(2);
     let lost_from = cluster.last_index(2);
     assert!(cluster.last_index(1) > lost_from);
-    // Server 1 takes the first entry of server 2 over, but has not applied it
-    // when it is elected again: it proposes at indexes that lie before those
-    // of its first term.
+    // Server 1 accepts the first entry of server 2, but is reelected before applying it. It then
+    // proposes at indexes below those from its first term.
     cluster.slow_disk(1);
     cluster.heal();
     while cluster.last_index(1) > lost_from {
@@ -106,7 +105,7 @@ fn a_forwarded_batch_that_lost_is_refused_so_that_its_sender_routes_it_again() {
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answer = cluster.ask(3, "incr n 1\r\n");
     cluster.turn(3);
-    // The requests arrive, and nothing leaves server 1 any more.
+    // The forwarded requests still arrive, but nothing leaves server 1 afterward.
     cluster.isolate(1);
     cluster.run();
     assert_eq!(cluster.last_index(1), cluster.last_index(2) + 1);
@@ -202,7 +201,7 @@ fn where_somebody_leads_an_overdue_batch_is_still_executed() {
     let read = cluster.ask_after(2, late, "get k\r\n");
     cluster.run();
     read.expect(&hit("k", "v"));
-    // But not waited for as long as another one.
+    // An overdue batch gets only a short grace period, not the full time limit.
     cluster.isolate(1);
     let answer = cluster.ask_after(1, late, &set("k", "v"));
     cluster.run();
@@ -255,7 +254,8 @@ fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
     let mut cluster = Cluster::led(3);
     let (late, early) = (cluster.now().wall_ms + 3_600_000, cluster.now().wall_ms);
     cluster.set_wall_clock(late);
-    // The followers' clocks support that, but they are not told that it is the cluster's time.
+    // The followers' clocks support the later time, but they are not told that it became the
+    // cluster time.
     cluster.advance_ms(200);
     cluster.hold(super::Kind::Time);
     cluster.ask(1, &set("k", "1"));
@@ -265,7 +265,8 @@ fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
     cluster.set_wall_clock(early);
     cluster.held.clear();
     cluster.release(0);
-    // Server 2 leads on the vote of server 3, which does not get to its entries.
+    // Server 2 is elected with the vote of server 3, whose slow disk has not stored the new
+    // entries.
     cluster.slow_disk(3);
     let now = cluster.now();
     cluster.driver(2).node_mut().campaign(now.mono_us);

@@ -1,8 +1,9 @@
-//! Listings are answered bit by bit.
+//! Tests for key listings, which are answered over several turns.
 
 use super::*;
 
-/// A server with this many items under `user/`. One piece of work takes a step of the clock.
+/// Returns a server with `keys` items under `user/`. Each step of the clock runs one slice of
+/// listing work.
 fn with_keys(keys: usize) -> Cluster {
     let mut cluster = Cluster::led(1);
     let sets: Vec<_> = (0..keys).map(|n| set(&format!("user/{n:05}"), "1")).collect();
@@ -12,7 +13,7 @@ fn with_keys(keys: usize) -> Cluster {
     cluster
 }
 
-/// The answer to a request, and the pieces of work that it has taken.
+/// Returns the reply to a request, and the number of work slices that it took.
 fn page(cluster: &mut Cluster, request: &str) -> (String, usize) {
     let answer = cluster.play(1, request);
     for pieces in 1..1000 {
@@ -24,7 +25,7 @@ fn page(cluster: &mut Cluster, request: &str) -> (String, usize) {
     panic!("{request} is not answered");
 }
 
-/// Lists all keys, and checks them. Returns the pieces of work for each page, and its length.
+/// Lists and verifies all keys. Returns the number of work slices and keys for each page.
 fn all_pages(cluster: &mut Cluster, flags: &str, keys: usize) -> Vec<(usize, usize)> {
     let (mut pages, mut cursor, mut listed) = (Vec::new(), String::new(), 0);
     loop {
@@ -57,7 +58,7 @@ fn ten_times_the_keys_take_at_most_twelve_times_the_work() {
             (all_pages(&mut small, flags, 5_000), all_pages(&mut large, flags, 50_000));
         assert!(work(&many) <= 12 * work(&few), "{flags}: {few:?} {many:?}");
         assert!(many[5..].iter().all(|(pieces, _)| *pieces <= 2), "a page costs no scan: {many:?}");
-        // Only a client that has asked for it gets an empty page, and then waits for none long.
+        // Only a client that opted in gets an empty page, and it then never waits long for a page.
         assert_eq!(many[0].1, if flags.ends_with('e') { 0 } else { 250 }, "{many:?}");
         assert!(many.iter().all(|(pieces, _)| *pieces <= 52), "{many:?}");
         wait_until_freed(&mut small);
@@ -89,7 +90,7 @@ fn the_index_has_no_more_keys_than_listings_need() {
 fn a_listing_is_of_one_moment_and_holds_up_nobody() {
     let mut cluster = with_keys(3000);
     cluster.play(1, &set("users", "1")).expect("STORED\r\n");
-    // Until the index is complete, a page may begin anew.
+    // Build the index first, because a page may restart until the index is complete.
     page(&mut cluster, "ml * e N1\r\n");
     let listing = cluster.play(1, "ml user/ s t\r\n");
     let dump = cluster.play(1, "lru_crawler mgdump all\r\n");

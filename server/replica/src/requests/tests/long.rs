@@ -1,4 +1,4 @@
-//! Long transactions run on a thread, and take effect whole or not at all.
+//! Tests that long transactions run on a thread and take effect atomically.
 
 use model::transaction::Budget;
 use raft::NodeId;
@@ -8,7 +8,8 @@ use crate::requests::Thresholds;
 
 const THREE: &str = "incr a; incr b; incr c";
 
-/// Three servers for which three keys are long, with a part for each change.
+/// Returns three servers on which a transaction with three keys is long, and each change becomes
+/// its own part.
 fn led() -> Cluster {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
@@ -156,7 +157,7 @@ fn the_large_reply_of_a_script_that_only_reads_stays_out_of_the_log() {
     let before = cluster.last_index(1);
     assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
     assert_eq!(cluster.last_index(1), before);
-    // An older forwarder needs an entry, but not with the reply.
+    // For an older forwarder the script needs an entry, but the entry does not contain the reply.
     cluster.driver(3).handle_link_up(NodeId(1), 4);
     assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
     let logged: usize =

@@ -1,4 +1,5 @@
-//! Reads for which a load balancer confirms the leader, and its questions.
+//! Tests for reads under a mandate, for which a load balancer confirms the leader, and for its
+//! confirmation requests.
 
 use cluster::forward::Mandate;
 use frontend::Batch;

@@ -1,4 +1,5 @@
-//! Work for very many items takes many turns. [`Cluster::turn`] checks the budget of each.
+//! Tests that work on very many items is spread over many turns. [`Cluster::turn`] checks the
+//! budget of each turn.
 
 use model::request::poll::TooOld;
 use model::request::watch::{ListItems, Page};
@@ -7,7 +8,7 @@ use model::settings::EvictionPolicy;
 use super::*;
 
 impl Cluster {
-    /// Lets time pass until a batch is answered. Returns the number of ticks.
+    /// Advances the clock until a batch is answered. Returns the number of ticks.
     pub(super) fn wait_for(&mut self, answer: &Answer) -> usize {
         let mut ticks = 0;
         while answer.0.lock().unwrap().is_empty() {
@@ -18,7 +19,7 @@ impl Cluster {
         ticks
     }
 
-    /// Stores so many items in pipelines.
+    /// Stores `count` items, using pipelined batches.
     pub(super) fn fill(&mut self, prefix: &str, count: usize, (exptime, value): (u64, &str)) {
         let set = |key| format!("set {prefix}{key:05} 0 {exptime} {}\r\n{value}\r\n", value.len());
         for sets in (0..count).map(set).collect::<Vec<_>>().chunks(250) {

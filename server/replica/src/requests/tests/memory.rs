@@ -1,4 +1,4 @@
-//! A server's memory limit.
+//! Tests for a server's memory limit.
 
 use base::telemetry::counts::Counted;
 use model::settings::EvictionPolicy;
@@ -8,8 +8,8 @@ use super::*;
 
 const FULL: &str = "SERVER_ERROR out of memory storing object\r\n";
 
-/// One server that leads, with room for `items` items of a key of one byte
-/// and a value of ten.
+/// Returns a single leader with enough memory for `items` items that have a one-byte key and a
+/// ten-byte value.
 fn with_room_for(items: u64) -> Cluster {
     let mut cluster = Cluster::led(1);
     limit(&mut cluster, 1, Some(items * item_bytes(11, false)));
@@ -102,7 +102,8 @@ fn a_follower_stores_whatever_the_leader_has_room_for() {
     cluster.play(3, &ten("b")).expect(FULL);
 }
 
-/// A cluster whose leader, server 1, evicts beyond `items` items like those of [`ten`].
+/// Returns a cluster whose leader, server 1, evicts once it holds more than `items` items like
+/// those of [`ten`].
 fn evicting(servers: u64, items: u64) -> Cluster {
     let mut cluster = Cluster::led(servers);
     let memory_bytes = Some(items * item_bytes(11, false));
@@ -162,12 +163,12 @@ fn what_no_eviction_makes_room_for_is_refused() {
     cluster.play(1, &[ten("a"), ten("b")].concat());
     cluster.play(1, &set("c", &"x".repeat(400))).expect(FULL);
     cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
-    // Locks stay, however old they are.
+    // Locks are never evicted, however old they are.
     let mut cluster = evicting(1, 2);
     cluster.play(1, "add a.lock 0 3600 20\r\nme #0123456789abcdef\r\n").expect("STORED\r\n");
     cluster.advance_ms(60_000);
     cluster.play(1, &ten("c")).expect(FULL);
-    // A user's key with the same end does not.
+    // An ordinary key that merely has the same suffix can be evicted.
     cluster.play(1, &set("a.lock", "# yarn lockfile v1  ")).expect("STORED\r\n");
     cluster.play(1, &ten("c")).expect("STORED\r\n");
 }
@@ -180,7 +181,7 @@ fn a_refusal_leaves_before_a_later_write_that_could_be_sent_again() {
     answer.expect(FULL);
     assert_eq!(answer.0.lock().unwrap()[0].left().requests, 1);
     cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
-    // The client has heard none of this, and sends both again.
+    // The client has received none of these replies, and resends both writes.
     cluster.play(1, "delete a @5.2.1\r\n").expect("DELETED\r\n");
     let repeated = cluster.play(1, "set b 0 0 1 @5.1.1!\r\nx\r\ndelete a @5.2.1!\r\n");
     repeated.expect(&[FULL, "DELETED\r\n"].concat());

@@ -1,5 +1,5 @@
-//! What the driver promises, one promise a test: up to three drivers in one
-//! thread, with a clock that is moved by hand.
+//! Tests for the driver's guarantees, one per test. They run up to three drivers on one thread,
+//! with a manually advanced clock.
 
 mod batches;
 mod bounds;
@@ -58,11 +58,11 @@ const UNKNOWN: &str = "SERVER_ERROR timeout, outcome unknown\r\n";
 const BUSY: &str = "SERVER_ERROR busy, not executed\r\n";
 const SHUTTING_DOWN: &str = "SERVER_ERROR shutting down, not executed\r\n";
 
-/// Longer than any request is kept.
+/// Durations just below and just above the request deadline.
 const BEFORE_THE_DEADLINE_MS: u64 = REQUEST_DEADLINE.as_millis() as u64 - 10;
 const PAST_THE_DEADLINE_MS: u64 = BEFORE_THE_DEADLINE_MS + 20;
 
-/// What a client got for a batch.
+/// Collects the result that a client receives for a batch.
 #[derive(Clone, Default)]
 struct Answer(Arc<Mutex<Vec<Finished>>>);
 
@@ -73,7 +73,7 @@ impl Finish for Answer {
 }
 
 impl Answer {
-    /// The replies; `None`: it still waits.
+    /// Returns the replies, or `None` if the batch is still waiting.
     fn text(&self) -> Option<String> {
         let answers = self.0.lock().unwrap();
         assert!(answers.len() <= 1, "a batch is answered once");
@@ -94,7 +94,7 @@ impl Answer {
     }
 }
 
-/// The requests that `text` holds.
+/// Parses `text` into memcached requests.
 pub(super) fn requests(text: &str) -> Vec<Request> {
     let mut parser = Parser::new(DEFAULT_MAX_VALUE_BYTES);
     let mut input = BytesMut::from(text);
@@ -106,19 +106,19 @@ pub(super) fn requests(text: &str) -> Vec<Request> {
     requests
 }
 
-/// What names the requests that `text` holds, if they have tokens.
+/// Returns the write IDs from the token of the first request in `text`, if it has one.
 fn ids(text: &str) -> WriteIds {
     let mut parser = Parser::new(DEFAULT_MAX_VALUE_BYTES);
     parser.next(&mut BytesMut::from(text));
     parser.ids().unwrap_or_default()
 }
 
-/// A `set` line with its value.
+/// Returns a `set` command with its value.
 fn set(key: &str, value: &str) -> String {
     format!("set {key} 0 0 {}\r\n{value}\r\n", value.len())
 }
 
-/// What a `get` of one key answers.
+/// Returns the expected reply to a `get` of one existing key.
 fn hit(key: &str, value: &str) -> String {
     format!("VALUE {key} 0 {}\r\n{value}\r\nEND\r\n", value.len())
 }

@@ -1,5 +1,5 @@
-//! Writes that a client has named itself take effect once, wherever it sends
-//! them, and it is told exactly what is certain.
+//! Tests that writes with client-assigned IDs take effect once, whichever server they are sent to,
+//! and that the client is told exactly what is known about their outcome.
 
 use state::keystore::sessions::MAX_SESSIONS;
 
@@ -8,7 +8,7 @@ use super::*;
 const SESSION_UNKNOWN: &str = "SERVER_ERROR session unknown, not executed\r\n";
 const SESSION_OVER: &str = "SERVER_ERROR session unknown, outcome unknown\r\n";
 
-/// The first of three servers leads, session 5 is open, and `n` is 0.
+/// Returns three servers with server 1 as the leader, session 5 open, and `n` set to 0.
 fn counting() -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.play(1, "session 5\r\nset n 0 0 1\r\n0\r\n").expect("OK\r\nSTORED\r\n");
@@ -77,7 +77,7 @@ fn the_leader_is_deposed_before_the_commit() {
     cluster.elect(2);
     cluster.play(3, &incr_again(1)).expect("1\r\n");
     first.expect_none();
-    // Sent on with the same ids it gets the same answer.
+    // The first attempt is forwarded with the same IDs, and gets the same reply.
     cluster.heal();
     cluster.break_link(1, 2);
     first.expect("1\r\n");
@@ -87,7 +87,7 @@ fn the_leader_is_deposed_before_the_commit() {
 #[test]
 fn the_next_leader_has_the_entry_and_the_write_comes_again() {
     let mut cluster = counting();
-    // It reaches the others, and their acknowledgements do not come back.
+    // The entry reaches the followers, but their acknowledgements are lost.
     cluster.cut(2, 1);
     cluster.cut(3, 1);
     let first = cluster.play(1, &incr(1));
@@ -149,7 +149,7 @@ fn a_follower_sends_it_to_the_next_leader() {
     answer.expect("1\r\n");
     expect_count(&mut cluster, 1);
 
-    // Its session ended in between.
+    // This time the session expires between the two attempts.
     cluster.heal();
     cluster.advance_ms(100);
     cluster.hold(Kind::Reply);
@@ -167,14 +167,15 @@ fn a_session_is_opened_once_through_any_server() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, "session 7\r\n");
-    // The follower's own session, which makes it take effect once.
+    // Deliver the reply that opens the follower's own session, which makes the request take effect
+    // once.
     cluster.release(1);
     answer.expect("OK\r\n");
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, "session 8\r\n");
     cluster.play(1, "incr n 1 @8.1.1\r\n").expect("1\r\n");
     assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 4);
-    // Sessions end; the follower asks again what it got no answer to.
+    // The sessions expire, and the follower then resends the unanswered request.
     cluster.outlive_sessions(1);
     cluster.release(0);
     cluster.break_link(3, 1);
@@ -197,11 +198,11 @@ fn a_crowd_of_clients_ends_no_session_in_use() {
     cluster.play(1, &incr(2)).expect("2\r\n");
     let refusal = "SERVER_ERROR too many sessions, not executed\r\n";
     cluster.play(1, "session f00d\r\n").expect(refusal);
-    // A server that forwards goes first: one that was unused for longer ends.
+    // A forwarding server's session has priority, and evicts a less recently used session.
     let batch = ["session f00d\r\n", &set("k", "v")].concat();
     cluster.play(3, &batch).expect(&[refusal, "STORED\r\n"].concat());
     cluster.play(1, &incr_again(2)).expect("2\r\n");
-    // Nothing is written, and yet time passes.
+    // Sessions become idle with time even if nothing is written.
     cluster.advance_ms(9_000);
     cluster.play(1, "session f00d\r\n").expect("OK\r\n");
     cluster.play(1, &incr(3)).expect("3\r\n");

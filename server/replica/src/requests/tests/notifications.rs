@@ -1,4 +1,5 @@
-//! `CONFIG SET`, and those keyspace notifications that no comparison with Redis can show.
+//! Tests for `CONFIG SET`, and for the keyspace notifications that a comparison with Redis cannot
+//! cover.
 
 use model::operation::{Audience, EventId, Messages};
 use model::settings::{Change, EVICT, EvictionPolicy, Source};
@@ -12,7 +13,8 @@ fn notifying(classes: &str) -> Cluster {
 }
 
 impl Cluster {
-    /// All events so far, like `set color`. Each server must have them under the same ids.
+    /// Returns all events so far, formatted like `set color`. Asserts that every server has them
+    /// under the same IDs.
     fn notified(&mut self) -> Vec<String> {
         self.advance_ms(200);
         let rings = [1, 2, 3].map(|id| {
@@ -27,7 +29,8 @@ impl Cluster {
     }
 }
 
-/// The ring of the leader: each run of messages by its channel, and omissions by their topics.
+/// Summarizes the leader's message ring: the channel of each run of messages, and the topics of
+/// each omission.
 fn runs(cluster: &mut Cluster) -> Vec<String> {
     let ring = cluster.driver(1).local.keystore.ring().read(EventId::end_of(0), usize::MAX);
     let ring = ring.expect("the ring has not overflowed");
@@ -45,7 +48,7 @@ fn runs(cluster: &mut Cluster) -> Vec<String> {
 #[test]
 fn the_ring_keeps_only_what_a_port_may_still_fetch() {
     let publish = format!("publish news {}", "x".repeat(500_000));
-    // These ports go silent. One with subscribers may return for its messages.
+    // These ports go silent. A port with subscribers may still return for its messages.
     for (register, expected) in [
         ("ping", [false, false]),
         ("channels.register port 1 all", [true, false]),

@@ -1,5 +1,5 @@
-//! Writes through a server that does not lead take effect once, whatever
-//! happens to the leader, to links and to sessions on the way.
+//! Tests that writes sent through a follower take effect exactly once, whatever happens to the
+//! leader, the links or the sessions.
 
 use cluster::forward::Session;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
@@ -10,7 +10,8 @@ use super::*;
 
 const INCR: &str = "incr n 1\r\n";
 
-/// The first of three servers leads, the third has a session, and `n` is 0.
+/// Returns three servers with server 1 as the leader, a session open for server 3, and `n` set
+/// to 0.
 pub(super) fn counting() -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.play(3, &set("n", "0")).expect("STORED\r\n");
@@ -19,7 +20,7 @@ pub(super) fn counting() -> Cluster {
     cluster
 }
 
-/// The leader is gone for server 3, with its answers, and server 2 leads.
+/// Cuts off the leader, drops its held replies to server 3, and elects server 2.
 pub(super) fn fail_over(cluster: &mut Cluster) {
     cluster.isolate(1);
     cluster.release(0);
@@ -65,13 +66,13 @@ fn a_write_is_not_left_for_later_because_a_value_has_grown() {
     let mut cluster = counting();
     cluster.play(1, &set("k", "small")).expect("STORED\r\n");
     cluster.hold(Kind::Reply);
-    // More than fits into an answer between servers.
+    // With the large value, this many replies do not fit into one frame between servers.
     const GETS: usize = 20;
     let answer = cluster.play(3, &["get k\r\n".repeat(GETS), INCR.to_owned()].concat());
     let large = "x".repeat(DEFAULT_MAX_VALUE_BYTES);
     cluster.play(1, &set("k", &large)).expect("STORED\r\n");
     fail_over(&mut cluster);
-    // The write would get new ids, and count twice.
+    // If the write were split off, it would get new IDs and be applied twice.
     answer.expect(&[&*hit("k", "small").repeat(GETS), "1\r\n"].concat());
     expect_count(&mut cluster, 1);
 }
@@ -98,7 +99,7 @@ fn the_next_leader_has_the_entry_and_has_not_applied_it() {
     cluster.cut(2, 1);
     cluster.cut(3, 1);
     cluster.set_no_link(3, false);
-    // The request itself must arrive.
+    // Restore the links, because the request itself must arrive.
     cluster.heal();
     cluster.slow_disk(2);
     cluster.slow_disk(3);
@@ -106,7 +107,7 @@ fn the_next_leader_has_the_entry_and_has_not_applied_it() {
     cluster.sync(2);
     answer.expect("1\r\n");
     cluster.sync(3);
-    // Now nobody tells that the next one is committed.
+    // This time the followers do not learn that the entry is committed.
     cluster.hold(Kind::OtherRaft);
     let answer = cluster.play(3, INCR);
     cluster.isolate(1);
@@ -141,8 +142,8 @@ fn the_forwarding_server_leads_itself() {
 #[test]
 fn from_server_to_server_and_back() {
     let mut cluster = counting();
-    // Executed by the first leader, proposed by server 3 itself and dropped
-    // there, sent to the first one again.
+    // The first write is executed by server 1 and then retried on server 3 itself. A later write is
+    // proposed by server 3, lost there, and forwarded to server 1.
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, INCR);
     cluster.isolate(1);
@@ -257,7 +258,7 @@ fn opens_that_come_again_and_late_bring_nothing_back() {
     cluster.play(1, &set("n", "0"));
     cluster.hold(Kind::Open);
     let answer = cluster.play(3, INCR);
-    // Each of them arrives twice, in front of the writes.
+    // Each request to open the session arrives twice, before the writes.
     cluster.release(2);
     answer.expect("1\r\n");
     assert_eq!(cluster.driver(1).local.keystore.sessions().len(), 1);
@@ -317,7 +318,7 @@ fn replies_go_once_they_are_with_their_clients() {
     for count in 1..100 {
         cluster.play(3, INCR).expect(&format!("{count}\r\n"));
     }
-    // Some end in other ways.
+    // Let one write end with a timeout instead of a reply.
     cluster.isolate(1);
     cluster.isolate(2);
     let late = cluster.play(3, INCR);
@@ -359,7 +360,7 @@ fn a_write_that_was_executed_is_not_refused_by_a_busy_leader() {
     cluster.play(3, &set("n", "0"));
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, INCR);
-    // The queue is full when the same request comes again.
+    // Fill the leader's uncommitted log before the same request is resent.
     cluster.slow_disk(2);
     cluster.slow_disk(3);
     let full = cluster.play(1, &set("k", &"x".repeat(3_000)));

@@ -1,4 +1,4 @@
-//! Parts of the driver by themselves.
+//! Tests for individual components of the driver.
 
 use frontend::Batch;
 use raft::{Body, Entry};
@@ -15,7 +15,7 @@ fn job(text: &str) -> Box<Job> {
     Job::new(batch, WriteIds::default(), REQUEST_DEADLINE, None)
 }
 
-/// What is committed at an index, in some term.
+/// Returns a committed entry with this index and term.
 fn committed(index: u64, term: u64) -> Entry<Payload> {
     Entry { index, term, body: Body::Noop }
 }
@@ -44,7 +44,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     assert!(proposals.applied(first + 1, batch.expect("the same")).is_some());
     assert_eq!((proposals.cost().growth, proposals.cost().opens), (20, 2), "until it is decided");
 
-    // Its client is not there any more, and its entry is committed all the same.
+    // The batch is aborted, but its entry still commits.
     assert_eq!(proposals.take_if(|last, _| last == first + 2).len(), 1);
     assert!(!proposals.is_idle());
     assert!(matches!(take(&mut proposals, first + 2, term), (false, None)));

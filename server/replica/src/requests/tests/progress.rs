@@ -1,4 +1,5 @@
-//! Deadlines count only time without progress. Older peers get nothing that they cannot take.
+//! Tests that deadlines count only time without progress, and that older peers receive nothing that
+//! they cannot handle.
 
 use raft::NodeId;
 
@@ -6,7 +7,7 @@ use super::once::{counting, fail_over};
 use super::*;
 
 impl Cluster {
-    /// The server is busy with long work for this time.
+    /// Simulates long-running work on a server for `time_ms`.
     fn work_ms(&mut self, id: u64, time_ms: u64) {
         for _ in 0..time_ms.div_ceil(100) {
             let now = self.now();

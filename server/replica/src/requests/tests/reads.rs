@@ -1,4 +1,4 @@
-//! Batches that only read.
+//! Tests for read-only batches.
 
 use cluster::control::Report;
 use cluster::status::read_json;
@@ -38,7 +38,7 @@ fn reads_write_no_entry() {
     assert_eq!(cluster.last_index(1), before);
 }
 
-/// Seed 415762 of the simulator has found this.
+/// A regression test for simulator seed 415762.
 #[test]
 fn a_follower_that_stays_behind_lets_the_leader_answer() {
     let mut cluster = Cluster::led(3);
@@ -124,7 +124,7 @@ fn reads_that_the_core_gives_up_are_parked_and_asked_again() {
     let mut cluster = Cluster::led(3);
     cluster.isolate(1);
     let read = cluster.play(1, "get k\r\n");
-    // Without a majority it does not remain leader.
+    // Without a majority, server 1 eventually steps down.
     while cluster.driver(1).node().is_leader() {
         cluster.advance_ms(10);
     }
@@ -167,7 +167,8 @@ fn a_barrier_is_reached_once_all_that_was_acknowledged_is_applied_here() {
     barrier.expect("");
     assert_eq!(cluster.driver(3).keystore().get(b"k").unwrap().value, b"v");
 
-    // The same for a report. It has everything up to there.
+    // A request for the current report waits in the same way, and then reflects all acknowledged
+    // writes.
     cluster.slow_disk(3);
     cluster.play(1, &set("k", "w")).expect("STORED\r\n");
     let report = cluster.play(3, "stats json current\r\n");
@@ -177,7 +178,8 @@ fn a_barrier_is_reached_once_all_that_was_acknowledged_is_applied_here() {
     let report: Report = read_json("report", report.as_bytes()).expect("a report");
     assert_eq!(report.applied_index, cluster.driver(1).keystore().applied());
 
-    // Nobody can tell, and another server's answer is of no use.
+    // An isolated server cannot confirm a barrier, and must not forward it, because only its own
+    // state matters.
     let barrier = cluster.ask(3, "");
     cluster.isolate(3);
     cluster.run();

@@ -1,4 +1,5 @@
-//! A reply with the old string of its changed key does not take that string into the log.
+//! Tests that a reply containing the old value of a changed key is logged as a reference instead of
+//! a copy.
 
 use cluster::forward::WriteIds;
 use raft::NodeId;
@@ -7,7 +8,7 @@ use state::keystore::sessions::Sessions;
 use super::transactions::batch;
 use super::*;
 
-/// The replies to these commands, and the bytes of their entries.
+/// Runs these commands, and returns their replies and the total size of their entries.
 fn run(cluster: &mut Cluster, id: u64, text: &str) -> (String, usize) {
     let before = cluster.last_index(1);
     let replies = cluster.command(id, text).text().unwrap();
@@ -98,7 +99,7 @@ fn a_change_at_both_ends_logs_little_on_both_sides_of_each_change_of_form() {
             cluster.command(1, &format!("del k, {command} k{all}"));
             cluster.advance_ms(200);
             let logged = run(&mut cluster, 1, &change).1;
-            // A set that outgrows its form is logged once more.
+            // A set that outgrows its encoding is logged again in full.
             let grows = change.starts_with("sadd") && size == 512;
             assert!(logged < 700 || grows, "{size}, {change}: {logged}");
         }

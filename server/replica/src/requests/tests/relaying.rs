@@ -1,4 +1,4 @@
-//! What a load balancer sends to a server that does not lead.
+//! Tests for batches that a load balancer sends to a server that is not the leader.
 
 use bytes::Bytes;
 use cluster::control::Trouble;
@@ -16,7 +16,7 @@ fn named(first_sequence: u64, again: bool) -> WriteIds {
     WriteIds { session: SESSION, first_sequence, done_below: 1, again }
 }
 
-/// A load balancer sends `text` to server `id`.
+/// Sends `text` to server `id` as a load balancer would.
 fn send(cluster: &mut Cluster, id: u64, number: u64, ids: WriteIds, text: &str) -> Answer {
     let answer = Answer::default();
     let origin = Arc::new(answer.clone());
@@ -28,13 +28,13 @@ fn send(cluster: &mut Cluster, id: u64, number: u64, ids: WriteIds, text: &str) 
     answer
 }
 
-/// A load balancer opens its session by way of server `id`.
+/// Opens the load balancer's session through server `id`.
 fn open(cluster: &mut Cluster, id: u64, number: u64) -> Answer {
     send(cluster, id, number, WriteIds::default(), &format!("session {SESSION:x}\r\n"))
 }
 
-/// Three servers, the first of which leads, and a session that was opened by way of
-/// the third.
+/// Returns three servers with server 1 as the leader, and a session that was opened through
+/// server 3.
 fn opened() -> Cluster {
     let mut cluster = Cluster::led(3);
     open(&mut cluster, 3, 1).expect("OK\r\n");
@@ -75,7 +75,7 @@ fn what_the_leader_refuses_goes_back_as_it_is() {
     assert_eq!(told(&mut cluster), [(1, Rejection::SessionUnknown)]);
     open(&mut cluster, 3, 2).expect("OK\r\n");
 
-    // Server 3 still takes server 1 for the leader.
+    // Server 3 still believes that server 1 is the leader.
     cluster.isolate(3);
     cluster.elect(2);
     cluster.heal();
@@ -88,7 +88,7 @@ fn what_the_leader_refuses_goes_back_as_it_is() {
     assert!(cluster.driver(3).forwarding.parked.is_empty());
 }
 
-/// Seed 404135 of the simulator has found this.
+/// A regression test for simulator seed 404135.
 #[test]
 fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
     for (to, writes_after) in [(1, 1), (1, 3), (3, 1), (3, 3)] {
@@ -97,7 +97,7 @@ fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
         open(&mut cluster, 3, 1).expect("OK\r\n");
         cluster.slow_disk(2);
         cluster.slow_disk(3);
-        // The leader takes only the first write at once.
+        // The leader can accept only the first write immediately.
         let text = set("k", &"x".repeat(3_000)) + "get n\r\n" + &set("n", "1").repeat(writes_after);
         let answer = send(&mut cluster, to, 2, named(1, false), &text);
         while cluster.driver(1).local.keystore.get(b"k").is_none() {

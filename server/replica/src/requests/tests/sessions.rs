@@ -1,5 +1,5 @@
-//! Who gets a session while the table is full, and whose goes: by the order of
-//! use, whatever the clocks say.
+//! Tests for admitting and evicting sessions while the session table is full. The order of use
+//! decides, regardless of the wall clocks.
 
 use state::keystore::sessions::{Limits, MAX_SESSIONS};
 
@@ -9,10 +9,11 @@ const OK: &str = "OK\r\n";
 const REFUSED: &str = "SERVER_ERROR too many sessions, not executed\r\n";
 const AN_HOUR_MS: u64 = 3_600_000;
 
-/// How long a session is spared, and a step more.
+/// The time for which a used session is protected from eviction, plus one step.
 const SPARED_MS: u64 = 11_100;
 
-/// The first of three servers leads, and the table has room for so many.
+/// Returns three servers with server 1 as the leader, and a session table that holds `sessions`
+/// sessions.
 fn with_room_for(sessions: usize) -> Cluster {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
@@ -30,7 +31,7 @@ fn incr(session: u64, sequence: u64) -> String {
     format!("incr n 1 @{session:x}.{sequence:x}.1\r\n")
 }
 
-/// The clock of the entries is an hour ahead of every clock on the wall.
+/// Leaves the replicated clock an hour ahead of all wall clocks.
 fn leave_the_clock_ahead(cluster: &mut Cluster) {
     let wall_ms = cluster.now().wall_ms;
     cluster.jump_clocks(wall_ms + AN_HOUR_MS);
@@ -48,7 +49,7 @@ fn a_clock_that_is_ahead_refuses_nobody() {
         cluster.play(1, &open(some.iter().copied())).expect(&OK.repeat(some.len()));
     }
     cluster.play(1, &open([0xf00d])).expect(REFUSED);
-    // The one that would be first by its id.
+    // Use the session that would be evicted first if eviction went by ID.
     cluster.play(1, &incr(1, 1)).expect("1\r\n");
     cluster.advance_ms(SPARED_MS);
     cluster.play(1, &incr(2, 1)).expect("2\r\n");
@@ -64,10 +65,10 @@ fn a_pipeline_gets_as_many_as_were_not_used_lately() {
     cluster.play(1, &open(1..=3)).expect(&OK.repeat(3));
     cluster.advance_ms(SPARED_MS);
     cluster.play(1, &incr(2, 1)).expect("1\r\n");
-    // One place is free, and 1 and 3 rest.
+    // One slot is free, and sessions 1 and 3 are idle.
     cluster.play(1, &open(11..=15)).expect(&[&OK.repeat(3), REFUSED, REFUSED].concat());
     cluster.play(1, "incr n 1 @2.1.1!\r\n").expect("1\r\n");
-    // One that is open needs no place.
+    // A session that is already open needs no new slot.
     cluster.play(1, &open([2, 16, 12])).expect(&[OK, REFUSED, OK].concat());
 }
 

@@ -1,8 +1,8 @@
-//! `stats` and `get-servers`.
+//! Tests for `stats` and `get-servers`.
 
 use super::*;
 
-/// The values of a `stats` answer.
+/// Parses a `stats` reply into names and values.
 fn stats(answer: &Answer) -> Vec<(String, String)> {
     let text = answer.text().expect("an answer");
     let lines = text.strip_suffix("END\r\n").expect("END").split_terminator("\r\n");
@@ -89,7 +89,7 @@ fn misses_of_expired_and_flushed_items_are_counted_apart() {
     cluster.play(1, "set late 0 -1 1\r\nx\r\n").expect("STORED\r\n");
     cluster.advance_ms(500);
     cluster.play(1, "get late old never\r\nmg late v\r\nme late\r\n");
-    // These are writes.
+    // These commands count as writes.
     cluster.play(1, "mg late v T30\r\ngat 30 old\r\n");
     let leader = stats(&cluster.play(1, "stats\r\n"));
     for (name, value) in [
@@ -103,7 +103,7 @@ fn misses_of_expired_and_flushed_items_are_counted_apart() {
     ] {
         expect(&leader, name, value);
     }
-    // All servers have swept.
+    // All servers have swept the items, but only the leader counts them.
     expect(&stats(&cluster.play(2, "stats\r\n")), "reclaimed", "0");
 }
 

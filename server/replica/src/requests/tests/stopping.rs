@@ -1,4 +1,4 @@
-//! A server that stops.
+//! Tests for a server that is shutting down.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! `SWAPDB` of databases that are large enough to exchange their numbers.
+//! Tests for `SWAPDB` on databases that are large enough to be swapped by exchanging their numbers.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// So many keys make a database large.
+/// The number of keys that makes a database large.
 const FILLING: usize = 101;
 
-/// A cluster in which these databases are large.
+/// Returns a cluster in which these databases are large.
 fn filled(databases: &[u8]) -> Cluster {
     let mut cluster = Cluster::led(3);
     let pairs = Vec::from_iter((0..FILLING).map(|n| format!("filling{n} 1"))).join(" ");
@@ -29,11 +29,12 @@ impl Cluster {
     }
 }
 
-/// The lengths of the strings in three databases, and the size of each one's filling.
+/// A model of three databases: the length of each string, and the number of filler keys.
 struct Model([(BTreeMap<u8, usize>, usize); 3]);
 
 impl Model {
-    /// Runs a random command in `db`, while database 0 has a lock. Returns it with its reply.
+    /// Runs a random command on the model of `db`, assuming that database 0 holds a lock. Returns
+    /// the command and its expected reply.
     fn step(&mut self, db: usize, random: &mut StdRng) -> (String, String) {
         let (key, other) = (random.random_range(0..3), (db + random.random_range(1..3)) % 3);
         let [(strings, filling), (others, _)] = self.0.get_disjoint_mut([db, other]).unwrap();
@@ -60,7 +61,7 @@ impl Model {
                 others.extend(moved.map(|length| (key, length)));
                 (format!("move {key} {other}"), moved.iter().len())
             }
-            // Strings become trees after a few of these.
+            // Strings become trees after a few appends.
             _ => {
                 let length = strings.entry(key).or_default();
                 let more = random.random_range(1..3000);
@@ -82,7 +83,8 @@ fn commands_see_the_swaps_of_their_own_transaction_and_of_unapplied_ones() {
         for _ in 0..20 {
             let mut answers = Vec::new();
             for _ in 0..2 {
-                // A transaction that only reads may overtake that of another client.
+                // Start with a write, because a read-only transaction may overtake another client's
+                // transaction.
                 let (mut commands, mut replies) =
                     (vec!["del none".to_owned()], vec![":0".to_owned()]);
                 for _ in 0..random.random_range(1..6) {

@@ -1,4 +1,5 @@
-//! The cluster's time follows the clocks of a majority, and runs on when they do not.
+//! Tests that the cluster time follows the clocks of a majority, and keeps running when they go
+//! backward or disagree.
 
 use cluster::control::OrderOutcome;
 
@@ -7,7 +8,7 @@ use super::{Cluster, Kind, hit, set};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Shows that a TTL of one second runs as it should.
+/// Asserts that a TTL of one second expires on time.
 fn expect_a_ttl_to_run(cluster: &mut Cluster) {
     cluster.play(2, &lives("brief", 1)).expect("STORED\r\n");
     cluster.advance_ms(990);
@@ -16,7 +17,7 @@ fn expect_a_ttl_to_run(cluster: &mut Cluster) {
     cluster.play(3, "get brief\r\n").expect("END\r\n");
 }
 
-/// Shows that an item expires at the Unix time that it was given.
+/// Asserts that an item expires at the Unix time that it was given.
 fn expect_unix_time(cluster: &mut Cluster) {
     let at_s = cluster.now().wall_ms / 1000 + 2;
     cluster.play(2, &lives("dated", at_s.cast_signed())).expect("STORED\r\n");
@@ -91,7 +92,7 @@ fn the_cluster_follows_a_majority_ahead_runs_on_and_is_reset() {
     expect_a_ttl_to_run(&mut cluster);
     cluster.play(3, "mg k t\r\n").expect("HD t8\r\n");
     assert!(cluster.driver(2).local.clock.behind_ms() < 100);
-    // The next leader goes on from there.
+    // The next leader continues from the reset time.
     cluster.isolate(1);
     cluster.advance_ms(2_000);
     expect_unix_time(&mut cluster);
@@ -123,7 +124,7 @@ fn format_2_begins_once_all_speak_it_and_then_stays() {
 #[test]
 fn unix_times_follow_corrected_clocks_without_a_reset() {
     let mut cluster = Cluster::led(3);
-    // The second round is a mistake of all clocks, and its correction.
+    // In the second round, all clocks are set back by mistake and then corrected.
     for ahead_ms in [DAY_MS, -DAY_MS] {
         (1..=3).for_each(|server| cluster.set_ahead(server, ahead_ms));
         cluster.advance_ms(500);

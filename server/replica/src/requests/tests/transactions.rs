@@ -1,5 +1,5 @@
-//! Transactions see what was proposed before them, keep their order, and take effect once with their
-//! whole reply.
+//! Tests that transactions see earlier proposals, keep their order, and take effect once with their
+//! complete reply.
 
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 use raft::NodeId;
@@ -7,8 +7,8 @@ use state::keystore::{KeystoreLimits, sessions};
 
 use super::*;
 
-/// A transaction for each part of `text` between commas. Semicolons separate the commands of an
-/// `EXEC`.
+/// Builds one transaction for each comma-separated part of `text`. Semicolons separate the commands
+/// of an `EXEC`.
 pub(super) fn batch(text: &str) -> Vec<Request> {
     let transaction = |text: &str| {
         let mut builder = Builder::default();
@@ -30,7 +30,7 @@ impl Cluster {
 }
 
 impl Answer {
-    /// Like [`Answer::expect`], with a blank for each line end.
+    /// Like [`Answer::expect`], but with a space in place of each line ending.
     #[track_caller]
     pub(super) fn is(&self, lines: &str) {
         assert_eq!(self.text().map(|text| text.replace("\r\n", " ")), Some(format!("{lines} ")));
@@ -103,7 +103,7 @@ fn outdated_transactions_run_again_in_their_order() {
         cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
-    // The leader does not foresee that a forwarder's session pushes out the client's.
+    // The leader does not predict that the forwarder's session will evict the client's session.
     let open = vec![cluster::forward::open_session(0xb)];
     let from =
         crate::requests::ForwardId { from: crate::requests::Forwarder::LoadBalancer(1), number: 1 };
@@ -136,7 +136,7 @@ fn the_memory_limit_decides_for_all_or_nothing() {
     cluster.command(3, "set a 2; set b 2; set c 2, mget a b").is(&format!("{full} *2 $1 1 $-1"));
     cluster.command(3, "set b 2, set c 2").is(&format!("+OK {full}"));
     cluster.command(3, "del a; set c 3").is("*2 :1 +OK");
-    // Only the first of these frees the memory of `b`.
+    // Only the first of these transactions frees the memory of `b`.
     let answer = cluster.command(3, "del b; set d 4, del b; set e 5");
     answer.is(&format!("*2 :1 +OK {full}"));
 }
@@ -147,7 +147,7 @@ fn no_transaction_runs_behind_an_unapplied_entry_of_an_older_format() {
     cluster.driver(1).handle_link_up(NodeId(2), 2);
     cluster.elect(1);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
-    // The lookahead would take the second for a write without a session.
+    // The lookahead would mistake the second request for a write without a session.
     let older = [cluster.ask(1, "session a\r\n"), cluster.ask(1, "incr n 100 @a.1.1\r\n")];
     cluster.driver(1).handle_link_up(NodeId(2), 3);
     let answer = cluster.command(1, "incr n");
@@ -170,7 +170,7 @@ fn a_small_change_of_a_large_item_is_a_small_entry() {
 fn large_replies_leave_in_parts() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, &format!("set k {}", "x".repeat(600_000))).is("+OK");
-    // Both go to the leader.
+    // Both commands are forwarded to the leader.
     for command in ["get k; scan 0", "getex k ex 100"] {
         let answer = cluster.command(3, &[command; 40].join(", "));
         assert_eq!((answer.text().unwrap().len() / 600_000, answer.left()), (2, 38), "{command}");

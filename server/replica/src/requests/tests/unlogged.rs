@@ -1,4 +1,4 @@
-//! Writes that change nothing get no entry, unless a guarantee needs one.
+//! Tests that writes which change nothing get no log entry, unless a guarantee requires one.
 
 use cluster::forward::open_session;
 use frontend::Batch;
@@ -11,14 +11,15 @@ use super::*;
 use crate::requests::{ForwardId, Forwarder, Thresholds};
 
 impl Cluster {
-    /// Three servers. The third has a session, in which it has set `lock`.
+    /// Returns three servers, of which server 3 has a session and has used it to set `lock`.
     pub(super) fn with_session() -> Cluster {
         let mut cluster = Cluster::led(3);
         cluster.command(3, "set lock 1").is("+OK");
         cluster
     }
 
-    /// The number of entries that these commands take at the first server.
+    /// Runs these commands, checks their replies, and returns how many entries they added to the
+    /// log of server 1.
     #[track_caller]
     pub(super) fn entries_of(&mut self, id: u64, text: &str, replies: &str) -> u64 {
         let before = self.last_index(1);
@@ -26,7 +27,7 @@ impl Cluster {
         self.last_index(1) - before
     }
 
-    /// Plays commands at the third server, which loses the answer and sends them again.
+    /// Runs commands through server 3, which loses the reply and resends them.
     pub(super) fn repeated(&mut self, text: &str) -> Answer {
         self.hold(Kind::Reply);
         let answer = self.command(3, text);

@@ -1,4 +1,4 @@
-//! Blocking commands, with the waiters of real connections.
+//! Tests for blocking commands, using the same waiters as real connections.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use state::keystore::sessions::SESSION_TTL_MS;
 use super::transactions::batch;
 use super::*;
 
-/// What has come back for a call.
+/// Collects the receipt and the reply for one call.
 #[derive(Default)]
 struct Origin {
     receipt: Mutex<Option<KeysAnswer>>,
@@ -34,15 +34,15 @@ struct Client {
     server: u64,
     waiter: Waiter,
     origin: Arc<Origin>,
-    /// The values in its reply, with blanks between them.
+    /// The values in the client's reply, separated by spaces.
     reply: Option<String>,
 }
 
-/// A cluster of three with such clients.
+/// A cluster of three servers with blocking clients.
 struct World {
     cluster: Cluster,
     clients: Vec<Client>,
-    /// How many requests they have sent.
+    /// The number of requests that the clients have sent.
     calls: usize,
 }
 
@@ -72,13 +72,13 @@ impl World {
     fn command(&mut self, server: u64, text: &str) -> Answer {
         let answer = self.cluster.command(server, text);
         self.run();
-        // So long, a push may wait for a pop.
+        // A push may be held back for up to a millisecond, waiting for a pop.
         self.cluster.pass_ms(1);
         self.run();
         answer
     }
 
-    /// Lets each client take a step. Returns whether one has sent something.
+    /// Lets each client take one step. Returns whether any of them sent a request.
     fn step(&mut self) -> bool {
         let mut has_sent = false;
         for client in self.clients.iter_mut().filter(|client| client.reply.is_none()) {
@@ -159,7 +159,7 @@ fn a_push_waits_a_moment_to_share_its_sync_with_the_pop() {
     push.is(":1");
     world.expect(&["q a"]);
 
-    // After one waiter was too slow, pushes wait for none.
+    // After one waiter has been too slow, pushes are no longer held back.
     (0..2).for_each(|_| world.block(2, "blpop q 0"));
     let push = world.cluster.command(1, "rpush q b");
     push.expect_none();
@@ -223,7 +223,7 @@ fn slow_pops_do_not_make_all_waiters_poll_again_and_again() {
     (0..3000).for_each(|_| world.clients.push(world.cluster.waiter(1, "blpop q 0")));
     world.run();
     let before = world.calls;
-    // The first in the queue are slow, so each claim is late.
+    // The waiters at the front of the queue never pop, so each claim is late.
     for _ in 0..8 {
         world.clients.drain(..1);
         world.cluster.command(1, "rpush q job");

@@ -1,4 +1,4 @@
-//! A poll waits for an event of its prefix, at any server, and misses none.
+//! Tests that a poll at any server waits for an event under its prefix and misses none.
 
 use std::time::Duration;
 

@@ -1,9 +1,11 @@
-//! Looks once a second at the pops that no node has acknowledged. Each server counts those in doubt.
-//! The leader puts back those that the setting `return-in-doubt` covers, and keeps the others within
-//! their bounds.
+//! Checks once a second for pops that no node has acknowledged. Such a pop is *in doubt*, because
+//! its element may never have reached the client. Every server counts these pops. The leader
+//! requeues those that the `return-in-doubt` setting covers, and keeps the rest within their
+//! limits.
 //!
-//! For that, only the seconds count in which this leader could take writes. So no outage, and no long
-//! script, makes it return an element whose node has had no chance to acknowledge it.
+//! Only the seconds in which this leader could accept writes count toward the timeout. An outage or
+//! a long script therefore cannot cause it to requeue an element whose node had no chance to
+//! acknowledge it.
 
 use std::collections::VecDeque;
 
@@ -23,23 +25,25 @@ use crate::requests::local::{LocalState, Now};
 
 const CHECK_EVERY_US: Time = 1_000_000;
 
-/// One check settles at most so many pops, and puts back about so many bytes.
+/// One check settles at most this many pops, and requeues about this many bytes.
 const MOST_POPS: usize = 2000;
 const MOST_BYTES: usize = 2 * 1024 * 1024;
 
 #[derive(Default)]
 pub(crate) struct InDoubt {
     next_check: Time,
-    /// The term of `applied`.
+    /// The term in which `applied` was collected.
     term: Term,
-    /// The applied index at each of the last checks at which this leader could take writes.
+    /// The applied index at each recent check at which this leader could accept writes.
     applied: VecDeque<Index>,
-    /// Settlements whose elements are too large for a turn. They take the way of a client's write.
+    /// Settlements whose elements are too large for one turn. They are routed like a client's
+    /// write.
     pub(crate) long: Option<Batch>,
 }
 
 impl InDoubt {
-    /// Looks at the pops if a second has passed. It needs no timer, as heartbeats cause enough turns.
+    /// Checks the pops if a second has passed. No timer is needed, because heartbeats cause enough
+    /// turns.
     #[inline]
     pub(crate) fn tick(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         if now.mono_us >= self.next_check {
@@ -84,7 +88,7 @@ impl InDoubt {
         }
     }
 
-    /// Counts this check. Returns the index below which pops are overdue.
+    /// Records this check, and returns the index below which pops are overdue.
     fn overdue_before(&mut self, local: &LocalState) -> Option<Index> {
         if std::mem::replace(&mut self.term, local.node.term()) != local.node.term() {
             self.applied.clear();
@@ -95,7 +99,8 @@ impl InDoubt {
     }
 }
 
-/// The settlements on pops whose nodes are silent, and the bytes that they put back.
+/// Decides which overdue pops to requeue or drop. Returns the settlements and the number of bytes
+/// requeued.
 fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Settlements, usize) {
     let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
     let returns = |pop: &UnackedPop<'_>| {

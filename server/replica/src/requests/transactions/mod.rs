@@ -1,8 +1,12 @@
-//! Runs transactions: those that write at the leader, those that only read at any server.
-//! `model::transaction` has the idea.
+//! Runs transactions: writing ones on the leader, and read-only ones on any server. See
+//! `model::transaction` for the design.
 //!
-//! A transaction first runs on the loop, within a turn's budget. If it needs more, it is *long*: that
-//! run is dropped, and it runs again as a [`Task`] on a thread, on a copy of the state.
+//! Writes run against the *lookahead*, the state at the end of the leader's log, so that they need
+//! not wait for earlier entries to be applied.
+//!
+//! A transaction first runs on the event loop, within one turn's budget. If it needs more, it is
+//! *long*: that run is discarded, and the transaction runs again as a [`Task`] on a thread, against
+//! a copy of the state.
 
 pub(super) mod in_doubt;
 mod pacing;
@@ -32,18 +36,19 @@ use super::local::{LocalState, Node, Now};
 use pacing::Pacing;
 use task::Task;
 
-/// Transactions wait while the lookahead has more memory.
+/// Transactions wait while the lookahead uses more memory than this.
 const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Numbers the tasks. A server may start anew within its process, and then get an earlier result.
+/// The counter for task numbers. It is global because a server may restart within its process and
+/// then receive the result of a task from its earlier run.
 static TASKS: AtomicU64 = AtomicU64::new(0);
 
-/// The sizes from which on a transaction is long, and its effects are a series.
+/// The sizes above which a transaction is long, and its effects are split into a series of entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Thresholds {
-    /// The budget of a run on the loop.
+    /// The budget for running a transaction on the event loop.
     pub turn: Budget,
-    /// The size of a part.
+    /// The size of each entry in a series.
     pub part_bytes: usize,
 }
 
@@ -53,7 +58,7 @@ impl Default for Thresholds {
     }
 }
 
-/// The interpreter, and the state on which a leader runs writes.
+/// The script interpreter, and the state against which a leader runs writes.
 #[derive(Default)]
 pub(super) struct Executor {
     /// The effects of the entries that are proposed and not applied yet.
@@ -65,15 +70,15 @@ pub(super) struct Executor {
     pub(super) scripts: Scripts,
     pub(super) pacing: Pacing,
     pub(super) thresholds: Thresholds,
-    /// Tasks for the loop to start.
+    /// Tasks that the control loop has yet to start.
     pub(super) tasks: Vec<Task>,
-    /// The tasks whose result has not come yet, also the abandoned ones.
+    /// The number of tasks whose result has not arrived yet, including abandoned ones.
     pub(super) running: usize,
 }
 
 impl Executor {
-    /// Runs a transaction at the time `now`, within a turn's budget.
-    /// With `looks_ahead`, it sees the proposed entries.
+    /// Runs a transaction at the time `now`, within one turn's budget. If `looks_ahead` is set, the
+    /// transaction sees the effects of proposed entries.
     pub(super) fn run(
         &mut self,
         local: &LocalState,
@@ -87,7 +92,7 @@ impl Executor {
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
-        // A run ends before the work that would take it far beyond its budget.
+        // Cap the charge, because a run stops before doing work that would far exceed its budget.
         pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
         done
     }
@@ -107,8 +112,8 @@ impl Executor {
         done
     }
 
-    /// Runs a transaction without a client, which limits its own work.
-    /// Returns its reply if its effects are proposed.
+    /// Runs and proposes an internal transaction, which must limit its own work. Returns its reply
+    /// if its effects were proposed.
     pub(super) fn propose_own(
         &mut self,
         now: Now,
@@ -130,8 +135,8 @@ impl Executor {
             .then_some(done.reply)
     }
 
-    /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
-    /// applied.
+    /// Advances the lookahead to the end of the log. Returns `false` if more entries must be
+    /// applied first.
     pub(super) fn look_ahead(&mut self, local: &LocalState) -> bool {
         let LocalState { node, keystore, committed, .. } = local;
         let lookahead = &mut self.lookahead;
@@ -143,11 +148,12 @@ impl Executor {
             let index = lookahead.through() + 1;
             let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
             let Ok(command) = decode(entry).transpose() else { break };
-            // No guard notices if a write of an older format is skipped.
+            // A guard cannot detect that a write of an older format was skipped.
             if command.is_some_and(|command| command.version < TRANSACTIONS) {
                 break;
             }
-            // A series is too large to be held twice, and a swap changes what all keys mean.
+            // A series is too large to hold twice, and a database swap changes the meaning of all
+            // keys.
             let ends_series =
                 |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
             if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps()) {
@@ -158,9 +164,10 @@ impl Executor {
         lookahead.through() == node.last_index()
     }
 
-    /// Drops the lookahead, because the entry at `index` was computed from another state than it met.
+    /// Discards the lookahead, because the entry at `index` was computed from a different state
+    /// than it was applied to.
     pub(super) fn note_outdated(&mut self, index: Index, node: &Node) {
-        // Those that were proposed with the same prediction say nothing about a new one.
+        // Other entries from the same wrong prediction are no evidence against the new one.
         if index > self.mispredicted {
             self.mispredicted = node.last_index();
             self.lookahead.clear();
@@ -174,7 +181,7 @@ impl Executor {
         }
     }
 
-    /// The task that runs the transaction at `position` on the applied state.
+    /// Creates the task that runs the transaction at `position` against the applied state.
     pub(super) fn task(
         &self,
         local: &LocalState,
@@ -202,14 +209,15 @@ impl Executor {
         }
     }
 
-    /// Has the loop start a task.
+    /// Queues a task for the control loop to start.
     pub(super) fn spawn(&mut self, task: Task) {
         self.running += 1;
         self.tasks.push(task);
     }
 }
 
-/// The state at the time `now`, for work that asks nothing about the server itself.
+/// Returns a view of the state at the time `now`, for work that needs no facts about the server
+/// itself.
 pub(super) fn view_of<'a>(
     local: &'a LocalState,
     lookahead: Option<&'a Lookahead>,
@@ -218,7 +226,7 @@ pub(super) fn view_of<'a>(
     View { keystore: &local.keystore, lookahead, now, facts: &Facts::default }
 }
 
-/// The time limit of a script.
+/// Returns the time limit for scripts.
 pub(super) fn script_time(local: &LocalState) -> Duration {
     let set = local.keystore.settings().get(SCRIPT_TIME).map(Duration::from_millis);
     set.unwrap_or(DEFAULT_SCRIPT_TIME).min(MAX_SCRIPT_TIME)

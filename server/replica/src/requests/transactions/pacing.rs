@@ -1,40 +1,44 @@
-//! Transactions and scripts run on the server's one loop, so they must leave time for heartbeats and
-//! for other clients. Each has a limit of its own, but a crowd of them could still fill seconds.
+//! Rate-limits transactions and scripts. They run on the server's single event loop, so they must
+//! leave time for heartbeats and other clients. Each has its own limit, but many together could
+//! still occupy the loop for seconds.
 //!
-//! So their work adds to a debt, which the passing of time pays off. While the debt is too high,
-//! further ones wait, in the order of their arrival. For example, 50 clients send an endless script each:
+//! Their work therefore adds to a debt that is paid off as time passes. While the debt is too high,
+//! further transactions wait in arrival order. For example, if 50 clients each send an endless
+//! script:
 //!
 //! ```text
 //! loop  | script 1 |  others  | script 2 |  others  | ...
 //! ```
 //!
-//! Scripts have a debt of their own, so they do not hold up other transactions for long.
+//! Scripts have a separate debt, so that they do not delay other transactions for long.
 
 use std::time::Duration;
 
 use raft::Time;
 
-/// So many bytes of work take a microsecond or more.
+/// This many bytes of work take at least a microsecond.
 const BYTES_PER_US: usize = 2048;
 
-/// The debt from which on transactions wait, in microseconds.
+/// The debt above which transactions wait.
 const MOST_DEBT_US: Time = 10_000;
 
-/// Work of this length counts twice, so that others get as much time after it.
+/// Work that takes at least this long is charged double, so that other work gets as much time
+/// afterward.
 const LONG_US: Time = 2_000;
 
 #[derive(Default)]
 pub(crate) struct Pacing {
-    /// The time of the last question.
+    /// The time of the last call to `allows` or `wake`.
     now: Time,
-    /// When the debts are paid off: that of transactions without scripts, and that of the others.
+    /// When each debt will be paid off: first for transactions without scripts, then for those with
+    /// scripts.
     paid_at: [Time; 2],
-    /// For each of the two: when those that wait may go on.
+    /// For each debt, when the waiting transactions may continue.
     next: [Option<Time>; 2],
 }
 
 impl Pacing {
-    /// Whether a transaction may run now. If not, a turn is due when it may.
+    /// Returns whether a transaction may run now. If not, schedules a turn for when it may.
     pub(crate) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
         let (at, next) = (self.due_at(has_script), &mut self.next[usize::from(has_script)]);
@@ -44,7 +48,8 @@ impl Pacing {
         next.is_none()
     }
 
-    /// Whether the transactions since the last question have used up the time.
+    /// Returns whether the transactions run since the last call to `allows` have used up the
+    /// available time.
     pub(crate) fn is_spent(&self, has_script: bool) -> bool {
         self.due_at(has_script) > self.now
     }
@@ -53,7 +58,7 @@ impl Pacing {
         self.paid_at[usize::from(has_script)].saturating_sub(MOST_DEBT_US)
     }
 
-    /// Adds the work of a transaction, and the time of its scripts if it has any.
+    /// Charges the work of a transaction, and the running time of its scripts if it has any.
     pub(super) fn charge(&mut self, work_bytes: usize, script_time: Option<Duration>) {
         let script_us = script_time.map_or(0, |time| time.as_micros() as Time);
         let us = script_us.max((work_bytes / BYTES_PER_US) as Time);
@@ -65,7 +70,7 @@ impl Pacing {
         self.next.into_iter().flatten().min()
     }
 
-    /// All that wait are about to ask again.
+    /// Clears the wake-up times, because all waiting transactions are about to be retried.
     pub(crate) fn wake(&mut self, now: Time) {
         (self.now, self.next) = (now, [None; 2]);
     }

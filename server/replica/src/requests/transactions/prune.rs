@@ -1,8 +1,8 @@
-//! The leader removes the expired fields of hashes, so that their memory comes back and watchers
-//! learn of them. No reply depends on this, because commands hide such fields.
+//! Removes expired hash fields on the leader, so that their memory is freed and watchers are
+//! notified. No reply depends on this, because commands already hide such fields.
 //!
-//! Each step is a transaction without a client, which stops after the work of one turn. The next
-//! step follows when it is applied.
+//! Each step is an internal transaction that does at most one turn's work. The next step follows
+//! once it is applied.
 
 use model::commands::REMOVE_EXPIRED_FIELDS;
 use model::limits::MAX_ITEM_BYTES;
@@ -13,18 +13,18 @@ use raft::{Index, Term, Time};
 use super::Executor;
 use crate::requests::local::{LocalState, Now};
 
-/// A step waits until a field has been expired for so long. Then it takes all that have expired
-/// since, and they share one sync.
+/// A step waits until a field has been expired for this long. It then removes all fields that have
+/// expired since, so that they share one sync.
 const DELAY_MS: u64 = 25;
 
-/// Most hashes of one step.
+/// The maximum number of hashes pruned in one step.
 const MOST_HASHES: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Pruning {
-    /// The entry of the last step.
+    /// The term and index of the last step's entry.
     proposed: (Term, Index),
-    /// When the next step is due. `None` while it waits for something else than time.
+    /// When the next step is due, or `None` while it waits for something other than time.
     due_at: Option<Time>,
 }
 
@@ -33,7 +33,7 @@ impl Pruning {
         self.due_at
     }
 
-    /// As a leader, proposes the next step if it is due.
+    /// Proposes the next step if this server is the leader and the step is due.
     #[inline]
     pub(crate) fn prune(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         let (term, index) = self.proposed;
@@ -52,7 +52,8 @@ impl Pruning {
         }
     }
 
-    /// Returns after how many milliseconds to try again, unless it has proposed an entry.
+    /// Proposes one step. Returns the delay in milliseconds before a retry, or `None` if an entry
+    /// was proposed.
     #[cold]
     fn prune_step(
         &mut self,
@@ -73,7 +74,8 @@ impl Pruning {
         let transaction =
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
                 .expect("it is small and well-formed");
-        // Even without effects, the entry brings the clock to the end of hashes that have expired.
+        // Propose the entry even if it has no effects, because it advances the clock past hashes
+        // that have expired entirely.
         let Some(reply) = executor.propose_own(now, local, stamp, &transaction) else {
             return Some(DELAY_MS);
         };

@@ -1,4 +1,5 @@
-//! The part of a long transaction that runs on a thread: all that takes time by its size.
+//! The part of a long transaction that runs on a thread, which covers all work that scales with its
+//! size.
 
 use std::collections::VecDeque;
 
@@ -28,11 +29,11 @@ pub struct Task {
     pub(crate) lookahead: Option<Lookahead>,
     pub(crate) stamp: Stamp,
     pub(crate) id: Option<RequestId>,
-    /// Whether an earlier sending may have executed it.
+    /// Whether an earlier attempt may have executed the transaction.
     pub(super) is_exposed: bool,
-    /// Whether the memory limit has refused an earlier run.
+    /// Whether the memory limit refused an earlier run.
     pub(super) is_full: bool,
-    /// Its position in its batch.
+    /// The transaction's position in its batch.
     pub(crate) position: usize,
     pub(super) facts: Facts,
     pub(crate) scripts: Scripts,
@@ -45,26 +46,27 @@ pub struct Task {
 pub struct Ran {
     pub(crate) number: u64,
     pub(crate) scripts: Scripts,
-    /// The reply in its client's protocol.
+    /// The reply, encoded in the client's protocol.
     pub(crate) reply: Replies,
     pub(crate) keys_read: u64,
     pub(crate) hits: u64,
-    /// The entries with the effects of a write: one, or a series. None if it has not run.
+    /// The entries with a write's effects: a single entry or a series. Empty for a read, or if the
+    /// task did not run.
     pub(crate) entries: VecDeque<Payload>,
     /// See [`is_large_read`].
     pub(crate) is_reply_unlogged: bool,
     /// See [`Done::leaves_no_trace`].
     pub(crate) leaves_no_trace: bool,
-    /// By how many bytes they make the keystore grow.
+    /// The number of bytes by which the entries grow the keystore.
     pub(crate) growth: i64,
     /// See [`Done::needs_room`].
     pub(crate) needs_room: bool,
-    /// The number of items that they store.
+    /// The number of items that the entries store.
     pub(crate) stored: usize,
 }
 
 impl Task {
-    /// Does the work, which may take seconds. Its result goes to
+    /// Runs the transaction, which may take seconds. Pass the result to
     /// [`Driver::handle_ran`](crate::requests::Driver::handle_ran).
     pub fn run(mut self) -> Box<Ran> {
         let facts = &|| self.facts.clone();
@@ -97,7 +99,7 @@ impl Task {
         Box::new(Ran { scripts: self.scripts, ..ran })
     }
 
-    /// The result if there is no thread for it.
+    /// Returns the result to report if no thread is available for this task.
     pub fn not_run(&self) -> Box<Ran> {
         let mut ran = Ran { number: self.number, ..Ran::default() };
         let request = Request::Transaction(self.transaction.clone());
@@ -125,14 +127,15 @@ impl Task {
     }
 }
 
-/// Whether a script or write has only read, and has a reply that should stay out of the log. Its entry
-/// then only proves that its state was current. It has no id, so a repeat runs again.
+/// Returns whether a script or write only read data and has a reply too large for the log. Its
+/// entry then only proves that the state it saw was current. The entry has no ID, so a retry runs
+/// the transaction again.
 #[inline]
 pub(crate) fn is_large_read(done: &Done) -> bool {
     !done.has_effects() && done.reply.bytes() > MOST_LOGGED_BYTES
 }
 
-/// The number of items that effects store.
+/// Returns the number of items that `effects` store.
 #[inline]
 pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
     effects

@@ -1,18 +1,22 @@
-//! The memory limit of this server, and the limit on sessions. Only a leader checks them, before it
-//! proposes. An entry in the log is applied on all servers, whatever their limits.
+//! Enforces this server's memory limit and the limit on sessions. Only the leader checks them,
+//! before it proposes. Once an entry is in the log, all servers apply it regardless of their
+//! limits.
 //!
-//! A leader that evicts makes room for a store by an entry of its own, behind that of the store. So
-//! the items that the store needs, as an `append` does, are not evicted under it.
+//! A leader that evicts makes space for a store with a separate entry, placed after the store's
+//! entry. Items that the store depends on, as an `append` does, are therefore not evicted before it
+//! runs.
 //!
-//! **A write can use the room that earlier ones of its batch free.** A transaction's effects tell how
-//! much that is. A store of memcached that finds no room waits until those writes are applied.
+//! **A write can use the space that earlier writes of its batch free.** A transaction's effects
+//! show how much that is. A memcached store that finds no space waits until those writes are
+//! applied.
 //!
-//! **A refusal leaves before any later write of its batch is proposed.** No entry records the refusal.
-//! If it were lost, the batch would come again, and the refused write would run after the later one.
+//! **A refusal is sent before any later write of its batch is proposed.** No entry records the
+//! refusal. If it were lost, the batch would be resent, and the refused write would run after the
+//! later one.
 //!
-//! After a delete of a prefix, nobody knows how much memory is free until the sweep has passed the
-//! whole keystore. Stores sweep a part of it themselves. If they find too little, they do not wait for
-//! the rest, but may exceed the limit a little: see [`CREDIT`].
+//! After a prefix is deleted, the amount of free memory is unknown until the sweep has covered the
+//! whole keystore. Stores sweep part of it themselves. If that frees too little, they do not wait
+//! for the rest, but may exceed the limit slightly. See [`CREDIT`].
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -31,17 +35,17 @@ use crate::requests::job::Job;
 use crate::requests::job::prefetch::decode;
 use crate::requests::local::{LocalState, Node, Now};
 
-/// What a leader remembers to stay within its limits.
+/// The state that a leader keeps to enforce its limits.
 #[derive(Default)]
 pub(crate) struct Admission {
     pub(crate) evictions: Evictions,
-    /// The sessions that must not end for others.
+    /// Tracks the recently used sessions, which must not be evicted in favor of new ones.
     pub(crate) activity: SessionActivity,
 }
 
 impl Admission {
-    /// Refuses the writes of a batch that exceed a limit. What is `under_way` was proposed and is not
-    /// applied yet: it counts as applied.
+    /// Refuses the writes of a batch that exceed a limit. `under_way` is the cost of the writes
+    /// that are proposed but not yet applied, which count as applied.
     pub(crate) fn admit(
         &mut self,
         now: Now,
@@ -74,8 +78,9 @@ impl Admission {
         admitted
     }
 
-    /// Whether there is room for the effects of a transaction, which make the keystore grow by
-    /// `growth` bytes, beside those `under_way`. Both are negative if they free memory.
+    /// Returns whether there is space for a transaction that grows the keystore by `growth` bytes,
+    /// in addition to the `under_way` bytes in flight. Both values are negative if they free
+    /// memory.
     pub(crate) fn admit_effects(
         &mut self,
         keystore: &mut Keystore,
@@ -100,7 +105,7 @@ impl Admission {
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
         for (position, write) in job.writes() {
             let follows_refusal = !refused.is_empty() && job.attempt.is_named();
-            // A write that is left for later must evict nothing now.
+            // A write that is postponed must not cause evictions now.
             if follows_refusal
                 && (keystore.limits().policy.evicts() || refused.last() != previous.as_ref())
             {
@@ -130,8 +135,8 @@ impl Admission {
         refused
     }
 
-    /// Whether there is room for a write beside `under_way` bytes of others, maybe on credit. Deleted
-    /// items that are in the way are swept first, while the turn has time.
+    /// Returns whether there is space for a write in addition to the `under_way` bytes in flight,
+    /// possibly on credit. Deleted items are swept first, while the turn's budget lasts.
     fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, under_way: i64) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
             return true;
@@ -142,7 +147,7 @@ impl Admission {
                 _ if !keystore.is_settled() && keystore.slots_left(Share::Background) > 0 => {
                     keystore.sweep(SWEPT_SLOTS);
                 }
-                // For an item that is larger than all memory, nothing needs to go.
+                // Evict nothing for an item that is larger than the entire memory limit.
                 _ if policy.evicts() && need.item_bytes <= limit => {
                     return self.evictions.make_room(keystore, need.key, need.growth, under_way);
                 }
@@ -152,8 +157,9 @@ impl Admission {
     }
 }
 
-/// The memory of the item of `key` before a write of memcached, and at most after it. The second is `None`
-/// if the write makes no value longer. An item that only gets a deadline needs no room, as in Redis.
+/// Returns the memory of the item at `key` before a memcached write, and an upper bound after it.
+/// The latter is `None` if the write cannot make a value longer. As in Redis, merely setting an
+/// expiry time needs no space.
 #[inline]
 pub(super) fn memory_around(
     keystore: &Keystore,
@@ -167,8 +173,9 @@ pub(super) fn memory_around(
     (old.map(memory), write.value_bytes(old).map(memory))
 }
 
-/// Refuses to open sessions when all places are taken by sessions in recent use. Otherwise a crowd of
-/// new clients could end the sessions of pending writes. Returns how many sessions the batch opens.
+/// Refuses to open sessions when all slots are held by recently used sessions. A flood of new
+/// clients could otherwise evict the sessions of pending writes. Returns how many sessions the
+/// batch opens.
 fn refuse_sessions(
     clock_ms: u64,
     sessions: &Sessions,
@@ -179,7 +186,7 @@ fn refuse_sessions(
     // A forwarder's own session carries the writes of many clients, so it is never refused.
     let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
     let goes_first = is_forwarder || job.attempt.is_exposed();
-    // Computed at most once, and only when no place is free.
+    // Computed at most once, and only when no slot is free.
     let mut room = None;
     let mut has_room_for = |count: usize| {
         let look = || sessions.room(clock_ms, &is_spared);
@@ -209,46 +216,50 @@ const CREDIT: u64 = 64;
 /// The memory that a write needs.
 #[derive(Clone, Copy)]
 struct Need<'a> {
-    /// Its key, which is not evicted for it.
+    /// The write's key, which is never evicted to make space for it.
     key: &'a [u8],
-    /// The memory of what it stores.
+    /// The memory of the item that the write stores.
     item_bytes: u64,
-    /// The same without what that replaces.
+    /// The net growth: `item_bytes` minus the memory of the item that is replaced.
     growth: i64,
 }
 
-/// The session that this operation opens, if any.
+/// Returns the session that this operation opens, if any.
 fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
     let Operation::OpenSession(OpenSession { session }) = write else { return None };
     Some(*session)
 }
 
-/// Writes wait while they owe more bytes. No more are saved up for them either.
+/// Writes wait while the eviction debt exceeds this many bytes. The credit is capped at the same
+/// amount.
 const MOST_DEBT_BYTES: i64 = 1 << 20;
 
-/// No more victims are chosen in the background while so many are not applied yet.
+/// Background eviction pauses while this many chosen victims are waiting to be applied.
 const MOST_CHOSEN: usize = 16 * 1024;
 
-/// From one step to the next, in microseconds.
+/// The interval between eviction steps.
 const INTERVAL_US: Time = 1000;
 
-/// A leader evicts in steps, so that no turn takes long however much has to go.
+/// Evicts in steps, so that no turn takes long regardless of how much must be evicted.
 ///
-/// A write chooses its own victims while the turn has time. Otherwise it is admitted on credit, and
-/// later turns pay that debt. Writes wait only while the debt is large, so they cannot outrun the
-/// eviction. After the limit was lowered, the same steps go on until the keystore is within it.
+/// A write chooses its own victims while the turn's budget lasts. Otherwise it is admitted on
+/// credit, and later turns pay off the debt. Writes wait only while the debt is large, which keeps
+/// them from outrunning eviction. After the limit is lowered, the same steps continue until the
+/// keystore is within it.
 #[derive(Default)]
 pub(crate) struct Evictions {
-    /// Chosen, and not yet proposed.
+    /// The victims that are chosen but not yet proposed.
     victims: Vec<Victims>,
-    /// Since the keystore was last within its limit: the chosen bytes minus the admitted ones.
+    /// The bytes chosen for eviction minus the bytes admitted, since the keystore was last within
+    /// its limit.
     balance: i64,
     /// The time of the next step, while the keystore exceeds its limit.
     next: Option<Time>,
 }
 
 impl Evictions {
-    /// Whether a write of `key` may add `growth` bytes, beside those `under_way`.
+    /// Returns whether a write to `key` may add `growth` bytes, in addition to the `under_way`
+    /// bytes in flight.
     fn make_room(
         &mut self,
         keystore: &mut Keystore,
@@ -269,13 +280,14 @@ impl Evictions {
             }
             let needed = missing.min(growth.unsigned_abs());
             if !self.choose(keystore, needed, key) && !keystore.may_find_victims() {
-                // What is under way can be evicted as soon as it is there.
+                // Ignore the writes in flight, because their items can be evicted as soon as they
+                // are applied.
                 return keystore.excess_after(growth) == 0;
             }
         }
     }
 
-    /// Returns whether it has found victims.
+    /// Chooses victims worth `bytes`, never the key `spared`. Returns whether any were found.
     fn choose(&mut self, keystore: &mut Keystore, bytes: u64, spared: &[u8]) -> bool {
         let Some(victims) = keystore.choose_victims(bytes, spared) else { return false };
         self.balance = self.balance.saturating_add_unsigned(victims.bytes).min(MOST_DEBT_BYTES);
@@ -289,19 +301,19 @@ impl Evictions {
             return false;
         }
         self.next = Some(now.mono_us + INTERVAL_US);
-        // The sweep may find that a deleted prefix has made room.
+        // Normally wait for the sweep, which may show that a deleted prefix has freed enough space.
         (keystore.is_settled() || self.is_behind())
             && keystore.chosen_victims() < MOST_CHOSEN
             && self.choose(keystore, 1, b"")
     }
 
-    /// Whether writes have to wait.
+    /// Returns whether eviction is so far behind that writes must wait.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
         self.balance < -MOST_DEBT_BYTES
     }
 
-    /// When the next step is due.
+    /// Returns when the next eviction step is due.
     #[inline]
     pub(crate) fn next(&self) -> Option<Time> {
         self.next
@@ -343,14 +355,17 @@ impl Evictions {
     }
 }
 
-// A store that was refused for lack of memory stays refused once a later write of its batch is logged.
+// A store that was refused for lack of memory stays refused once a later write of its batch is
+// logged.
 //
-// The node of a client goes on with a batch when it has the refusal. If the client has named its writes
-// and loses its connection then, it sends the whole batch again.
+// The client's node continues with a batch as soon as it has the refusal. If the client assigned
+// its own write IDs and loses its connection at that point, it resends the whole batch.
 
-/// Refuses the stores of a repeated batch that the log has passed over. Returns whether there are any.
+/// Refuses the stores of a resent batch that precede an already logged write but were not logged
+/// themselves. Returns whether there are any.
 ///
-/// `None`: that cannot be known yet, because an entry that is about to be applied has left the log's cache.
+/// Returns `None` if that cannot be determined yet, because an unapplied entry is no longer in the
+/// log cache.
 #[cold]
 pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) -> Option<bool> {
     let LocalState { node, keystore, committed, .. } = local;
@@ -378,37 +393,37 @@ pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) 
     Some(has_any)
 }
 
-// Tells which sessions were used lately. The leader notes which entry it had applied at which time
-// of its monotonic clock. No wall clock plays a part: not the leader's, nor another server's, nor
-// the replicated one.
+// Determines which sessions were used recently. The leader records which entry it had applied at
+// which time on its monotonic clock. No wall clock is involved, neither a server's nor the
+// replicated one.
 //
-// A leader knows nothing about the time before its term. It treats everything that was applied
-// before as used when its term began, and so spares every session during its first seconds.
+// A leader knows nothing about the time before its term. It treats everything applied earlier as
+// used at the start of its term, and so protects every session during its first seconds.
 
-/// The resolution: the measured span has so many steps.
+/// The number of steps into which the measured time span is divided.
 const STEPS: Time = 10;
 
-/// The index of the last applied entry over the last moments.
+/// A short history of the applied index over time.
 #[derive(Default)]
 pub(crate) struct SessionActivity {
-    /// The term that the notes belong to.
+    /// The term that the history belongs to.
     term: Term,
-    /// The last applied entry and its time, for each step in which an entry was applied; oldest
-    /// first.
+    /// The time and index of the last applied entry, for each step in which an entry was applied,
+    /// oldest first.
     steps: VecDeque<(Time, Index)>,
-    /// The last applied entry, and its time.
+    /// The time and index of the last applied entry.
     last: (Time, Index),
 }
 
 impl SessionActivity {
-    /// If this server leads a new term, begins its notes.
+    /// Starts a new history if this server has become the leader of a new term.
     pub(crate) fn note_leading(&mut self, now: Now, node: &Node, keystore: &Keystore) {
         if node.is_leader() && self.term != node.term() {
             self.begin(node.term(), now.mono_us, keystore.applied());
         }
     }
 
-    /// Notes the command that was just applied.
+    /// Records that a command was just applied.
     pub(crate) fn note_applied(&mut self, now: Now, node: &Node, keystore: &Keystore) {
         if node.is_leader() {
             self.note_leading(now, node, keystore);
@@ -416,8 +431,8 @@ impl SessionActivity {
         }
     }
 
-    /// The index that separates recent from older uses: a session was used lately if its last use
-    /// has a higher one. `None`: all sessions may have been used lately.
+    /// Returns the index that separates recent uses from older ones. A session was used recently if
+    /// its last use has a higher index. Returns `None` if any session may have been used recently.
     pub(crate) fn idle_through(
         &mut self,
         now: Now,
@@ -444,8 +459,8 @@ impl SessionActivity {
         self.last = (now, index);
     }
 
-    /// The last entry that was applied at least `span` ago, exact to one step. `None`: not known
-    /// here.
+    /// Returns the last entry that was applied at least `span` ago, accurate to one step, or `None`
+    /// if the history does not reach back that far.
     fn applied_before(&self, now: Time, span: Time) -> Option<Index> {
         let known = self.steps.iter().chain([&self.last]).rev();
         known.copied().find(|(at, _)| at.saturating_add(span) <= now).map(|(_, index)| index)
@@ -528,7 +543,7 @@ mod tests {
         }
         assert_eq!(activity.applied_before(101_049, SPAN), Some(0));
         assert_eq!(activity.applied_before(101_050, SPAN), Some(50));
-        // One write after a long time says when the ones before it were not.
+        // A write after a long pause must not make the earlier writes look recent.
         activity.note(200_000, 51, SPAN);
         assert_eq!(activity.applied_before(200_001, SPAN), Some(50));
         assert_eq!(activity.applied_before(201_000, SPAN), Some(51));

@@ -1,5 +1,5 @@
-//! Refuses writes that would add more data than the disks have room for. As at the memory limit, commands
-//! that drain a queue always pass. Nothing is evicted for this limit.
+//! Refuses writes that would add more data than the disks have space for. As with the memory limit,
+//! commands that drain a queue are always accepted. This limit never causes evictions.
 
 use model::response::Refusal;
 use model::transaction::Reply;
@@ -8,18 +8,19 @@ use super::admission::memory_around;
 use crate::requests::job::Job;
 use crate::requests::local::LocalState;
 
-/// The reply to a refused transaction. It has the words of [`Refusal::DiskFull`].
+/// The reply to a refused transaction. Its text matches [`Refusal::DiskFull`].
 pub(super) const DISK_FULL: Reply = Reply::fixed_error("MISCONF disk full, not executed");
 
-/// Whether the items may grow by `growth` bytes, beside those `under_way`.
+/// Returns whether the items may grow by `growth` bytes, in addition to the `under_way` bytes in
+/// flight.
 #[inline]
 pub(super) fn allows(local: &LocalState, growth: i64, under_way: i64) -> bool {
     let after = || local.keystore.memory_bytes().saturating_add_signed(growth + under_way);
     growth <= 0 || local.obstacles.disk_limit.is_none_or(|limit| after() <= limit)
 }
 
-/// Returns by how much memcached's writes in a batch make the items grow. If that is too much, it refuses
-/// them all, so that their sender can repeat them in their order.
+/// Returns how much a batch's memcached writes grow the items. If that exceeds the limit, refuses
+/// all of them, so that the sender can retry them in order.
 #[cold]
 pub(super) fn admit(local: &LocalState, under_way: u64, job: &mut Job) -> u64 {
     let growths = job.writes().filter_map(|(_, write)| {

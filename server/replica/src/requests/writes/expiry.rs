@@ -1,12 +1,13 @@
-//! Moves the replicated clock, so that items expire even without writes.
+//! Advances the replicated clock, so that items expire even without writes.
 //!
-//! An item expires when the replicated clock reaches its deadline, and only entries move that
-//! clock. Under load, the writes do it. Otherwise the leader proposes an entry with only a stamp:
+//! An item expires when the replicated clock reaches its deadline, and only log entries advance
+//! that clock. Under load, writes do so. Otherwise the leader proposes an entry that carries only a
+//! timestamp:
 //!
-//! - as soon as a deadline has come, so that watchers learn of it; at most one each [`REPORT_EVERY_US`];
-//! - as soon as the step of a deadline has ended, so that the item no longer counts; at most one each
-//!   [`EXPIRY_STEP_MS`];
-//! - at once for a read of an item whose deadline has come (`reads/expiry.rs`).
+//! - when a deadline passes, so that watchers are notified, at most once per [`REPORT_EVERY_US`];
+//! - when the expiry step that contains a deadline ends, so that the item is no longer counted, at
+//!   most once per [`EXPIRY_STEP_MS`];
+//! - immediately for a read of an item whose deadline has passed (`reads/expiry.rs`).
 
 use model::operation::EXPIRY_STEP_MS;
 use raft::{Index, Time};
@@ -15,36 +16,42 @@ use state::keystore::Keystore;
 
 use crate::requests::local::{LocalState, Node, Now};
 
-/// The least time between two entries that are only for events. Each costs all servers a sync.
+/// The minimum interval between entries that only produce expiry events. Each costs every server a
+/// sync.
 const REPORT_EVERY_US: Time = 25_000;
 
-/// After this time, the leader proposes another such entry, in case the last one was lost.
+/// The delay after which the leader proposes another clock entry, in case the last one was lost.
 const AGAIN_AFTER_US: Time = EXPIRY_STEP_MS * 1000;
 
-/// Most slots that one step of the sweep searches. That takes a fraction of a millisecond.
+/// The maximum number of slots that one sweep step examines. That takes a fraction of a
+/// millisecond.
 pub(crate) const SWEPT_SLOTS: usize = 2 * 1024;
 
-/// A step searches only so many if nobody waits for the sweep, and nobody writes. All replicas sweep
-/// at the same time, so clients would notice a hurry. A million items are freed in eight seconds.
+/// The number of slots per step when nothing waits for the sweep and there are no writes. All
+/// replicas sweep at the same time, so clients would notice a faster sweep. At this rate, a million
+/// items are freed in eight seconds.
 const LEISURELY_SLOTS: usize = SWEPT_SLOTS / 4;
 
-/// It searches so many more for each entry since the last step, so that it keeps up with writes.
+/// The additional slots examined for each entry since the last step, so that the sweep keeps up
+/// with writes.
 const SLOTS_PER_ENTRY: usize = 16;
 
-/// The time between two such steps, in microseconds.
+/// The interval between sweep steps.
 const SWEEP_INTERVAL_US: Time = 2000;
 
-/// The time of the last proposal that moves the clock, and of the last step of the sweep.
+/// Schedules the entries that advance the clock, and the steps of the sweep.
 #[derive(Default)]
 pub(crate) struct Expiry {
     proposed_at: Option<Time>,
-    /// When the leader proposes the next entry for events, and when it may at the earliest.
+    /// When the leader will propose the next entry for expiry events. `rests_until` is the earliest
+    /// time at which it may.
     reports_at: Option<Time>,
     rests_until: Time,
     swept_at: Time,
-    /// The last applied index at that step.
+    /// The applied index at the last sweep step.
     swept_after: Index,
-    /// The last cas token then. An entry may store many items.
+    /// The CAS counter at the last sweep step. It also measures writes, because one entry may store
+    /// many items.
     last_token: u64,
 }
 
@@ -60,13 +67,13 @@ impl Expiry {
         moves
     }
 
-    /// When [`Expiry::report_expiries`] has something to do.
+    /// Returns when [`Expiry::report_expiries`] next has work to do.
     #[inline]
     pub(crate) fn next_report(&self) -> Option<Time> {
         self.reports_at
     }
 
-    /// Clears away a part of what has gone, if it is time.
+    /// Runs a sweep step to free expired and deleted items, if one is due.
     pub(crate) fn sweep(&mut self, now: Now, keystore: &mut Keystore) {
         if self.next_sweep(keystore).is_some_and(|at| at <= now.mono_us) {
             let entries = keystore.applied().saturating_sub(self.swept_after);
@@ -78,12 +85,13 @@ impl Expiry {
         }
     }
 
-    /// When the next piece of the keystore is to be swept, if there is anything to sweep.
+    /// Returns when the next sweep step is due, if there is anything to sweep.
     pub(crate) fn next_sweep(&self, keystore: &Keystore) -> Option<Time> {
         keystore.is_to_be_swept().then_some(self.swept_at + SWEEP_INTERVAL_US)
     }
 
-    /// As a leader, moves the clock if a deadline has come that no entry in its log has passed.
+    /// On a leader, advances the clock if a deadline has passed that no entry in the log has
+    /// reached yet.
     #[inline]
     pub(crate) fn report_expiries(&mut self, now: Now, local: &mut LocalState) {
         self.reports_at = None;
@@ -107,7 +115,7 @@ impl Expiry {
     }
 }
 
-/// The size of a step of the sweep, after so many entries.
+/// Returns the number of slots for a sweep step, given the number of entries since the last step.
 fn slots(is_awaited: bool, entries: u64) -> usize {
     let more = (entries as usize).saturating_mul(SLOTS_PER_ENTRY);
     if is_awaited { SWEPT_SLOTS } else { LEISURELY_SLOTS.saturating_add(more).min(SWEPT_SLOTS) }

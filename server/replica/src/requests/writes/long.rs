@@ -1,13 +1,15 @@
-//! A long transaction that writes. It runs on a thread, and then its entries are proposed a few at
-//! a time. Until the last entry is proposed, the transaction is known not to be executed.
+//! Long transactions that write. Such a transaction runs on a thread, and its entries are then
+//! proposed a few at a time. Until the last entry is proposed, the transaction is known not to have
+//! been executed.
 //!
 //! ```text
 //! loop    first run | reads, heartbeats ... | part 0 | part 1 | last part | the writes that waited
 //! thread            | second run            |
 //! ```
 //!
-//! **Invariant.** The transaction holds the [`WriteLock`] from the copy of the state until its last
-//! entry. So its effects are applied to the state that they were computed from.
+//! **Invariant.** The transaction holds the [`WriteLock`] from when the state is copied until its
+//! last entry is proposed. Its effects are therefore applied to the same state that they were
+//! computed from.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,7 +32,7 @@ use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::{NO_THREAD, Ran, Task, payload};
 use crate::requests::transactions::{Executor, script_time};
 
-/// The most parts that may be uncommitted. A turn may have to write all of them to the disk.
+/// The maximum number of uncommitted parts. A single turn may have to write all of them to disk.
 const WINDOW: Index = 8;
 
 /// A script is abandoned after this many times its time limit, plus [`GRACE`]. The limit counts CPU
@@ -89,7 +91,7 @@ fn has_room(node: &Node) -> bool {
     node.last_index() < node.commit() + WINDOW
 }
 
-/// The one long write that is under way, and the writes behind it.
+/// The single long write in progress, and the writes that wait for it.
 #[derive(Default)]
 pub(crate) struct LongWrites {
     write: Option<Box<Write>>,
@@ -106,7 +108,7 @@ impl LongWrites {
         self.write.is_none() && self.blocked.is_empty()
     }
 
-    /// Whether there is something to do without any input.
+    /// Returns whether there is work to do without waiting for an input.
     #[inline]
     pub(crate) fn is_due(&self, node: &Node) -> bool {
         let Some(write) = &self.write else { return !self.blocked.is_empty() };
@@ -122,14 +124,14 @@ impl LongWrites {
         self.write = Some(write);
     }
 
-    /// Takes the current long write out, and releases the write lock.
+    /// Removes and returns the current long write, and releases the write lock.
     fn unlock(&mut self, local: &mut LocalState) -> Option<Box<Write>> {
         local.write_lock = None;
         local.running_script = None;
         self.write.take()
     }
 
-    /// Takes out the matching batches. Their remaining requests were not executed.
+    /// Removes and returns the matching batches. Their remaining requests were not executed.
     pub(crate) fn take_if(
         &mut self,
         local: &mut LocalState,
@@ -178,8 +180,8 @@ impl LongWrites {
         self.lock(local, Box::new(write));
     }
 
-    /// Takes the result of a task. `admit` frees memory for the growth of the keystore, and returns
-    /// whether it fits. `under_way`: the bytes that earlier, unapplied writes will add.
+    /// Handles the result of a task. `admit` frees memory for the keystore's growth and returns
+    /// whether it fits. `under_way` is the number of bytes that earlier, unapplied writes will add.
     pub(crate) fn handle_ran(
         &mut self,
         now: Now,

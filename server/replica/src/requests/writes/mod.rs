@@ -1,7 +1,7 @@
-//! Writes at the leader: it admits them, proposes their entries, and answers when these are
+//! Handles writes on the leader: admits them, proposes their entries, and replies once those are
 //! applied.
 //!
-//! A memcached write is logged as it is. A transaction runs first, and its effects are logged.
+//! A memcached write is logged as is. A transaction runs first, and its effects are logged.
 
 pub(super) mod admission;
 mod disk_limit;
@@ -87,7 +87,7 @@ impl Writes {
                 None => return Step::Throttle(job),
             }
         }
-        // Use the stamp's time, because the keystore's clock stands still between writes.
+        // Use the stamp's time, because the keystore's clock does not advance between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
         let under_way = self.proposals.cost();
         let growth = local
@@ -109,7 +109,7 @@ impl Writes {
         refused.map_or(Step::Done, Step::Retry)
     }
 
-    /// Takes the result of a long write, unless that was abandoned.
+    /// Handles the result of a long write, unless that write was abandoned.
     pub(super) fn handle_ran(&mut self, now: Now, local: &mut LocalState, ran: Ran) {
         let under_way = self.proposals.cost().growth.cast_signed();
         self.long.handle_ran(now, local, ran, under_way, &mut self.unlogged, |keystore, growth| {
@@ -123,8 +123,8 @@ impl Writes {
     }
 }
 
-/// Answers the write whose entry was just applied. `cas` is the token of the item that the entry
-/// has stored.
+/// Answers the write whose entry was just applied. `cas` is the CAS token of the item that the
+/// entry stored.
 #[inline(always)]
 pub(crate) fn answer_entry(
     local: &mut LocalState,

@@ -1,9 +1,8 @@
-//! Batches whose writes are in this server's log and wait to be applied.
+//! Batches whose writes are in this server's log and waiting to be applied.
 //!
-//! An entry is known not to be executed only when another entry was *committed* at its index, or
-//! one of a later term before it.
-//! Truncation in this server's log proves nothing: another replica may still have the entry, win an
-//! election and commit it.
+//! An entry is known not to have been executed only once another entry is *committed* at its index,
+//! or an entry of a later term is committed before it. Truncation of this server's log proves
+//! nothing, because another replica may still have the entry, win an election, and commit it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,15 +20,16 @@ use crate::requests::local::{Node, Now};
 /// Entries are encoded into buffers of this size, and their payloads share them.
 const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
 
-/// So many syncs are remembered. Entries are mostly applied right after the next one.
+/// The number of recent syncs to remember. Most entries are applied right after the sync that
+/// covers them.
 const SYNCS: usize = 16;
 
-/// An upper bound of the memory and sessions that the writes of a batch take.
+/// An upper bound on the memory and sessions that a batch's writes consume.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cost {
     /// Growth of the keystore in bytes.
     pub(crate) growth: u64,
-    /// New sessions.
+    /// The number of sessions opened.
     pub(crate) opens: usize,
 }
 
@@ -41,28 +41,28 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
-    /// All writes of a batch, at this cost.
+    /// Admits all writes of a batch, at this cost.
     pub(crate) fn all(cost: Cost) -> Self {
         Admitted { cost, end: usize::MAX }
     }
 }
 
-/// Waiting batches, ascending by index. The entries of a batch are consecutive, because all are
-/// proposed together.
+/// The waiting batches, in ascending index order. A batch's entries are consecutive, because they
+/// are proposed together.
 #[derive(Default)]
 pub(crate) struct Proposals {
     waiting: VecDeque<Proposed>,
-    /// No batch of an earlier term waits.
+    /// A lower bound on the terms of the waiting batches.
     least_term: Term,
     /// The sum of the costs of all waiting batches.
     cost: Cost,
-    /// The last syncs of the log-file: up to which index, and when.
+    /// The index and time of the most recent syncs of the log-file.
     synced: VecDeque<(Index, Duration)>,
     /// The buffer for encoding. Payloads are slices of it.
     buffer: BytesMut,
 }
 
-/// The entries of a batch.
+/// The range of log entries that belongs to a batch.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
     pub(crate) first: Index,
@@ -73,13 +73,13 @@ pub(crate) struct Span {
 struct Proposed {
     span: Span,
     cost: Cost,
-    /// `None` once the batch was answered in another way.
+    /// The batch, or `None` once it was answered in some other way.
     job: Option<Box<Job>>,
 }
 
 impl Proposals {
-    /// Proposes the admitted writes of the batch. If the core takes none, this returns the batch.
-    /// If it takes only some, the rest is proposed again after the last of these is applied.
+    /// Proposes the batch's admitted writes. Returns the batch if the core accepts none of them. If
+    /// it accepts only some, the rest are proposed after the last of those is applied.
     pub(crate) fn propose(
         &mut self,
         now: Now,
@@ -118,8 +118,8 @@ impl Proposals {
     #[inline(always)]
     pub(crate) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
         job.waits.begin(Wait::Majority, now.mono());
-        // The new batch is not always the last. There may be batches from an earlier term after it:
-        // their entries were truncated here but can still be committed.
+        // The new batch does not always go last. Batches from an earlier term may have higher
+        // indexes, because their entries were truncated here but can still be committed.
         let before = self.waiting.iter().rposition(|waiting| waiting.span.first < span.first);
         let at = before.map_or(0, |before| before + 1);
         self.waiting.insert(at, Proposed { span, cost, job: Some(job) });
@@ -127,7 +127,8 @@ impl Proposals {
         self.cost.opens += cost.opens;
     }
 
-    /// The payload of an entry. `encode` appends a stamp, and an operation of this length.
+    /// Builds an entry's payload. `encode` must append a stamp and an operation of
+    /// `operation_bytes` bytes.
     pub(crate) fn payload(
         &mut self,
         operation_bytes: usize,
@@ -141,7 +142,7 @@ impl Proposals {
         Payload(self.buffer.split().freeze())
     }
 
-    /// Notes that this server's log is durable up to `index`.
+    /// Records that this server's log is durable up to `index`.
     pub(crate) fn synced(&mut self, now: Now, index: Index) {
         if self.synced.len() == SYNCS {
             self.synced.pop_front();
@@ -149,8 +150,9 @@ impl Proposals {
         self.synced.push_back((index, now.mono()));
     }
 
-    /// Takes the next batch that has waited for another entry at this index, or for one of an earlier
-    /// term. The commit of `entry` proves that the batch's own were not executed.
+    /// Removes and returns the next batch that waited for a different entry at this index, or for
+    /// an entry of an earlier term. The commit of `entry` proves that the batch's own entries were
+    /// not executed.
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
         while self.least_term < entry.term {
             match self.waiting.iter().position(|it| it.span.term < entry.term) {
@@ -174,8 +176,8 @@ impl Proposals {
         }
     }
 
-    /// Takes the batch that waits for this committed entry, after all [lost](Proposals::take_lost)
-    /// ones.
+    /// Takes the batch that waits for this committed entry. All [lost](Proposals::take_lost)
+    /// batches must be removed first.
     pub(crate) fn take(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
         let front = self.waiting.front_mut().filter(|front| entry.index >= front.span.first)?;
         let job = front.job.take();
@@ -185,7 +187,7 @@ impl Proposals {
         job
     }
 
-    /// Notes that the entry at `index` is applied and answered for `job`, which was
+    /// Records that the entry at `index` was applied and answered for `job`, which was
     /// [taken](Proposals::take) for it. Returns the batch if this was its last entry.
     pub(crate) fn applied(&mut self, index: Index, mut job: Box<Job>) -> Option<Box<Job>> {
         match self.waiting.front_mut() {
@@ -204,15 +206,15 @@ impl Proposals {
         }
     }
 
-    /// Like [`Proposals::applied`], for a batch that waits for none of its later entries.
+    /// Like [`Proposals::applied`], but for a batch that no longer waits for its later entries.
     pub(crate) fn abandon(&mut self, index: Index) {
         if self.waiting.front().is_some_and(|front| front.span.last == index) {
             self.pop_front();
         }
     }
 
-    /// Takes out all matching batches. `matches` receives the index of a batch's last entry. The
-    /// entries may still be committed.
+    /// Removes and returns all matching batches. `matches` receives the index of a batch's last
+    /// entry. The entries may still be committed.
     pub(crate) fn take_if(&mut self, matches: impl Fn(Index, &Job) -> bool) -> Jobs {
         let mut taken = Jobs::new();
         for Proposed { span, job, .. } in &mut self.waiting {
@@ -221,7 +223,7 @@ impl Proposals {
         taken
     }
 
-    /// Takes out all batches whose first entry is at `index` or before.
+    /// Removes and returns all batches whose first entry is at or before `index`.
     pub(crate) fn take_up_to(&mut self, index: Index) -> Jobs {
         let count = self.waiting.partition_point(|waiting| waiting.span.first <= index);
         (0..count).filter_map(|_| self.pop_front()?.job).collect()
@@ -239,17 +241,17 @@ impl Proposals {
         Some(removed)
     }
 
-    /// The cost of all writes that are not applied yet.
+    /// Returns the total cost of all unapplied writes.
     pub(crate) fn cost(&self) -> Cost {
         self.cost
     }
 
-    /// The number of batches with undecided entries.
+    /// Returns the number of batches with undecided entries.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether no client waits for any of these batches.
+    /// Returns whether no client is waiting for any of these batches.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.iter().all(|proposed| proposed.job.is_none())
     }

@@ -1,11 +1,16 @@
-//! The leader runs the transactions of a batch one after the other, and proposes their effects.
+//! Runs the transactions of a batch on the leader, in order, and proposes their effects.
 //!
-//! If none of them has effects, they need no entries (`unlogged.rs`). Otherwise all are logged, also
-//! those without effects. So their replies are committed, and a repeat gets the same ones.
+//! If none of them has effects, they need no entries (`unlogged.rs`). Otherwise all are logged,
+//! including those without effects, so that their replies are committed and a retry gets the same
+//! replies.
 //!
-//! Small ones share an entry, a *bundle*. A transaction has its own if its index matters: a flush takes
-//! the items of lower indexes, and `WATCH` compares indexes with the revision that it has read. So has
-//! a swap, which the lookahead cannot follow.
+//! An entry's *guard* records the leader's assumption that earlier entries take effect as
+//! predicted. If that turns out to be wrong, the entry is *outdated* and has no effect.
+//!
+//! Small transactions share an entry, called a *bundle*. A transaction gets its own entry if its
+//! index matters: a flush removes the items with lower indexes, and `WATCH` compares indexes with
+//! the revision that it read. A database swap also gets its own entry, because the lookahead cannot
+//! follow it.
 
 use std::time::Duration;
 
@@ -31,22 +36,22 @@ use crate::requests::polls::waiters::Waiters;
 use crate::requests::transactions::task::is_large_read;
 use crate::requests::transactions::{Executor, view_of};
 
-/// A batch that still has to wait this long before its deadline is refused as not executed.
-/// Otherwise, its outcome would count as unknown.
+/// A batch that is still waiting this close to its deadline is refused as not executed. Otherwise
+/// its outcome would be reported as unknown.
 pub(crate) const LAST_MOMENT: Duration = Duration::from_millis(300);
 
-/// Longer effects have their own entry, which spares them a copy.
+/// Effects larger than this get their own entry, which avoids copying them.
 const BUNDLED_BYTES: usize = 4 * 1024;
 
-/// A bundle ends at this length, or after this much work. It is applied in one turn, and watchers get
-/// its events in one reply.
+/// A bundle is closed at this size, or after this much work. It is applied in one turn, and
+/// watchers receive its events in one reply.
 const BUNDLE_BYTES: usize = 16 * 1024;
 const BUNDLE_WORK_BYTES: usize = 256 * 1024;
 
 /// A bundle that is not proposed yet. If it has a guard, the lookahead already has its transactions.
 struct OpenBundle {
     id: Option<RequestId>,
-    /// The positions of its first and last transactions.
+    /// The batch positions of the bundle's first and last transactions.
     first: usize,
     last: usize,
     work_bytes: usize,
@@ -57,14 +62,15 @@ struct OpenBundle {
 struct Proposed {
     span: Option<Span>,
     cost: Cost,
-    /// The position behind their last transaction.
+    /// The batch position after the last proposed transaction.
     end: usize,
-    /// If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
+    /// Whether the entries have guards. Either all or none do, because if one entry is outdated,
+    /// all later entries of the batch must be too.
     is_guarded: bool,
-    /// The results so far with their positions, while none has needed an entry.
+    /// The results so far and their positions, as long as none has needed an entry.
     unlogged: Vec<(usize, Done)>,
     bundle: Option<OpenBundle>,
-    /// The position behind the last transaction that may be proposed with them.
+    /// The batch position after the last transaction that may be proposed together with these.
     planned_end: usize,
     reply_bytes: usize,
 }
@@ -80,21 +86,23 @@ impl Proposed {
     }
 }
 
-/// Why the next transaction of a batch is not proposed now.
+/// The reason why the next transaction of a batch is not proposed now.
 enum Stop {
-    /// All are proposed, or the next has to wait for its turn.
+    /// All transactions are proposed, or the next one must wait for a later turn.
     Enough,
-    /// Too much is uncommitted, or leadership moves.
+    /// The core refused the proposal, because too much is uncommitted or leadership is being
+    /// transferred.
     Refused,
-    /// The next only reads, and its reply stays out of the log.
+    /// The next transaction only reads, and its reply is too large for the log.
     LargeRead,
-    /// The one at this position needs a thread.
+    /// The transaction at this position needs a thread.
     Long(usize),
-    /// It has run too early to know its revision, because those before it need entries after all.
+    /// A transaction ran with the wrong revision, because the transactions before it turned out to
+    /// need entries.
     Misplaced,
 }
 
-/// What it takes to turn transactions into entries.
+/// The components needed to turn transactions into log entries.
 pub(crate) struct Proposer<'a> {
     pub(crate) local: &'a mut LocalState,
     pub(crate) executor: &'a mut Executor,
@@ -103,7 +111,7 @@ pub(crate) struct Proposer<'a> {
 }
 
 impl Proposer<'_> {
-    /// Proposes the next transactions of the batch. Those that have to wait follow when the last of
+    /// Proposes the batch's next transactions. Those that must wait are proposed once the last of
     /// these is answered.
     #[inline]
     pub(crate) fn propose(&mut self, now: Now, stamp: Stamp, mut job: Box<Job>) -> Step {
@@ -111,7 +119,7 @@ impl Proposer<'_> {
             return self.await_upgrade(now, job);
         }
         if job.is_done_in_part() {
-            // The replies so far leave, and the rest comes again with the whole time of a request.
+            // Send the replies so far. The remaining requests are resent with a fresh time limit.
             job.finish_in_part();
             return Step::Done;
         }
@@ -120,7 +128,8 @@ impl Proposer<'_> {
         }
         job.encoded_reply = None;
         let end = job.plan_entries();
-        // A limit needs the sizes of what they replace.
+        // Enforcing a limit requires the sizes of the items that the writes replace, and therefore
+        // a guard.
         let is_guarded = self.has_limit()
             || job.follows().is_some()
             || self.notifications_need_state()
@@ -134,7 +143,8 @@ impl Proposer<'_> {
             self.local.note_progress(now);
         }
         if let Some(span) = proposed.span {
-            // Large replies must leave before their connection gets more.
+            // Allow a follow-up batch only if the replies are small. Large replies must be sent
+            // before their connection produces more.
             if proposed.end == job.batch.requests.len()
                 && proposed.reply_bytes <= MOST_LOGGED_BYTES
                 && !job.batch.has_rest()
@@ -172,7 +182,7 @@ impl Proposer<'_> {
         }
     }
 
-    /// Runs and proposes the transactions of a batch, as far as that goes now.
+    /// Runs and proposes as many of the batch's transactions as currently possible.
     #[inline]
     fn propose_each(&mut self, now: Now, stamp: Stamp, job: &Job, proposed: &mut Proposed) -> Stop {
         let Proposed { is_guarded, planned_end: end, .. } = *proposed;
@@ -223,7 +233,7 @@ impl Proposer<'_> {
             proposed.reply_bytes += done.reply.bytes();
             if may_omit(self.local, &done) {
                 proposed.unlogged.push((position, done));
-                // A later write would take the reply into the log.
+                // Stop here, because a later write would force this large reply into the log.
                 if is_large {
                     break;
                 }
@@ -238,13 +248,14 @@ impl Proposer<'_> {
                 return stop;
             }
             proposed.cost.growth += growth.max(0).unsigned_abs();
-            // Only this batch may count on what it frees: its guards fail together.
+            // Only this batch may rely on the memory that it frees, because its guards fail
+            // together.
             net_growth += growth;
         }
         Stop::Enough
     }
 
-    /// Logs the transactions without effects that have run before `next`, which needs an entry.
+    /// Logs the transactions without effects that ran before `next`, which needs an entry.
     #[inline(never)]
     fn log_earlier(
         &mut self,
@@ -345,14 +356,16 @@ impl Proposer<'_> {
         added.inspect_err(|_| self.executor.lookahead.clear())
     }
 
-    /// Whether the next transaction can see all before it, if it needs to.
+    /// Prepares the lookahead if the next transaction needs it. Returns whether that transaction
+    /// can run now.
     #[inline]
     fn look_ahead(&mut self, proposed: &Proposed) -> bool {
         !proposed.is_guarded || proposed.bundle.is_some() || self.executor.look_ahead(self.local)
     }
 
-    /// Whether even a plain `SET` must see the proposed entries: to tell whether its key is new, or
-    /// because an earlier leader may have acknowledged a change of `notify-keyspace-events` in them.
+    /// Returns whether even a plain `SET` must see the proposed entries, either to tell whether its
+    /// key is new, or because they may contain a change of `notify-keyspace-events` that an earlier
+    /// leader acknowledged.
     #[inline]
     fn notifications_need_state(&self) -> bool {
         self.local.keystore.keyspace_events().has(Class::New)
@@ -360,14 +373,15 @@ impl Proposer<'_> {
                 != self.local.node.term()
     }
 
-    /// Whether this write has taken effect. Its entry will be skipped then, whatever that holds.
+    /// Returns whether this write has already taken effect. If so, its new entry will be skipped,
+    /// whatever it contains.
     fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
         let known = id.map(|id| self.local.keystore.look_up(id, stamp));
         matches!(known, Some(Known::Applied(_)))
     }
 
-    /// Handles transactions while a member may not be able to read their entries. One that this
-    /// leader has not met yet is given a moment.
+    /// Handles transactions while some member may be unable to decode their entries. If this leader
+    /// has not connected to that member yet, the batch waits briefly instead of being refused.
     fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
         let mut members = self.local.node.membership().members.keys();
         let may_come = members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
@@ -378,16 +392,16 @@ impl Proposer<'_> {
         Step::Route(job)
     }
 
-    /// Whether memory or disks limit the size of the items.
+    /// Returns whether a memory or disk limit applies to the items.
     #[inline]
     fn has_limit(&self) -> bool {
         self.local.keystore.limits().memory_bytes.is_some()
             || self.local.obstacles.disk_limit.is_some()
     }
 
-    /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
-    /// grow, unless the memory limit refuses them. `earlier` is that of the entries
-    /// before them in their batch.
+    /// Makes space for the effects, or discards them all. Returns how much they grow the keystore,
+    /// or `None` if the memory limit refuses them. `earlier` is the growth caused by the preceding
+    /// entries of the batch.
     fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> Option<i64> {
         if !self.has_limit() {
             return Some(0);

@@ -1,21 +1,21 @@
-//! Writes that turn out to change nothing get no entry: an empty `LPOP`, a failed `SET NX`, a
-//! script that only reads, an error.
+//! Answers writes that turn out to change nothing without logging them. Examples are an `LPOP` of
+//! an empty list, a failed `SET NX`, a script that only reads, and a command that fails.
 //!
-//! Such a transaction is a read of the lookahead. Its reply waits here until that read is
-//! linearizable:
+//! Such a transaction is effectively a read of the lookahead. Its reply waits here until that read
+//! is linearizable, which requires that:
 //!
-//! 1. A majority has confirmed this leader since the batch came. So its log had all acknowledged
-//!    writes. A lease would make that depend on clocks, so with leases all writes are logged.
-//! 2. The entries that the transaction has seen are applied, in the same term, and as the guard has
+//! 1. A majority has confirmed this leader since the batch arrived, so its log contained all
+//!    acknowledged writes. A lease would make this depend on clocks, so all writes are logged when
+//!    leases are enabled.
+//! 2. The entries that the transaction saw are applied, in the same term, and as the guard
 //!    predicted.
-//! 3. Nothing expires between the time of the last of those entries and the transaction's own time.
-//!    So the transaction has missed no item that a later leader could still show.
+//! 3. Nothing expires between the time of the last of those entries and the transaction's own time,
+//!    so the transaction missed no item that a later leader could still return.
 //!
-//! If the applied state differs from what the batch has seen, the batch runs again, and gets
-//! entries.
+//! If the applied state differs from what the batch saw, the batch runs again and is logged.
 //!
-//! **Invariant.** If a client gets such a reply, no attempt of its write ever takes effect. The
-//! session has no record of the write, so the invariant needs a proof:
+//! **Invariant.** If a client receives such a reply, no attempt of its write ever takes effect. The
+//! session has no record of the write, so this needs an argument for each case:
 //!
 //! | what could go wrong | why it does not |
 //! | --- | --- |
@@ -26,8 +26,8 @@
 //! | a retry runs it after later writes of its batch | it is logged with them, or answered first |
 //! | the session expires while in use | a write is logged at times; always for older forwarders |
 //!
-//! An unlogged write leaves a gap in the sequence numbers of its session. That is harmless: reads
-//! leave gaps, too.
+//! An unlogged write leaves a gap in its session's sequence numbers. That is harmless, because
+//! reads leave gaps too.
 
 use std::collections::VecDeque;
 
@@ -45,7 +45,8 @@ use crate::requests::local::{LocalState, Node, Now};
 /// The ids of this module's read index requests begin here, far above those of `reads`.
 const FIRST_REQUEST: u64 = 1 << 63;
 
-/// Whether the next transactions of a batch may go without entries, if they leave no trace.
+/// Returns whether the batch's next transactions may skip the log, provided that they change
+/// nothing.
 pub(super) fn may_go_unlogged(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
     let LocalState { node, keystore, .. } = local;
     let is_of_redis_client =
@@ -63,7 +64,7 @@ pub(super) fn may_go_unlogged(local: &LocalState, job: &Job, stamp: Stamp) -> bo
         && keystore.stays_until(stamp.clock_ms)
 }
 
-/// What the transactions of a batch have returned.
+/// The results of a batch's unlogged transactions.
 pub(crate) enum Results {
     /// The result of each transaction, with its position in the batch.
     Short(Vec<(usize, Done)>),
@@ -71,7 +72,7 @@ pub(crate) enum Results {
     Long,
 }
 
-/// The state on which the transactions of a batch have run.
+/// Identifies the state against which a batch's transactions ran.
 #[derive(Clone, Copy)]
 pub(super) struct ObservedState {
     term: Term,
@@ -81,7 +82,7 @@ pub(super) struct ObservedState {
 }
 
 impl ObservedState {
-    /// The state at the end of this leader's log.
+    /// Describes the state at the end of this leader's log.
     pub(super) fn at_end(node: &Node, stamp: Stamp, guard: Option<u64>) -> Self {
         ObservedState {
             term: node.term(),
@@ -105,7 +106,7 @@ struct Waiting {
     request: u64,
 }
 
-/// The batches whose unlogged replies wait, in the order in which they have run.
+/// The batches whose unlogged replies are waiting, in the order in which they ran.
 #[derive(Default)]
 pub(crate) struct Unlogged {
     /// The batches whose observed state was compared with the keystore.
@@ -135,14 +136,15 @@ impl Unlogged {
         self.unchecked.push_back(Waiting { job, results, seen, request });
     }
 
-    /// Notes a read index request that Raft has confirmed. Those of `reads` have lower ids, and
-    /// confirm nothing here.
+    /// Records a read index request that Raft has confirmed. Requests from `reads` have lower IDs,
+    /// and confirm nothing here.
     #[inline]
     pub(crate) fn confirmed(&mut self, request: u64) {
         self.confirmed = self.confirmed.max(request);
     }
 
-    /// Compares the keystore with what batches have seen. Call it between any two entries.
+    /// Compares the keystore with the state that the waiting batches saw. Must be called between
+    /// any two applied entries.
     #[inline]
     pub(crate) fn check(&mut self, keystore: &Keystore) {
         while self.unchecked.front().is_some_and(|it| it.seen.through <= keystore.applied())
@@ -153,8 +155,8 @@ impl Unlogged {
         }
     }
 
-    /// Takes the next batch whose wait is over. A batch that comes without results was not
-    /// executed.
+    /// Removes and returns the next batch that has finished waiting. A batch returned without
+    /// results was not executed.
     pub(crate) fn take_due(&mut self, local: &LocalState) -> Option<(Box<Job>, Option<Results>)> {
         self.check(&local.keystore);
         let first = self.checked.front().or(self.unchecked.front())?;
@@ -169,7 +171,7 @@ impl Unlogged {
         Some((first.job, (!is_void).then_some(first.results)))
     }
 
-    /// Takes out the matching batches. They were not executed.
+    /// Removes and returns the matching batches, which were not executed.
     pub(crate) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
         let mut taken = Jobs::new();
         for queue in [&mut self.checked, &mut self.unchecked] {

@@ -1,4 +1,4 @@
-//! Members that operators have removed.
+//! Tests for members that an operator has removed.
 
 use cluster::control::{Order, OrderOutcome};
 
@@ -8,8 +8,8 @@ fn removal(server: &str) -> Order {
     Order::Remove { server: server.to_owned(), force: false, only_look: false }
 }
 
-/// Server 2 is admitted, and removed by an operator. The membership knows the incarnation
-/// `recorded`, the load balancer `heard`.
+/// Admits server 2 and then removes it by an operator's order. `recorded` is the incarnation known
+/// to the membership, and `heard` the one known to the load balancer.
 fn dismissed(
     recorded: Option<Incarnation>,
     heard: Option<Incarnation>,
@@ -33,7 +33,8 @@ fn dismissed(
 #[test]
 fn whom_an_operator_removed_is_admitted_once_it_was_started_again() {
     let cases = [
-        // The incarnations known to the membership and to the load balancer, and the one that asks.
+        // Each case has the incarnation known to the membership, the one known to the load
+        // balancer, the one that asks to join, and whether it is admitted.
         (incarnation(3), None, incarnation(3), false),
         (incarnation(3), None, incarnation(2), false),
         (incarnation(3), None, incarnation(4), true),
@@ -68,7 +69,7 @@ fn load_balancers_hear_of_the_dismissed_and_others_are_admitted() {
     assert_eq!(members.admit(&mut driver, NOW, &other, &[]), None);
 }
 
-/// A load balancer may only be connected to followers.
+/// A load balancer may be connected only to followers.
 #[test]
 fn those_who_follow_report_the_dismissed_too() {
     let own = MemberInfo { folder: FolderId(1), ..info(1) };
@@ -81,12 +82,12 @@ fn those_who_follow_report_the_dismissed_too() {
     assert_eq!(report.dismissed, [record]);
 }
 
-/// The answer to the removal was lost, and the command asks again.
+/// The reply to the removal was lost, so the command retries.
 #[test]
 fn a_removal_that_is_done_is_found_by_name_and_ended_by_id() {
     let (mut driver, members, info) = dismissed(incarnation(3), None);
     let removed = OrderOutcome::Removes { id: ServerId(2), folder: info.folder, name: info.name };
-    // If two members are called srv-1, the live one is meant.
+    // Both the leader and the removed server are named srv-1, and the name resolves to the leader.
     let own = members.operate(&mut driver, NOW, &removal("srv-1"), &[]);
     assert!(matches!(own, OrderOutcome::Refused(_)), "{own:?}");
     assert_eq!(members.operate(&mut driver, NOW, &removal("2"), &[]), removed);
@@ -96,7 +97,7 @@ fn a_removal_that_is_done_is_found_by_name_and_ended_by_id() {
     assert!(matches!(stranger, OrderOutcome::Unknown(_)), "{stranger:?}");
 }
 
-/// The server was started again meanwhile, with the same name and another id.
+/// The server rejoins between two removal orders, with the same name and a new ID.
 #[test]
 fn a_look_says_who_is_meant_and_a_removal_by_id_means_no_other() {
     let (mut driver, mut actions) = leader();

@@ -1,4 +1,4 @@
-//! The leader's decisions about silent members, and a fresh server's decisions about orders. The
+//! Unit tests for the leader's decisions about removing, replacing and admitting members. The
 //! simulator tests whole clusters.
 
 mod dismissed;
@@ -24,7 +24,7 @@ fn info(number: u16) -> MemberInfo {
     }
 }
 
-/// Peers 2, 3, ... of the leader 1, by how long they have been silent.
+/// Returns peers 2, 3 and so on of leader 1, which have been silent for the given times.
 fn peers(silent_ms: &[u64]) -> Vec<PeerStatus> {
     let peer = |(id, silent_ms): (u64, &u64)| PeerStatus {
         id: NodeId(id),
@@ -57,7 +57,7 @@ fn one_whose_place_is_taken_leaves_at_once_if_the_others_can_do_without() {
     assert_eq!(gone(&[1_100, 1_100], &[2]), None, "no majority without it");
     assert_eq!(gone(&[1_100], &[2]), None, "two voters stay");
     assert_eq!(gone(&[1_100, 10, 1_200, 10], &[2, 4]), Some(4));
-    // Even if the silent members never return.
+    // A replaced member is removed even if removals for silence are disabled.
     let peers = peers(&[60_000, 10, 60_000]);
     assert_eq!(
         super::gone(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO, MIN_VOTERS),
@@ -117,8 +117,9 @@ fn by_default_a_silent_voter_goes_only_if_three_remain() {
     assert_eq!(gone(NOW, 4, &peers(&[10, 33_000, 10]), &[], DEAD_AFTER, kept), Some(NodeId(3)));
 }
 
-/// Who makes way and who waits, if server 2 of three voters is silent, and the learner 4 has its name
-/// and its address. `change` gets the members from 1 on, and the peers from 2 on.
+/// Returns the members due for removal and the waiting successors when voter 2 of three is silent
+/// and learner 4 has its name and address. `change` can modify the members (from ID 1) and the
+/// peers (from ID 2) first.
 fn replacements(change: impl Fn(&mut [MemberRecord], &mut [PeerStatus])) -> [Vec<u64>; 2] {
     let record =
         |(id, number)| MemberRecord { id: ServerId(id), voter: id < 4, info: info(number) };
@@ -153,7 +154,7 @@ fn one_of_three_voters_stays_until_its_successor_can_take_the_vote() {
     assert_eq!(replacements(|members, _| members[3].info.standby = true), waits);
     let has_just_stopped = PeerStatus { matched: 0, ..peers(&[10])[0] };
     assert_eq!(replacements(|_, peers| peers[0] = has_just_stopped), waits);
-    // As a pod that gets the address of one that is down.
+    // This happens when a pod receives the address of another pod that is down.
     let moved = replacements(|members, _| {
         members[3].info = info(4);
         members[2].info.peer = info(2).peer;
@@ -167,22 +168,22 @@ fn two_voters_stay() {
     assert_eq!(gone_after(DEAD_AFTER, &[]), None);
 }
 
-/// A leader that stood still for a while hears no other server at first. Removals would not be
-/// committed then, but be in force on this leader.
+/// A leader that was stalled initially hears from no other server. A removal could not commit then,
+/// but would still take effect on this leader.
 #[test]
 fn nobody_is_removed_unless_those_who_stay_are_there() {
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 4_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 10]), Some(2));
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 6_000, 10]), None);
-    // Shorter than the time after which a server counts as silent.
+    // Use a `dead_after` that is shorter than `HEARD_LATELY`.
     let short = Duration::from_millis(300);
     assert_eq!(gone_after(short, &[900, 600]), None);
     assert_eq!(gone_after(short, &[900, 200]), None);
     assert_eq!(gone_after(short, &[900, 100]), Some(2));
 }
 
-/// The answer of a voter that has died since can arrive late.
+/// A reply can arrive after the voter that sent it has died.
 #[test]
 fn an_answer_counts_from_the_time_of_its_question() {
     let mut peers = peers(&[10, 6_000]);
@@ -191,7 +192,7 @@ fn an_answer_counts_from_the_time_of_its_question() {
     assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
-/// A new leader first counts all peers as heard, even dead ones.
+/// A new leader initially treats all peers as recently heard, even dead ones.
 #[test]
 fn an_operator_removes_nobody_from_a_majority_that_is_not_there() {
     let few = |leaving, peers: &[PeerStatus]| few_voters(NOW, NodeId(leaving), peers.len(), peers);
@@ -207,7 +208,7 @@ fn an_operator_removes_nobody_from_a_majority_that_is_not_there() {
     assert_eq!(gone(NOW, 3, &unheard, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
-/// The leader of a cluster of one. The test decides when its disk is done.
+/// Returns the leader of a single-server cluster. The test controls when its disk writes complete.
 fn leader() -> (Driver, crate::requests::Actions) {
     leader_of(None)
 }
@@ -230,7 +231,7 @@ fn leader_of(incarnation: Option<Incarnation>) -> (Driver, crate::requests::Acti
     (driver, actions)
 }
 
-/// Server 1 of this membership, from a snapshot.
+/// Returns a driver for server 1, restored from a snapshot with this membership.
 fn driver_of(info: MemberInfo, membership: raft::Membership) -> Driver {
     driver_below(None, info, membership)
 }
@@ -273,8 +274,8 @@ fn settle(driver: &mut Driver, actions: &mut crate::requests::Actions) {
     }
 }
 
-/// The core has just committed the admission, but not returned it yet, when the next load balancer
-/// asks.
+/// A second load balancer asks when the core has just committed the admission but not yet output
+/// it.
 #[test]
 fn a_folder_is_admitted_once() {
     let (mut driver, mut actions) = leader();
@@ -383,7 +384,7 @@ fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
         (&[incarnation(4, 1), noted, incarnation(6, 1)], true),
         (&[incarnation(3, 1), incarnation(4, 1)], false),
         (&[incarnation(4, 1), incarnation(5, 2)], false),
-        // Its second start since then.
+        // The copy has been started twice since it diverged.
         (&[incarnation(4, 1), incarnation(5, 2), incarnation(6, 2)], false),
         (&[incarnation(4, 1), noted], true),
     ];
@@ -428,7 +429,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
     assert_eq!(members.acknowledged(&driver, peer), Some(at(2)));
     assert_eq!(members.acknowledged(&driver, NodeId(3)), None);
-    // The leader's own log no longer has the last entry that the peer acknowledges.
+    // Compact the leader's log so that it no longer has the last entry that the peer acknowledges.
     for count in 1..=3 {
         members.heard_incarnation(peer, incarnation(count));
         members.tick(&mut driver, NOW);
@@ -441,7 +442,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     let message = raft::Message::AppendReply { match_index: 3, read_round: 0 };
     driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
     assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
-    // Another server leads.
+    // The position is remembered after another server becomes leader.
     members.tick(&mut driver, NOW);
     let message = raft::Message::Heartbeat { commit: 0, read_round: 0, lease: false };
     driver
@@ -450,13 +451,13 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
     assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
     // A later leader may have replaced these entries.
     assert!(Reached { term: term + 1, log_term: 0, index: 1 } > at(2));
-    // It has heard of this leader, but not replaced its own longer log yet.
+    // The peer has seen this leader's term, but has not replaced its own longer log yet.
     assert!(Reached { log_term: term - 1, ..at(9) } < at(2));
     assert!(at(1) < at(2) && Reached { term: term - 1, ..at(9) } < at(2));
 }
 
-/// A server that knows that its disk has lost something votes as if it had not. It must have had
-/// everything that it has acknowledged.
+/// A server that knows that its disk lost entries votes as if it still had them. It must once have
+/// had everything that it acknowledged.
 #[test]
 fn below_its_floor_a_disk_has_come_as_far_as_the_floor() {
     let floor = raft::Position { index: 9, term: 3 };

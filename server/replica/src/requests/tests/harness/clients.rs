@@ -1,16 +1,16 @@
-//! What clients of a cluster ask.
+//! Helpers that submit client requests to a test cluster.
 
 use super::super::{Answer, ids, requests};
 use super::*;
 
 impl Cluster {
-    /// A client's batch, which is one slice if its first request has a token, as
-    /// an input of a turn that is still to be played.
+    /// Submits `text` as one client batch, without running a turn. If the first request has a
+    /// token, it supplies the batch's write IDs.
     pub(in crate::requests::tests) fn ask(&mut self, id: u64, text: &str) -> Answer {
         self.ask_sized(id, text, text.len())
     }
 
-    /// As [`Cluster::ask`], with a batch that counts as `bytes`.
+    /// Like [`Cluster::ask`], but the batch is accounted as having `bytes` bytes.
     pub(in crate::requests::tests) fn ask_sized(
         &mut self,
         id: u64,
@@ -20,7 +20,7 @@ impl Cluster {
         self.ask_batch(id, text, bytes, Duration::ZERO)
     }
 
-    /// As [`Cluster::ask`], with a batch that has waited behind others.
+    /// Like [`Cluster::ask`], but the batch has already spent `waited` behind other batches.
     pub(in crate::requests::tests) fn ask_after(
         &mut self,
         id: u64,
@@ -30,7 +30,8 @@ impl Cluster {
         self.ask_batch(id, text, text.len(), waited)
     }
 
-    /// As [`Cluster::play`], at a port with `--answer-within`.
+    /// Like [`Cluster::play`], but as on a port with `--answer-within`, whose deadlines are not
+    /// extended for slow disks.
     pub(in crate::requests::tests) fn play_punctual(&mut self, id: u64, text: &str) -> Answer {
         let answer = self.hand_over(id, requests(text), |batch| {
             batch.bytes = text.len();
@@ -62,12 +63,12 @@ impl Cluster {
         answer
     }
 
-    /// How many questions of load balancers a server has confirmed since the last call.
+    /// Returns how many load balancer questions a server has confirmed since the last call.
     pub(in crate::requests::tests) fn take_confirmations(&mut self, id: u64) -> usize {
         std::mem::take(&mut self.server(id).actions.confirm).len()
     }
 
-    /// Plays these requests of a client.
+    /// Submits these requests as one batch, and runs the cluster until it is idle.
     pub(in crate::requests::tests) fn play_requests(
         &mut self,
         id: u64,

@@ -1,11 +1,12 @@
-//! The clocks of a cluster's machines.
+//! Helpers that control the clocks of a test cluster.
 
 use state::keystore::sessions::{LONGEST_PAUSE_MS, SESSION_TTL_MS};
 
 use super::*;
 
 impl Cluster {
-    /// Tells the followers of a server of its progress in the last step, as the control loop does.
+    /// Notifies a server's followers if it made progress in the last step, as the control loop
+    /// does.
     pub(super) fn tell_progress(&mut self, id: u64) {
         let now = self.now;
         let step = Duration::from_millis(STEP_MS);
@@ -26,7 +27,7 @@ impl Cluster {
         self.now.wall_ms = wall_ms;
     }
 
-    /// All wall clocks jump, and the leader asks for them.
+    /// Sets all wall clocks to `wall_ms`, and makes the leader query them.
     pub(in crate::requests::tests) fn jump_clocks(&mut self, wall_ms: u64) {
         self.set_wall_clock(wall_ms);
         let count = self.servers.len() as u64;
@@ -36,7 +37,8 @@ impl Cluster {
         self.run();
     }
 
-    /// The leader's own clients write for longer than an unused session lives.
+    /// Writes through the leader while advancing the clocks, until all unused sessions have
+    /// expired.
     pub(in crate::requests::tests) fn outlive_sessions(&mut self, leader: u64) {
         for _ in 0..=SESSION_TTL_MS / LONGEST_PAUSE_MS {
             self.jump_clocks(self.now.wall_ms + SESSION_TTL_MS);
@@ -44,13 +46,13 @@ impl Cluster {
         }
     }
 
-    /// The time on the machine of a server.
+    /// Returns the time as seen by server `id`.
     pub(in crate::requests::tests) fn now_at(&self, id: u64) -> Now {
         let ahead_ms = self.servers[id as usize - 1].wall_ahead_ms;
         Now { wall_ms: self.now.wall_ms.saturating_add_signed(ahead_ms), ..self.now }
     }
 
-    /// The wall clock of one server is this far ahead from now on.
+    /// Sets how far the wall clock of server `id` is ahead of the true time.
     pub(in crate::requests::tests) fn set_ahead(&mut self, id: u64, ahead_ms: i64) {
         self.server(id).wall_ahead_ms = ahead_ms;
     }

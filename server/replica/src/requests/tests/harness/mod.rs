@@ -1,5 +1,5 @@
-//! Drivers that hear each other through the bytes that really travel, disks
-//! that are done when a test says so, and a clock that a test moves.
+//! A test cluster of drivers that exchange real encoded frames. The test controls when disk writes
+//! complete and how the clock advances.
 
 mod clients;
 mod clocks;
@@ -32,14 +32,14 @@ use forward_origin::ForwardOrigin;
 
 const STEP_MS: u64 = 10;
 
-/// Far more frames than any test needs while the clock stands still: servers
-/// that send more answer each other for ever.
+/// Far more frames than any test needs while the clock stands still. Exceeding this means that the
+/// servers are replying to each other forever.
 const MAX_FRAMES_AT_ONCE: usize = 2_000;
 
 /// Far more rounds than a turn needs.
 const MAX_ROUNDS: usize = 100;
 
-/// What a frame on the way was, for those that tests count.
+/// The kind of a frame, by which tests count or hold frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Heartbeat,
@@ -61,39 +61,39 @@ pub(super) struct Frame {
     pub(super) bytes: Bytes,
 }
 
-/// The servers 1, 2, ... of a cluster.
+/// A test cluster whose servers are numbered from 1.
 pub(super) struct Cluster {
     servers: Vec<Server>,
     now: Now,
     frames: VecDeque<Frame>,
     cut: BTreeSet<(u64, u64)>,
-    /// Frames of this kind are put aside, here.
+    /// Frames of this kind are diverted into `held` instead of being delivered.
     holding: Option<Kind>,
     pub(super) held: Vec<Frame>,
     sent: Vec<(u64, Kind)>,
-    /// What load balancers were told of batches that were not executed.
+    /// The rejections sent to load balancers, with their batch numbers.
     pub(super) told: Vec<(u64, Rejection)>,
 }
 
 struct Server {
     driver: Driver,
     actions: Actions,
-    /// How far its wall clock is ahead of the true time.
+    /// How far the server's wall clock is ahead of the true time.
     wall_ahead_ms: i64,
     slow_disk: bool,
     /// Whether long transactions wait for [`Cluster::run_tasks`].
     slow_threads: bool,
-    /// Whether inputs come between the turns that apply a backlog.
+    /// Whether inputs are handled between the turns that apply a backlog.
     slow_apply: bool,
-    /// With the disk, while it is slow.
+    /// The batch that a slow disk is currently writing.
     writing: Option<DurableMark>,
-    /// Whether forwarded requests are refused by the link.
+    /// Whether sending forwarded requests fails, as if there were no link.
     no_link: bool,
     failures: Vec<IntegrityFailure>,
     replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
 }
 
-/// Whether a forwarder wants a session of its own.
+/// Returns whether a forwarded batch is a request to open the forwarder's session.
 fn opens_session(sent: &Forward) -> bool {
     let requests = decode_requests(sent.requests.clone().into_text().freeze()).expect("requests");
     sent.ids.session == 0 && requests.iter().any(Request::is_write)
@@ -118,7 +118,7 @@ fn info(id: u64) -> MemberInfo {
 }
 
 impl Cluster {
-    /// `count` servers, none of which leads.
+    /// Creates `count` servers without a leader.
     pub(super) fn new(count: u64) -> Self {
         Cluster::with(count, |_| {})
     }
@@ -141,7 +141,7 @@ impl Cluster {
         }
     }
 
-    /// `count` servers, the first of which leads.
+    /// Creates `count` servers with server 1 as the leader.
     pub(super) fn led(count: u64) -> Self {
         let mut cluster = Cluster::new(count);
         cluster.elect(1);
@@ -156,7 +156,7 @@ impl Cluster {
         &mut self.server(id).driver
     }
 
-    /// Plays turns and carries frames until nothing moves.
+    /// Runs turns and delivers frames until the cluster is idle.
     pub(super) fn run(&mut self) {
         for id in 1..=self.servers.len() as u64 {
             self.turn(id);
@@ -171,7 +171,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass.
+    /// Advances the clock in steps of `STEP_MS`, ticking all servers at each step.
     pub(super) fn advance_ms(&mut self, time_ms: u64) {
         for _ in 0..time_ms / STEP_MS {
             self.now.mono_us += STEP_MS * 1000;
@@ -185,7 +185,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass in steps of a millisecond, without ticks and heartbeats.
+    /// Advances the clock in steps of one millisecond, without ticks or heartbeats.
     pub(super) fn pass_ms(&mut self, time_ms: u64) {
         for _ in 0..time_ms {
             self.now.mono_us += 1000;
@@ -201,25 +201,24 @@ impl Cluster {
         assert!(self.driver(id).node().is_leader(), "server {id} leads");
     }
 
-    /// From now on nothing leaves for `id` or comes from it. What is on its
-    /// way already still arrives.
+    /// Drops all future frames to and from `id`. Frames already in flight still arrive.
     pub(super) fn isolate(&mut self, id: u64) {
         for other in 1..=self.servers.len() as u64 {
             self.cut.extend([(id, other), (other, id)]);
         }
     }
 
-    /// From now on nothing of `from` reaches `to`.
+    /// Drops all future frames from `from` to `to`.
     pub(super) fn cut(&mut self, from: u64, to: u64) {
         self.cut.insert((from, to));
     }
 
-    /// Frames of this kind do not arrive for now.
+    /// Holds back frames of this kind until `release` is called.
     pub(super) fn hold(&mut self, kind: Kind) {
         self.holding = Some(kind);
     }
 
-    /// Those that were held arrive now, so often each; others pass again.
+    /// Delivers each held frame `times` times, and stops holding frames.
     pub(super) fn release(&mut self, times: usize) {
         self.holding = None;
         for frame in std::mem::take(&mut self.held) {
@@ -228,7 +227,7 @@ impl Cluster {
         self.run();
     }
 
-    /// The link between two servers breaks, with everything on its way.
+    /// Breaks the link between two servers, dropping the frames in flight.
     pub(super) fn break_link(&mut self, one: u64, other: u64) {
         let now = self.now;
         self.frames.retain(|frame| ![(one, other), (other, one)].contains(&(frame.from, frame.to)));
@@ -241,22 +240,23 @@ impl Cluster {
         self.cut.clear();
     }
 
-    /// The links of `id` take no requests, or do again.
+    /// Sets whether server `id` fails to send forwarded requests.
     pub(super) fn set_no_link(&mut self, id: u64, no_link: bool) {
         self.server(id).no_link = no_link;
     }
 
-    /// What a server has found to be wrong with its data since the last time.
+    /// Returns the integrity failures that a server has detected since the last call.
     pub(super) fn take_failures(&mut self, id: u64) -> Vec<IntegrityFailure> {
         std::mem::take(&mut self.server(id).failures)
     }
 
-    /// What is written from now on is not durable before [`Cluster::sync`].
+    /// Makes a server's future writes durable only when [`Cluster::sync`] is called.
     pub(super) fn slow_disk(&mut self, id: u64) {
         self.server(id).slow_disk = true;
     }
 
-    /// A slow disk finishes the batch that it has, if any, and some time passes.
+    /// Completes the slow disk's current batch or, if there is none, advances the clock by one
+    /// step.
     pub(super) fn play_slowly(&mut self, id: u64) {
         if self.server(id).writing.is_some() {
             self.sync(id);
@@ -265,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// The disk finishes the batch that it has, and is given the next one.
+    /// Completes the disk's current batch, and runs the cluster so that the next one starts.
     pub(super) fn sync(&mut self, id: u64) {
         let now = self.now;
         let server = self.server(id);
@@ -274,7 +274,7 @@ impl Cluster {
         self.run();
     }
 
-    /// The leader `from` begins to send server `to` a snapshot, which takes long.
+    /// Makes the leader `from` start a snapshot transfer to server `to` that does not finish.
     pub(super) fn begin_snapshot(&mut self, from: u64, to: u64) {
         let now = self.now;
         let status = self.driver(from).node().status();
@@ -291,7 +291,7 @@ impl Cluster {
         assert_eq!(server.actions.snapshots.drain(..).count(), 1);
     }
 
-    /// How many frames of this kind a server has sent since the last time.
+    /// Returns how many frames of this kind a server has sent since the last call.
     pub(super) fn take_sent(&mut self, id: u64, kind: Kind) -> usize {
         let before = self.sent.len();
         self.sent.retain(|sent| *sent != (id, kind));
@@ -302,7 +302,7 @@ impl Cluster {
         self.driver(id).node().status().last_index
     }
 
-    /// One turn, as the control loop plays it.
+    /// Runs one turn of a server, as the control loop does.
     pub(super) fn turn(&mut self, id: u64) {
         let now = self.now_at(id);
         let mut rounds = 0;

@@ -1,4 +1,4 @@
-//! The threads of long transactions. They take no time, unless a test makes them slow.
+//! Simulated threads for long transactions. They finish instantly unless a test makes them slow.
 
 use super::Cluster;
 
@@ -7,7 +7,7 @@ impl Cluster {
         self.server(id).slow_threads = true;
     }
 
-    /// Returns how many there were.
+    /// Runs a server's pending tasks, and returns how many there were.
     pub(in crate::requests::tests) fn run_tasks(&mut self, id: u64) -> usize {
         let now = self.now_at(id);
         let server = self.server(id);
@@ -18,7 +18,7 @@ impl Cluster {
         count
     }
 
-    /// Lets inputs come between the turns in which a server applies a backlog.
+    /// Lets a server handle inputs between the turns in which it applies a backlog.
     pub(in crate::requests::tests) fn slow_apply(&mut self, id: u64) {
         self.server(id).slow_apply = true;
     }
