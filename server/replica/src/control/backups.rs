@@ -30,7 +30,7 @@ use super::{BackupStore, Links, Settings, elapsed};
 use crate::requests::{Driver, Now};
 
 /// How often followers report their backup state to the leader. Changes are reported immediately.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The leader assumes that a server is not writing a backup if it has not reported for this long.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
@@ -110,7 +110,7 @@ impl Backups {
         if !driver.node().is_leader() {
             self.leads_since = None;
             self.shipping.forget();
-            return self.tell_of_backups(now, driver, devices);
+            return self.report_to_leader(now, driver, devices);
         }
         let since = *self.leads_since.get_or_insert_with(|| {
             self.others.clear();
@@ -164,7 +164,7 @@ impl Backups {
                        the servers with --backup-to";
             return OrderOutcome::Refused(why.to_owned());
         };
-        if self.is_one_written(now, driver) || self.writers.contains_key(&chosen) {
+        if self.is_backup_in_progress(now, driver) || self.writers.contains_key(&chosen) {
             return OrderOutcome::Pending("an earlier backup is being written".to_owned());
         }
         self.order_backup(chosen, driver, shutdown, devices);
@@ -172,8 +172,8 @@ impl Backups {
         OrderOutcome::Done(format!("{name} writes a backup"))
     }
 
-    fn tell_of_backups(&mut self, now: Now, driver: &Driver, devices: &mut impl Links) {
-        let is_due = self.told.is_none_or(|told| elapsed(now, told) >= TELL_EVERY);
+    fn report_to_leader(&mut self, now: Now, driver: &Driver, devices: &mut impl Links) {
+        let is_due = self.told.is_none_or(|told| elapsed(now, told) >= REPORT_EVERY);
         if let (Some(own), Some(leader), true) =
             (driver.published().backups.as_ref(), driver.node().leader(), is_due)
         {
@@ -201,7 +201,7 @@ impl Backups {
         let is_ordered = self.ordered.is_some_and(|order| {
             order.newest_ms == all.last_ms && elapsed(now, order.at) < AGAIN_AFTER
         });
-        let waits = is_ordered || self.is_one_written(now, driver);
+        let waits = is_ordered || self.is_backup_in_progress(now, driver);
         let known = self.newest.filter(|(newest_ms, _)| *newest_ms == all.last_ms);
         let (_, since) = *self.newest.insert(known.unwrap_or((all.last_ms, now.mono_us)));
         let every = Duration::from_secs(all.every_secs);
@@ -240,7 +240,7 @@ impl Backups {
     }
 
     /// Returns whether a live server is writing a backup and does not appear to be stuck.
-    fn is_one_written(&self, now: Now, driver: &Driver) -> bool {
+    fn is_backup_in_progress(&self, now: Now, driver: &Driver) -> bool {
         self.writers.iter().any(|(writer, since)| {
             let every_secs = self.known_to(*writer, driver).map_or(0, |known| known.every_secs);
             elapsed(now, *since) < HANGS_AFTER.max(Duration::from_secs(every_secs))
@@ -276,7 +276,7 @@ impl Backups {
     ) {
         let may = driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
         if may && !shutdown.takes_nothing() {
-            self.change_own(driver, |own| own.is_busy = true);
+            self.update_own_state(driver, |own| own.is_busy = true);
             devices.back_up();
         }
     }
@@ -288,7 +288,7 @@ impl Backups {
         result: Result<Option<WrittenBackup>, String>,
         driver: &mut Driver,
     ) {
-        self.change_own(driver, |own| {
+        self.update_own_state(driver, |own| {
             own.is_busy = false;
             match result {
                 Ok(newest) => {
@@ -308,12 +308,12 @@ impl Backups {
     /// Handles the result of a log shipping attempt. `None` means that the attempt failed.
     pub(super) fn shipped(&mut self, shipped: Option<Shipped>, driver: &mut Driver) {
         let Some((shipped, begun)) = self.shipping.ended(shipped) else { return };
-        self.change_own(driver, |own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
+        self.update_own_state(driver, |own| own.log_ms = own.log_ms.max(Some(begun.wall_ms)));
         // Only a new backup can close a gap in the shipped log.
         self.is_wanted |= shipped.has_gap;
     }
 
-    fn change_own(&mut self, driver: &mut Driver, change: impl FnOnce(&mut control::Backups)) {
+    fn update_own_state(&mut self, driver: &mut Driver, change: impl FnOnce(&mut control::Backups)) {
         if let Some(mut own) = driver.published().backups.clone() {
             change(&mut own);
             driver.published_mut().backups = Some(own);

@@ -71,7 +71,7 @@ impl Colocation {
         let host = list.master().filter(|lb| lb.state == LbState::Live)?.client.ip();
         let cause = driver.local.telemetry.succession.elected(node);
         if host == driver.process().info.client.ip()
-            || self.is_on_purpose(now, cause, list.epoch)
+            || self.is_deliberate_transfer(now, cause, list.epoch)
             || driver.local.blocks_writes()
         {
             return None;
@@ -86,7 +86,7 @@ impl Colocation {
             .find(|id| driver.roster().info_of(*id).is_some_and(|it| it.client.ip() == host))
     }
 
-    fn is_on_purpose(&self, now: Time, cause: Option<Cause>, epoch: u64) -> bool {
+    fn is_deliberate_transfer(&self, now: Time, cause: Option<Cause>, epoch: u64) -> bool {
         let Some(Cause::HandOver(from)) = cause else { return false };
         let (term, since, first_epoch) = self.leading;
         if term == self.offered && now >= since + AFTER_SLOWNESS_US {
@@ -117,14 +117,14 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     #[test]
-    fn a_host_that_keeps_losing_leadership_gets_it_ever_more_rarely() {
+    fn repeated_moves_back_off_exponentially() {
         let mut it = Colocation::default();
         let moves = (0..3000).filter(|second| it.due(second * SECOND_US, Some(PEER)).is_some());
         assert_eq!(Vec::from_iter(moves), [3, 10, 23, 48, 97, 194, 387, 772, 1373, 1974, 2575]);
     }
 
     #[test]
-    fn a_server_that_is_fit_only_now_and_then_gets_nothing() {
+    fn intermittently_fit_server_never_receives_leadership() {
         let mut it = Colocation::default();
         assert!(
             (0..100).all(|second| it
@@ -134,27 +134,27 @@ mod tests {
     }
 
     #[test]
-    fn the_hand_over_of_a_slow_leader_holds_only_for_a_while() {
+    fn transfer_from_slow_leader_blocks_moves_temporarily() {
         let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
         let handed = Some(Cause::HandOver(ServerId(2)));
         for (term, holds) in [(3, [true, true]), (4, [true, false])] {
             it.note_slow_leader(term);
             assert_eq!(
-                [79, 80].map(|second| it.is_on_purpose(second * SECOND_US, handed, 1)),
+                [79, 80].map(|second| it.is_deliberate_transfer(second * SECOND_US, handed, 1)),
                 holds
             );
         }
     }
 
     #[test]
-    fn a_hand_over_holds_until_its_server_stops_or_the_master_changes() {
+    fn transfer_blocks_moves_until_old_leader_stops_or_master_changes() {
         let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
         let handed = Some(Cause::HandOver(ServerId(2)));
         it.lost_at.insert(PEER, 10 * SECOND_US);
-        assert!(it.is_on_purpose(CALM_US, handed, 1));
-        assert!(!it.is_on_purpose(CALM_US, handed, 2));
-        assert!(!it.is_on_purpose(CALM_US, Some(Cause::Silence(300)), 1));
+        assert!(it.is_deliberate_transfer(CALM_US, handed, 1));
+        assert!(!it.is_deliberate_transfer(CALM_US, handed, 2));
+        assert!(!it.is_deliberate_transfer(CALM_US, Some(Cause::Silence(300)), 1));
         it.lost_at.insert(PEER, 60 * SECOND_US);
-        assert!(!it.is_on_purpose(CALM_US, handed, 1));
+        assert!(!it.is_deliberate_transfer(CALM_US, handed, 1));
     }
 }

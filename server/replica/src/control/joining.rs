@@ -17,12 +17,12 @@ use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
 
 /// The minimum interval between progress reports.
-const OFTEN: Duration = Duration::from_millis(100);
+const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between reports is also at least the elapsed time divided by this. That limits the
 /// reports to a few hundred, which fit into a pipe even if nobody reads it, so the server never
 /// blocks on the reader.
-const PART: u32 = 64;
+const REPORT_INTERVAL_DIVISOR: u32 = 64;
 
 /// Tracks this server's progress toward becoming a voter.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ impl Joining {
         commit: Index,
         devices: &mut (impl Monitor + SnapshotStore),
     ) {
-        let pause = OFTEN.max(elapsed(now, self.began) / PART);
+        let pause = MIN_REPORT_INTERVAL.max(elapsed(now, self.began) / REPORT_INTERVAL_DIVISOR);
         if self.told_progress.as_ref().is_some_and(|(at, _)| elapsed(now, *at) < pause) {
             return;
         }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_self_is_noticed_though_the_same_message_removes_it() {
+    fn predecessor_is_recorded_even_if_same_message_removes_it() {
         let entries = vec![
             membership(1, &[(1, 10), (2, 20)]),
             membership(2, &[(2, 20), (3, 10)]),

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_its_own_place_only() {
+    fn pending_member_accepts_only_its_own_assignment() {
         let voter =
             |number| MemberRecord { id: ServerId(number as u64), voter: true, info: info(number) };
         let adopt = |id, voters| ToServer::Adopt {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn load_balancers_hear_of_the_others_and_of_their_cluster() {
+    fn report_tracks_unheard_load_balancers_and_their_cluster() {
         let mut pending = pending();
         let mut is_news = |from, cluster: Option<u128>| {
             let (name, cluster) = ("lb".to_owned(), cluster.map(ClusterId));

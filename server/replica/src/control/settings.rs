@@ -42,11 +42,11 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// How long a server's reported options remain valid.
-const COUNT_FOR: Duration = Duration::from_secs(3);
+const OPTIONS_VALID_FOR: Duration = Duration::from_secs(3);
 
 /// The maximum time that a leader waits for the options of a majority, or for a change to commit,
 /// before it confirms the existing settings.
-const UNDECIDED: Duration = Duration::from_secs(1);
+const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This server's effective settings, and the state used to determine them.
 pub(super) struct InForce {
@@ -140,7 +140,7 @@ impl SettingsHandler<'_> {
         if applied.version() > self.in_force.settings.version() {
             self.in_force.settings = applied;
         }
-        self.obey(now, devices);
+        self.apply_settings(now, devices);
     }
 
     /// Adopts newly applied settings. A leader then acts on the followers' options, and a follower
@@ -185,12 +185,12 @@ impl SettingsHandler<'_> {
         }
         if is_newer || (confirms && !own.is_confirmed) {
             own.is_confirmed |= confirms;
-            self.obey(now, devices);
+            self.apply_settings(now, devices);
         }
     }
 
     /// Passes the effective settings to the components that they affect.
-    fn obey(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
+    fn apply_settings(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
         let InForce { settings, is_confirmed, options, own_limits, own_lease_reads, .. } =
             &self.in_force;
         let is = |name, word: &str| settings.get::<String>(name).map(|value| value == word);
@@ -259,7 +259,7 @@ impl SettingsHandler<'_> {
     fn lead(&mut self, now: Now, devices: &mut (impl Links + ClientPort + LoadBalancers)) {
         let applied = self.driver.keystore().applied();
         let leading = self.leading(now);
-        leading.heard.retain(|_, heard| elapsed(now, heard.at) < COUNT_FOR);
+        leading.heard.retain(|_, heard| elapsed(now, heard.at) < OPTIONS_VALID_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
         let (since, is_free) = (leading.since, leading.proposed.is_none());
         if !leads_with_all_applied(self.driver) {
@@ -277,7 +277,7 @@ impl SettingsHandler<'_> {
             Some((_, at)) => Some(at),
             None => (!is_decided).then_some(since),
         };
-        if waits_since.is_some_and(|since| elapsed(now, since) < UNDECIDED) {
+        if waits_since.is_some_and(|since| elapsed(now, since) < DECISION_TIMEOUT) {
             return;
         }
         self.take_settings(now, Arc::default(), true, devices);

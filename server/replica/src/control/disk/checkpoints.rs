@@ -16,7 +16,7 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The maximum data size for which a final checkpoint is written at shutdown. Writing this much
 /// takes tens of milliseconds.
-const MOST_AT_END: u64 = 16 * 1024 * 1024;
+const MAX_SHUTDOWN_CHECKPOINT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A checkpoint is also due once the data has shrunk to a quarter of its size in the last
 /// checkpoint, and by more than this many bytes.
@@ -133,13 +133,13 @@ impl Checkpoints {
             (self.renew, self.delay_bytes) = (false, 0);
             log.begin_checkpoint(self.space(driver).during_checkpoint());
             self.data_bytes = driver.keystore().memory_bytes();
-            devices.write_checkpoint(self.fitted(state, driver), meta, self.dump.take());
+            devices.write_checkpoint(self.trim_to_fit(state, driver), meta, self.dump.take());
         }
     }
 
     /// Omits the watch history and the message ring from the checkpoint if there is no space for
     /// them, or if they would make up most of a rewrite. They remain in memory.
-    fn fitted(&self, state: Frozen, driver: &Driver) -> Frozen {
+    fn trim_to_fit(&self, state: Frozen, driver: &Driver) -> Frozen {
         let keystore = driver.keystore();
         let room = match () {
             () if self.is_disk_full => LEAST_BYTES,
@@ -229,7 +229,7 @@ impl Checkpoints {
         // seed.
         let needs_seed = self.newest == 0 && keystore.evicts_by_usage();
         if keystore.applied() <= self.newest
-            || (keystore.memory_bytes() > MOST_AT_END && !needs_seed)
+            || (keystore.memory_bytes() > MAX_SHUTDOWN_CHECKPOINT_BYTES && !needs_seed)
         {
             return None;
         }

@@ -63,13 +63,13 @@ impl DataLimits {
             node.membership().voters().filter(|id| *id != node.id() && links.path(*id).is_some());
         let limits = others.map(|id| self.0.get(&id).map(|(bytes, _)| *bytes)).chain([own]);
         driver.local.obstacles.disk_limit =
-            of_majority(limits.collect(), node.membership().voters().count());
+            majority_limit(limits.collect(), node.membership().voters().count());
     }
 }
 
 /// Returns the highest limit that a majority of `voters` has space for. `limits` holds the limit of
 /// each connected voter, where `None` means unlimited.
-fn of_majority(mut limits: Vec<Option<u64>>, voters: usize) -> Option<u64> {
+fn majority_limit(mut limits: Vec<Option<u64>>, voters: usize) -> Option<u64> {
     limits.sort_by_key(|limit| std::cmp::Reverse(limit.unwrap_or(u64::MAX)));
     *limits.get(voters / 2).or(limits.last())?
 }
@@ -79,10 +79,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_disk_counts_once_the_majority_needs_it() {
-        assert_eq!(of_majority(vec![Some(5)], 1), Some(5));
-        assert_eq!(of_majority(vec![None, Some(5), None], 3), None);
-        assert_eq!(of_majority(vec![None, Some(5)], 3), Some(5));
-        assert_eq!(of_majority(vec![None, Some(5), Some(7)], 3), Some(7));
+    fn small_disk_sets_limit_only_when_needed_for_majority() {
+        assert_eq!(majority_limit(vec![Some(5)], 1), Some(5));
+        assert_eq!(majority_limit(vec![None, Some(5), None], 3), None);
+        assert_eq!(majority_limit(vec![None, Some(5)], 3), Some(5));
+        assert_eq!(majority_limit(vec![None, Some(5), Some(7)], 3), Some(7));
     }
 }

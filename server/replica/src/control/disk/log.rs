@@ -283,18 +283,18 @@ impl Tail {
         if self.marks.back().is_none_or(|&(_, at)| self.bytes >= at + every) {
             self.marks.push_back((last, self.bytes));
         }
-        while self.marks.get(1).is_some_and(|mark| self.is_older(mark)) {
+        while self.marks.get(1).is_some_and(|mark| self.is_before_tail(mark)) {
             self.marks.pop_front();
         }
     }
 
     /// Returns whether the log after this mark is at least as long as the tail.
-    fn is_older(&self, &(_, at): &(Index, u64)) -> bool {
+    fn is_before_tail(&self, &(_, at): &(Index, u64)) -> bool {
         self.bytes - at >= self.length
     }
 
     fn first(&self) -> Index {
-        let begins = self.marks.front().filter(|mark| self.is_older(mark));
+        let begins = self.marks.front().filter(|mark| self.is_before_tail(mark));
         begins.map_or(0, |&(index, _)| index + 1)
     }
 }
@@ -496,7 +496,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_follows_the_log() {
+    fn tail_tracks_appends_truncation_and_restart() {
         let mut tail = Tail::new(10..=10, 0, 3 * PARTS);
         assert_eq!(tail.first(), 0, "nothing is known of what was there before");
         for index in 11..=20 {
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_the_tail_is_estimated() {
+    fn tail_is_estimated_at_startup() {
         let found = Found { log_bytes: 90_000, ..Found::default() };
         let log = |tail_bytes| Log::new(101..=1000, &found, tail_bytes).first_of_tail(u64::MAX);
         assert!((460..=501).contains(&log(50_000)), "{}", log(50_000));
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_waits_for_its_disk_unless_that_is_slow() {
+    fn follower_writes_inline_unless_disk_is_slow() {
         let mut log = Log::new(0..=0, &Found::default(), 1);
         assert!(log.prefers_thread(true) && !log.prefers_thread(false));
         log.done(4 * SLOW_SYNC);
@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_promises_no_commit_that_it_does_not_hold() {
+    fn recorded_commit_index_never_exceeds_last_entry() {
         let mut log = Log::new(1..=5, &Found::default(), 1);
         assert_eq!(log.unnoted(9), Some(5));
         log.noted(5);

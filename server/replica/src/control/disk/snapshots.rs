@@ -105,7 +105,7 @@ struct Sending {
 
 impl Sending {
     /// Records that the Raft core requested a chunk.
-    fn asks(&mut self, now: Now, index: Index, offset: u64) {
+    fn record_request(&mut self, now: Now, index: Index, offset: u64) {
         self.asked = now.mono_us;
         if Some((index, offset)) > self.furthest {
             (self.furthest, self.advanced) = (Some((index, offset)), now.mono_us);
@@ -113,7 +113,7 @@ impl Sending {
     }
 
     /// Returns whether the checkpoint and the log after it should still be retained for the peer.
-    fn goes_on(&self, now: Now) -> bool {
+    fn is_active(&self, now: Now) -> bool {
         elapsed(now, self.asked) < FORGET_AFTER && elapsed(now, self.advanced) < STUCK_AFTER
     }
 }
@@ -153,7 +153,7 @@ impl Snapshots {
             SnapshotTask::Read { peer, .. } if is_silent(driver, now, peer) => {}
             SnapshotTask::Read { peer, index, offset } => {
                 let sending = self.sending.entry(peer).or_default();
-                sending.asks(now, index, offset);
+                sending.record_request(now, index, offset);
                 // If a chunk is already being read, the core is only repeating its request.
                 if !std::mem::replace(&mut sending.is_reading, true) {
                     devices.read_chunk(peer, index, offset);
@@ -176,7 +176,7 @@ impl Snapshots {
         devices: &mut impl SnapshotStore,
     ) -> Option<Index> {
         self.sending.retain(|peer, sending| {
-            let stays = sending.is_reading || sending.goes_on(now);
+            let stays = sending.is_reading || sending.is_active(now);
             if !stays {
                 devices.forget_snapshot(*peer);
             }
@@ -340,20 +340,20 @@ mod tests {
 
     /// Returns the second at which a transfer is abandoned if the core requests one of `offsets`
     /// per second.
-    fn given_up(offsets: impl Iterator<Item = u64>) -> Option<u64> {
+    fn abandoned_at(offsets: impl Iterator<Item = u64>) -> Option<u64> {
         let mut sending = Sending::default();
         let mut is_over = |&(second, offset): &(u64, u64)| {
-            sending.asks(at(1000 + second), 7, offset);
-            !sending.goes_on(at(1000 + second))
+            sending.record_request(at(1000 + second), 7, offset);
+            !sending.is_active(at(1000 + second))
         };
         (0..3600).zip(offsets).find(&mut is_over).map(|(second, _)| second)
     }
 
     #[test]
-    fn the_log_is_kept_for_a_peer_as_long_as_it_gets_on() {
-        assert_eq!(given_up((0..).map(|second| second / 200)), None);
-        assert_eq!(given_up(std::iter::repeat(0)), Some(300));
+    fn log_is_retained_while_peer_makes_progress() {
+        assert_eq!(abandoned_at((0..).map(|second| second / 200)), None);
+        assert_eq!(abandoned_at(std::iter::repeat(0)), Some(300));
         // The peer's disk fills up after three chunks, so it keeps starting over.
-        assert_eq!(given_up((0..3).cycle()), Some(302));
+        assert_eq!(abandoned_at((0..3).cycle()), Some(302));
     }
 }

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn up_to_the_data_limit_all_files_fit_at_their_largest() {
+    fn all_files_fit_at_maximum_size_within_data_limit() {
         for total_bytes in [48, 96, 1000, 100_000].map(|mebibytes| mebibytes << 20) {
             let disk = DiskSpace { free_bytes: 0, total_bytes, is_one_disk: true };
             let limit = disk.data_limit().unwrap();

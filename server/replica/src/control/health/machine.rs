@@ -24,7 +24,7 @@ use crate::control::{LONGEST_SLEEP, ProcessorUse};
 // therefore fires more often for a while after it has been late.
 
 /// The maximum interval between timer firings.
-const RINGS_US: Time = LONGEST_SLEEP.as_micros() as Time;
+const TIMER_INTERVAL_US: Time = LONGEST_SLEEP.as_micros() as Time;
 
 /// A timer that fires more than this late indicates that the process was paused.
 const LATE_US: Time = 30_000;
@@ -79,16 +79,16 @@ impl Process {
         if pause > 0 {
             self.last_pause = now - late..now;
         }
-        self.recent_us = faded(self.recent_us, passed, SECOND_US) + pause;
-        self.recent_queued_us = faded(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
-        self.lasting_us = faded(self.lasting_us, passed, LASTING_US) + pause;
+        self.recent_us = decayed(self.recent_us, passed, SECOND_US) + pause;
+        self.recent_queued_us = decayed(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
+        self.lasting_us = decayed(self.lasting_us, passed, LASTING_US) + pause;
         let each_ns = queued * 1000 / used.runs.saturating_sub(before.runs).max(1);
         for (queued_ns, within) in self.queued_ns.iter_mut().zip([SECOND_US, LASTING_US]) {
-            *queued_ns = faded(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
+            *queued_ns = decayed(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
         }
-        let weight = passed.min(RINGS_US);
-        self.late_us = faded(self.late_us, weight, 8 * RINGS_US)
-            + now.saturating_sub(due.max(since)) * weight / (8 * RINGS_US);
+        let weight = passed.min(TIMER_INTERVAL_US);
+        self.late_us = decayed(self.late_us, weight, 8 * TIMER_INTERVAL_US)
+            + now.saturating_sub(due.max(since)) * weight / (8 * TIMER_INTERVAL_US);
         self.ran = now;
     }
 
@@ -105,7 +105,7 @@ impl Process {
 
     /// Returns the delay after which the timer must fire again.
     pub(super) fn rings_after(&self) -> Time {
-        if self.late_us >= MOSTLY_LATE_US { OFTEN_US } else { RINGS_US }
+        if self.late_us >= MOSTLY_LATE_US { OFTEN_US } else { TIMER_INTERVAL_US }
     }
 
     /// Returns the long-term average pause time per second.
@@ -126,7 +126,7 @@ impl Process {
 }
 
 /// Decays `value` for the elapsed time `passed`, such that it fades out over roughly `within`.
-fn faded(value: u64, passed: Time, within: Time) -> u64 {
+fn decayed(value: u64, passed: Time, within: Time) -> u64 {
     value * within.saturating_sub(passed) / within
 }
 

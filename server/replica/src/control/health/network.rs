@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_link_that_a_majority_needs_counts() {
+    fn majority_delay_uses_slowest_link_of_fastest_majority() {
         let of = |round_trips: &[Option<u64>]| {
             delay_ms(&network(round_trips), round_trips.len() as u64 + 1)
         };
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_packets_are_a_delay() {
+    fn sustained_packet_loss_counts_as_delay() {
         let mut network = network(&[Some(10), Some(10)]);
         let mut at = |ms, sent, lost| {
             for peer in [2, 3] {
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_notices_what_it_loses_on_the_way_here() {
+    fn loss_reported_by_peer_counts_until_it_expires() {
         let mut network = network(&[Some(10), Some(10)]);
         network.reported(SECOND_US, NodeId(2), 50 * MS);
         assert_eq!(delay_ms(&network, 3), 0);

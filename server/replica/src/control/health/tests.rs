@@ -29,7 +29,7 @@ fn run(health: &mut Health, until: Time, every: Time, pause: Time) -> Option<Tim
 }
 
 #[test]
-fn a_process_that_mostly_stands_still_is_noticed_within_a_second() {
+fn mostly_stalled_process_is_detected_within_a_second() {
     for (every, pause) in [(500 * MS, 450 * MS), (100 * MS, 90 * MS), (60 * MS, 54 * MS)] {
         let mut health = health();
         assert_eq!(run(&mut health, START + 5 * SECOND_US, SECOND_US, 0), None);
@@ -40,7 +40,7 @@ fn a_process_that_mostly_stands_still_is_noticed_within_a_second() {
 }
 
 #[test]
-fn a_single_pause_proves_nothing() {
+fn single_pause_does_not_mark_process_slow() {
     let mut health = health();
     health.woke(START + 5 * SECOND_US, START + 50 * MS, ProcessorUse::default());
     assert_eq!(health.too_slow(START + 5 * SECOND_US), None);
@@ -48,7 +48,7 @@ fn a_single_pause_proves_nothing() {
 }
 
 #[test]
-fn a_process_that_works_does_not_stand_still() {
+fn busy_process_does_not_count_as_stalled() {
     let mut health = health();
     for second in 1..10 {
         let now = START + second * SECOND_US;
@@ -89,7 +89,7 @@ fn pauses_are_forgotten_while_the_disk_is_busy() {
 }
 
 #[test]
-fn on_a_crowded_machine_another_leader_is_no_better() {
+fn cpu_starved_leader_rejects_cpu_starved_successor() {
     let take_over = |queued: Time| {
         let mut health = health();
         let now = starve(&mut health, queued);
@@ -103,7 +103,7 @@ fn on_a_crowded_machine_another_leader_is_no_better() {
 }
 
 #[test]
-fn a_server_with_little_to_do_notices_a_crowd() {
+fn idle_server_detects_cpu_contention() {
     let (mut health, mut used, mut now) = (health(), ProcessorUse::default(), START);
     let mut pass = |seconds: u32, each_us: Time| {
         for _ in 0..seconds * 20 {
@@ -125,7 +125,7 @@ fn a_server_with_little_to_do_notices_a_crowd() {
 }
 
 #[test]
-fn a_disk_is_slow_if_its_writes_are() {
+fn slow_average_write_time_marks_disk_slow() {
     let mut health = health();
     let mut now = START;
     let mut sync = |health: &mut Health, took: Time, average: u64| {
@@ -146,7 +146,7 @@ fn a_disk_is_slow_if_its_writes_are() {
 }
 
 #[test]
-fn a_write_that_hangs_counts_before_it_ends() {
+fn hanging_write_marks_disk_slow_before_it_completes() {
     let mut health = health();
     health.syncs_since(Some(START));
     assert_eq!(health.too_slow(START + HANGING_US - 1), None);
@@ -184,7 +184,7 @@ fn clients_avoid_a_slow_server_for_some_seconds() {
 }
 
 #[test]
-fn only_who_is_well_takes_over() {
+fn only_healthy_peer_is_eligible_to_take_over() {
     let mut health = health();
     let now = Now { mono_us: START, wall_ms: 0 };
     let well = Pace { sync_us: 300, ..Pace::default() };
@@ -199,7 +199,7 @@ fn only_who_is_well_takes_over() {
 }
 
 #[test]
-fn a_slow_network_counts_if_that_of_another_server_is_better() {
+fn slow_network_causes_transfer_only_to_faster_peer() {
     let (mut health, now) = (health(), Now { mono_us: START, wall_ms: 0 });
     health.note_majority(START, 19 * MS);
     assert_eq!(health.too_slow(START), None);
@@ -226,7 +226,7 @@ fn a_slow_network_counts_if_that_of_another_server_is_better() {
 }
 
 #[test]
-fn fast_pings_do_not_speak_for_a_server_whose_own_links_are_slow() {
+fn peer_with_slow_links_is_ineligible_despite_fast_pings() {
     let (mut health, at) = (health(), START + 200 * MS);
     health.pings.compare(START, NodeId(2), 80 * MS, 15 * MS);
     health.pings.compare(at, NodeId(2), 80 * MS, 15 * MS);
@@ -238,7 +238,7 @@ fn fast_pings_do_not_speak_for_a_server_whose_own_links_are_slow() {
 }
 
 #[test]
-fn leadership_does_not_go_back_and_forth() {
+fn leadership_does_not_oscillate() {
     let mut health = health();
     let hang = |health: &mut Health, at| {
         health.syncs_since(Some(at));

@@ -84,7 +84,7 @@ impl Balancers {
         driver.published_mut().lb_ports = self.ports.current(now.mono()).collect();
         self.keeper.standby_hosts = standby_hosts(driver);
         let has_changed = self.keeper.handle_tick(now.mono(), leads(driver));
-        if has_changed || is_kept(driver) != driver.published_mut().lb_list.is_some() {
+        if has_changed || supports_lb_list(driver) != driver.published_mut().lb_list.is_some() {
             self.publish(driver, devices);
         }
     }
@@ -114,7 +114,7 @@ impl Balancers {
     }
 
     fn publish(&self, driver: &mut Driver, devices: &mut (impl Links + LoadBalancers)) {
-        driver.published_mut().lb_list = is_kept(driver).then(|| self.keeper.list.clone());
+        driver.published_mut().lb_list = supports_lb_list(driver).then(|| self.keeper.list.clone());
         devices.report(driver);
         self.tell_followers(driver, devices);
     }
@@ -149,7 +149,7 @@ fn leads(driver: &Driver) -> Option<Term> {
 
 /// Returns whether this server and its leader, if it has one, both run a release that maintains the
 /// list.
-fn is_kept(driver: &Driver) -> bool {
+fn supports_lb_list(driver: &Driver) -> bool {
     driver.process().newest >= LB_LIST
         && driver.local.other_leader().is_none_or(|leader| driver.local.shares_lb_list(leader))
 }
@@ -221,7 +221,7 @@ impl ListKeeper {
             all.push(ListedLb { is_master: false, ..own.clone() });
             all.sort_by_key(key);
         }
-        self.decide(term, all)
+        self.update_list(term, all)
     }
 
     /// Handles a sentinel's report that the process at `client` has ended. Returns whether the list
@@ -233,7 +233,7 @@ impl ListKeeper {
                 lb.state = LbState::Silent;
             }
         }
-        self.decide(term, all)
+        self.update_list(term, all)
     }
 
     /// Marks overdue load balancers as silent or stopped. Returns whether the list has changed.
@@ -259,14 +259,14 @@ impl ListKeeper {
                 lb.state = then;
             }
         }
-        self.decide(term, all)
+        self.update_list(term, all)
     }
 
     /// Forgets the silent load balancers of this name. Returns whether the list has changed.
     fn remove(&mut self, term: Term, name: &str) -> bool {
         let mut all = self.list.balancers.clone();
         all.retain(|lb| lb.name != name || !is_silent(lb));
-        self.decide(term, all)
+        self.update_list(term, all)
     }
 
     /// Returns when this server last heard from `lb`. If it never has, returns the time of the
@@ -277,7 +277,7 @@ impl ListKeeper {
 
     /// Replaces the list with `all`, and chooses a master if needed and one qualifies. Returns
     /// whether the list has changed.
-    fn decide(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
+    fn update_list(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
         all.retain(|lb| lb.state != LbState::Stopped && !has_moved(lb));
         for lb in &mut all {
             lb.is_master &= lb.may_be_master && !is_silent(lb);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_of_a_standby_is_the_master_only_while_no_other_serves() {
+    fn standby_host_is_master_only_as_last_resort() {
         let mut server = Server::leader();
         let mut master = |standbys: &[u8], live: &[u8]| {
             server.keeper.standby_hosts =
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_stays_until_it_is_silent_and_does_not_come_back() {
+    fn silent_master_is_replaced_and_not_reinstated() {
         let mut leader = Server::leader();
         let others = [lb(1, Live), lb(3, Live)];
         assert_eq!(leader.hears(2_750, &others), "lb-1 Live, *lb-2 Live, lb-3 Live");
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_stops_is_replaced_only_after_its_drain_and_is_not_missed() {
+    fn stopping_master_is_replaced_and_unlisted_after_draining() {
         for last in [Stopped, Draining] {
             let mut leader = Server::leader();
             let draining = [lb(1, Live), lb(2, Draining), lb(3, Live)];
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_outlives_its_restart_unless_that_fails() {
+    fn restarting_master_is_kept_unless_restart_times_out() {
         let mut leader = Server::leader();
         let others = [lb(1, Live), lb(3, Live)];
         leader.hears(250, &[lb(2, Restarting)]);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_outlives_an_election_and_a_stall_of_the_leader() {
+    fn master_survives_election_and_leader_stall() {
         let mut next = Server::default();
         next.keeper.list.merge(&Server::leader().keeper.list);
         let all = [lb(1, Live), lb(2, Live), lb(3, Live)];
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_was_seen_to_end_is_replaced_after_a_short_silence() {
+    fn master_reported_gone_is_replaced_after_short_silence() {
         let mut leader = Server::leader();
         for listed in ["lb-1 Live, *lb-2 Live, lb-3 Live", "*lb-1 Live, lb-2 Silent, lb-3 Live"] {
             leader.hears(250, &[]);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sentinel_is_named() {
+    fn only_sentinel_can_become_master() {
         let mut leader = Server::leader();
         let plain = |number| ListedLb { may_be_master: false, ..lb(number, Live) };
         assert_eq!(leader.hears(250, &[plain(1), plain(2)]), "lb-1 Live, lb-2 Live, *lb-3 Live");
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_one_is_missed_until_it_is_removed_or_has_moved() {
+    fn silent_balancer_stays_listed_until_removed_or_moved() {
         let mut leader = Server::leader();
         let moved = ListedLb { client: ([10, 0, 0, 9], 5002).into(), ..lb(3, Live) };
         let live = [lb(2, Live), moved];
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_leader_knows_of_a_move() {
+    fn pending_move_survives_leader_change() {
         let mut leader = Server::leader();
         let moved = ListedLb { client: ([10, 0, 0, 9], 5002).into(), ..lb(3, Live) };
         let live = [lb(1, Live), lb(2, Live), moved];

@@ -253,7 +253,7 @@ mod tests {
     /// This server's newest entry assigns ID 2 to one directory. A later leader has replaced that
     /// entry, and is itself server 2 with a different directory.
     #[test]
-    fn an_id_belongs_to_a_folder_once_that_is_committed() {
+    fn id_is_bound_to_directory_only_once_committed() {
         let members = [record(1, None), record(2, Some((1, 1)))];
         let mut gate = gate(&members);
         let mut leader = process(2, &[(7, 7)], EMPTY);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_unknown_newer_ones_enter_and_nobody_else() {
+    fn gate_accepts_only_members_and_unknown_newer_ids() {
         let members = [record(1, None), record(2, None)];
         let mut gate = gate(&members);
         gate.set_noted(&members);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_refused_and_for_good_once_the_other_one_is_committed() {
+    fn copy_is_refused_permanently_once_other_incarnation_commits() {
         let mut gate = gate(&[record(2, Some((4, 1)))]);
         let caller = process(2, &[(4, 1), (5, 1)], EMPTY);
         assert_eq!(gate.check(&caller, None, None), Ok(NodeId(2)));
@@ -328,7 +328,7 @@ mod tests {
 
     /// The disk was rolled back to, or copied at, some point during its newest incarnation.
     #[test]
-    fn a_process_that_starts_with_less_than_it_has_acknowledged_is_refused_for_good() {
+    fn process_missing_acknowledged_entries_is_refused_permanently() {
         let mut gate = gate(&[record(2, Some((5, 1)))]);
         let acknowledged = Some(Reached { term: 7, log_term: 7, index: 90 });
         let first = process(2, &[(5, 1)], Some((6, 40)));

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_counters_are_kept_until_their_load_balancer_is_silent() {
+    fn newest_counters_are_kept_until_load_balancer_is_silent() {
         let port = |process, uptime_ms| LbPort { process, uptime_ms, ..LbPort::default() };
         let second = Duration::from_secs(1);
         let mut ports = LbPorts::default();

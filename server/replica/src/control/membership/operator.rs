@@ -25,7 +25,7 @@ impl Members {
             return OrderOutcome::Pending(format!("{name} does not lead"));
         }
         match operation {
-            Order::Remove { server, only_look: true, .. } => look(driver, now, server),
+            Order::Remove { server, only_look: true, .. } => preview_removal(driver, now, server),
             Order::Remove { server, force, .. } => {
                 self.remove(driver, now, server, *force, incarnations)
             }
@@ -87,7 +87,7 @@ impl Members {
         match driver.node_mut().change(now.mono_us, Change::Dismiss { id, info }) {
             Ok(_) => {
                 tracing::info!(server = id.0, name, force, "removed at an operator's request");
-                removes(record)
+                removal_outcome(record)
             }
             Err(error @ raft::ChangeError::LastVoter(_)) => {
                 OrderOutcome::Refused(error.to_string())
@@ -116,9 +116,9 @@ impl Members {
 }
 
 /// Returns the member that a removal would affect, without changing anything.
-fn look(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
+fn preview_removal(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
     match meant(driver, now, server) {
-        Ok(record) => removes(record),
+        Ok(record) => removal_outcome(record),
         Err(outcome) => or_removed(driver, server, outcome),
     }
 }
@@ -142,12 +142,12 @@ pub(super) fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRec
 /// to that removal may have been lost. If several removed servers have the name, uses the last one.
 fn or_removed(driver: &Driver, server: &str, outcome: OrderOutcome) -> OrderOutcome {
     match (find(&driver.roster().dismissed(), server).pop(), outcome) {
-        (Some(record), OrderOutcome::Unknown(_)) => removes(record),
+        (Some(record), OrderOutcome::Unknown(_)) => removal_outcome(record),
         (_, outcome) => outcome,
     }
 }
 
-fn removes(record: MemberRecord) -> OrderOutcome {
+fn removal_outcome(record: MemberRecord) -> OrderOutcome {
     let MemberRecord { id, info: MemberInfo { folder, name, .. }, .. } = record;
     OrderOutcome::Removes { id, folder, name }
 }

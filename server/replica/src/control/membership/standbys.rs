@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_the_writes_is_no_lag() {
+    fn idle_period_does_not_count_as_lag() {
         let mut meter = LagMeter::default();
         for (ms, last) in [(0, 5), (60_000, 5), (60_050, 8), (60_300, 8)] {
             meter.note(mark(ms, last));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_of_hours_is_known_with_bounded_memory() {
+    fn hours_of_lag_are_measured_with_bounded_memory() {
         let mut meter = LagMeter::default();
         (0..=500_000).for_each(|tick| meter.note(mark(tick * 50, tick)));
         assert!(meter.marks.len() <= MAX_MARKS);

@@ -63,14 +63,14 @@ mod tests {
     }
 
     #[test]
-    fn of_two_members_the_smaller_id_dials_and_the_other_only_later() {
+    fn lower_id_dials_immediately_and_higher_id_after_delay() {
         let members = members(&[(1, 1), (2, 2)]);
         assert_eq!(dials_after(NodeId(1), NodeId(2), &members), Some(Duration::ZERO));
         assert_eq!(dials_after(NodeId(2), NodeId(1), &members), Some(UNDIALLED_FOR));
     }
 
     #[test]
-    fn nobody_dials_itself_a_stranger_or_a_former_self() {
+    fn server_never_dials_itself_unknown_or_replaced_members() {
         let members = members(&[(1, 1), (3, 3), (5, 1)]);
         assert_eq!(dials_after(NodeId(3), NodeId(3), &members), None);
         assert_eq!(dials_after(NodeId(3), NodeId(4), &members), None);

@@ -491,7 +491,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_message_survives(message in message(), from in 1..9u64, to in 1..9u64, term: u64) {
+        fn every_message_round_trips(message in message(), from in 1..9u64, to in 1..9u64, term: u64) {
             let envelope = Envelope { from: NodeId(from), to: NodeId(to), term, message };
             let mut bytes = Vec::with_capacity(size_hint(&envelope.message));
             encode(&envelope, &mut bytes);
@@ -499,7 +499,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_cut_or_lengthened_is_refused(message in message(), cut in 1..40usize) {
+        fn decode_rejects_truncated_and_padded_frames(message in message(), cut in 1..40usize) {
             let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 3, message };
             let mut bytes = Vec::new();
             encode(&envelope, &mut bytes);
@@ -510,7 +510,7 @@ mod tests {
         }
 
         #[test]
-        fn noise_is_never_more_than_an_error(bytes in vec(any::<u8>(), 0..400)) {
+        fn decode_never_panics_on_random_bytes(bytes in vec(any::<u8>(), 0..400)) {
             let _ = decode(&bytes.into());
         }
     }
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_that_shares_its_entries_has_the_same_bytes() {
+    fn share_produces_same_bytes_as_encode() {
         let command = |bytes| Body::Command(Payload(vec![7; bytes].into()));
         let append = |bytes| {
             let members = Body::Membership(Membership::default());

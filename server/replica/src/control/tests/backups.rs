@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
+fn backup_is_written_when_due_and_retried_on_failure() {
     let mut alone = Alone::leading(Found::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let mut backups_after = |result, seconds| {
@@ -32,7 +32,7 @@ fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
 }
 
 #[test]
-fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
+fn backup_dated_in_past_does_not_trigger_another_immediately() {
     let mut alone = Alone::leading(Found::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     alone.pass(SECOND);
@@ -48,7 +48,7 @@ fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
 }
 
 #[test]
-fn a_server_that_hangs_over_a_backup_is_left_out() {
+fn stuck_backup_writer_is_eventually_bypassed() {
     let mut alone = Alone::leading(Found::default());
     let daily = control::Backups::every(24 * 3600);
     alone.replica.driver_mut().published_mut().backups = Some(daily.clone());
@@ -69,7 +69,7 @@ fn a_server_that_hangs_over_a_backup_is_left_out() {
 }
 
 #[test]
-fn a_backup_that_is_dated_tomorrow_holds_up_no_other() {
+fn backup_dated_in_future_does_not_delay_next_backup() {
     let mut alone = Alone::leading(Found::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let taken_ms = alone.now.wall_ms + 24 * 3600 * 1000;

@@ -295,7 +295,7 @@ fn lost_checkpoint() -> Found {
 }
 
 #[test]
-fn a_switchover_waits_for_its_servers_unless_it_is_that_of_a_lost_cluster() {
+fn switchover_record_is_kept_unless_inherited_from_another_cluster() {
     use model::settings::{Change, SWITCHOVER, Source};
 
     let mut alone = Alone::speaking(model::version::NEWEST, NodeId(1), Found::default()).elected();
@@ -337,7 +337,7 @@ fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
 }
 
 #[test]
-fn a_snapshot_that_is_read_for_long_is_not_taken_for_a_leftover() {
+fn slowly_loading_snapshot_is_not_removed_as_leftover() {
     let mut alone = Alone::leading(lost_checkpoint());
     alone.pass(SECOND);
     assert_eq!(alone.notes.checkpoints, [1]);
@@ -351,7 +351,7 @@ fn a_snapshot_that_is_read_for_long_is_not_taken_for_a_leftover() {
 }
 
 #[test]
-fn the_old_state_makes_room_for_a_snapshot() {
+fn old_state_is_released_before_loading_snapshot() {
     let mut alone = Alone::leading(Found::default());
     let arrived = alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
@@ -383,7 +383,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
 
 /// No entries may be applied to the empty state that remains after the old state was released.
 #[test]
-fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
+fn server_restarts_if_snapshot_fails_after_state_release() {
     let mut alone = Alone::leading(Found::default());
     alone.receive_snapshot(50);
     alone.input(Input::ReleaseState(mpsc::channel().0));
@@ -392,7 +392,7 @@ fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
 }
 
 #[test]
-fn a_snapshot_that_nobody_waits_for_replaces_nothing() {
+fn unexpected_snapshot_is_not_installed() {
     let mut alone = Alone::leading(Found::default());
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
@@ -403,7 +403,7 @@ fn a_snapshot_that_nobody_waits_for_replaces_nothing() {
 }
 
 #[test]
-fn a_snapshot_that_waits_for_a_checkpoint_is_not_taken_for_a_leftover() {
+fn snapshot_waiting_for_checkpoint_is_not_removed_as_leftover() {
     let mut alone = Alone::leading(lost_checkpoint());
     alone.pass(SECOND);
     assert_eq!(alone.notes.checkpoints, [1]);
@@ -437,7 +437,7 @@ fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
 }
 
 #[test]
-fn servers_take_turns_with_their_checkpoints() {
+fn checkpoints_are_staggered_by_node_id() {
     let begins = |id, sixths: u64| {
         let grown = Found { replayed_bytes: (sixths << 20) / 6, ..Found::default() };
         let mut alone = Alone::start_as(NodeId(id), grown).elected();
@@ -465,7 +465,7 @@ fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
 }
 
 #[test]
-fn a_leader_writes_beside_the_loop_and_stops_when_all_is_answered() {
+fn idle_sole_leader_stops_immediately_with_final_checkpoint() {
     let mut alone = Alone::leading(Found::default());
     alone.pass(SECOND);
     assert!(matches!(alone.notes.steps[0], Progress::Member { .. }));
@@ -483,7 +483,7 @@ impl Finish for Nobody {
 }
 
 #[test]
-fn a_stop_does_not_wait_until_many_data_are_written() {
+fn stop_skips_final_checkpoint_for_large_data() {
     const BYTES: usize = 1 << 20;
     let mut alone = Alone::leading(Found::default());
     for number in 0..20 {
@@ -509,7 +509,7 @@ fn a_stop_does_not_wait_until_many_data_are_written() {
 }
 
 #[test]
-fn whoever_is_to_stop_does_not_come_back_under_another_id() {
+fn stopping_server_does_not_rejoin() {
     let place = || ToServer::Adopt {
         cluster: CLUSTER,
         id: ServerId(5),

@@ -51,7 +51,7 @@ impl Driver {
     }
 
     fn apply_committed(&mut self, now: Now) {
-        let mut entries = self.local.committed.take(most_at_once(&self.local));
+        let mut entries = self.local.committed.take(max_entries_to_apply(&self.local));
         assert!(entries.is_empty() || !self.local.awaits_state, "the core returns none for now");
         let mut parts = entries.chunks(PREFETCH_KEYS);
         if let Err(Stop::Unreadable(why)) =
@@ -323,7 +323,7 @@ impl Driver {
 /// reading new requests, the disks would be idle while it works, and it would be idle while they
 /// work. The leader therefore answers half of the clients and proposes their next writes before
 /// answering the rest.
-fn most_at_once(local: &LocalState) -> usize {
+fn max_entries_to_apply(local: &LocalState) -> usize {
     // No clients are waiting here for entries from earlier terms.
     if !local.node.is_leader() || !local.committed.begins_in(local.node.term()) {
         return MOST_ENTRIES;

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_follows_deletes_and_is_not_repeated_in_vain() {
+    fn pass_runs_after_deletes_and_is_not_repeated_without_change() {
         let mut it = Defragmenter::default();
         let mut is_due = |second, items: u64, resident: u64| {
             it.is_due(Duration::from_secs(second), items << 20, resident << 20)

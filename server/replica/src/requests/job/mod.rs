@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_a_pipeline_are_announced_together() {
+    fn pipelined_keys_are_prefetched_together() {
         let get = |number: usize| Request::Get {
             keys: Keys::One(number.to_string().into()),
             form: Form::Lines,

@@ -17,7 +17,7 @@ use crate::requests::local::{Node, Now};
 // Member records hold a member's name and addresses. The Raft core stores them as JSON in the log.
 
 /// The maximum number of decoded records in the cache.
-const REMEMBERED: usize = 256;
+const MAX_CACHED_RECORDS: usize = 256;
 
 /// Maps an encoded record to its decoded form and the number of times the member has moved.
 type Decoded = HashMap<Arc<[u8]>, (MemberInfo, u64), foldhash::fast::RandomState>;
@@ -166,7 +166,7 @@ fn decode(bytes: &Arc<[u8]>) -> Option<(MemberInfo, u64)> {
         }
         let info: MemberInfo = serde_json::from_slice(bytes).ok()?;
         let Moved { info: (), moves } = serde_json::from_slice(bytes).ok()?;
-        if decoded.len() == REMEMBERED {
+        if decoded.len() == MAX_CACHED_RECORDS {
             decoded.clear();
         }
         decoded.insert(Arc::clone(bytes), (info.clone(), moves));

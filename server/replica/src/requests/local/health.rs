@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_data_are_worse_than_a_stop_and_a_full_disk_serves_reads() {
+    fn divergence_overrides_shutdown_and_full_disk_refuses_only_writes() {
         let mut obstacles = Obstacles::default();
         assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, None));
         obstacles.trouble = Some(Trouble::DiskFull);

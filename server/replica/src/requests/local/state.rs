@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_follows_an_entry_that_cannot_be_read() {
+    fn no_entries_are_returned_after_unreadable_entry() {
         let mut committed = Committed::default();
         let add = |committed: &mut Committed, indexes: std::ops::RangeInclusive<Index>| {
             let entries = indexes.map(|index| Entry { index, term: 1, body: Body::Noop });

@@ -519,7 +519,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_far_off_is_said_once_each_time() {
+    fn far_off_clock_is_reported_once_per_episode() {
         const NOW_MS: u64 = 1_700_000_000_000;
         let mut clock = Clock::default();
         let mut says = |behind_ms: u64| clock.is_news(NOW_MS + behind_ms, NOW_MS);
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn the_supported_time_is_that_of_a_count_by_hand() {
+    fn supported_time_matches_brute_force_result() {
         let choices = [None, Some(0), Some(1), Some(2), Some(3)];
         for (own, count) in (0..=3).flat_map(|own| (0..=4).map(move |count| (own, count))) {
             for number in 0..5usize.pow(count) {

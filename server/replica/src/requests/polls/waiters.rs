@@ -361,7 +361,7 @@ impl Queues {
         let group = self.groups.get(id);
         group.waiting.insert(ticket);
         if group.rank.is_none_or(|rank| ticket < rank) {
-            self.rank_anew(id);
+            self.update_rank(id);
         }
         let group = self.groups.get(id);
         if now >= group.examine_from {
@@ -438,7 +438,7 @@ impl Queues {
             if self.groups.get(id).waiting.contains(&rank) {
                 break rank;
             }
-            self.rank_anew(id);
+            self.update_rank(id);
         };
         let waiter = self.unblock(ticket)?;
         let Terms { count, tag, .. } = waiter.poll.terms;
@@ -523,7 +523,7 @@ impl Queues {
         let waiting = &mut self.groups.get(id).waiting;
         waiting.remove(&ticket);
         if waiting.is_empty() {
-            self.rank_anew(id);
+            self.update_rank(id);
             self.groups.remove(id);
         }
         Some(waiter)
@@ -531,7 +531,7 @@ impl Queues {
 
     /// Moves a group to the place of its first waiter in all its queues. An empty group leaves the
     /// queues.
-    fn rank_anew(&mut self, id: GroupId) {
+    fn update_rank(&mut self, id: GroupId) {
         let group = self.groups.get(id);
         let new = group.waiting.first().copied();
         let old = std::mem::replace(&mut group.rank, new);

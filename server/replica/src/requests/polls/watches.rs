@@ -277,7 +277,7 @@ impl Waiting {
             let next = prefixes.range::<[u8], _>((Included(event.key), Unbounded)).next();
             next.filter(|(prefix, _)| prefix.starts_with(event.key)).map(|(_, numbers)| numbers)
         };
-        let numbers = around(prefixes, event.key);
+        let numbers = longest_prefix_polls(prefixes, event.key);
         let numbers = numbers.or_else(|| event.kind.is_of_prefix().then(within)?)?;
         self.remove(*numbers.first()?)
     }
@@ -287,7 +287,7 @@ impl Waiting {
 /// `key` is either a prefix of `key`, or starts with every shorter entry that is, so the search can
 /// continue with their common prefix.
 #[inline]
-fn around<'a>(prefixes: &'a Prefixes, mut key: &[u8]) -> Option<&'a BTreeSet<u64>> {
+fn longest_prefix_polls<'a>(prefixes: &'a Prefixes, mut key: &[u8]) -> Option<&'a BTreeSet<u64>> {
     loop {
         let (prefix, numbers) =
             prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back()?;

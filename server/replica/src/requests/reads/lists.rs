@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_listed_for_those_who_gave_up() {
+    fn overdue_forwarded_listing_is_dropped() {
         let mut lists = Lists::default();
         let lb = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
         for forwarded in [Some(lb), None] {

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_go_when_they_are_answered_or_old_or_too_many() {
+    fn items_are_dropped_when_acknowledged_expired_or_over_limit() {
         let mut recalled = Recalled::default();
         let id = |session, sequence, done_below| RequestId { session, sequence, done_below };
         let ids = [id(1, 1, 1), id(2, 1, 1), id(2, 2, 1), id(2, 3, 2), id(2, 4, 2)];

@@ -41,7 +41,7 @@ fn reads_between_writes_see_exactly_the_writes_before_them() {
 }
 
 #[test]
-fn writes_without_reply_leave_no_bytes() {
+fn noreply_writes_produce_no_output() {
     let mut cluster = Cluster::led(1);
     let quiet = "set k 0 0 1 noreply\r\n1\r\nincr k 1 noreply\r\ndelete nobody noreply\r\n";
     cluster.play(1, quiet).expect("");
@@ -49,7 +49,7 @@ fn writes_without_reply_leave_no_bytes() {
 }
 
 #[test]
-fn what_needs_no_entry_is_answered_in_its_place() {
+fn requests_without_entries_are_answered_in_order() {
     let mut cluster = Cluster::led(1);
     let before = cluster.last_index(1);
     let batch = [
@@ -67,7 +67,7 @@ fn what_needs_no_entry_is_answered_in_its_place() {
 }
 
 #[test]
-fn a_batch_that_the_core_takes_in_parts_is_executed_as_a_whole() {
+fn partially_proposed_batch_is_executed_completely() {
     let mut cluster = Cluster::with(1, |config| config.max_uncommitted_bytes = 150);
     cluster.elect(1);
     let large = "x".repeat(60);

@@ -5,7 +5,7 @@ use model::limits::{MAX_PARKED_BATCHES, MAX_PARKED_BYTES};
 use super::*;
 
 #[test]
-fn batches_beyond_the_bound_do_not_wait_for_a_leader() {
+fn parking_refuses_batches_beyond_count_limit() {
     let mut cluster = Cluster::new(1);
     let write = set("k", "v");
     let parked: Vec<_> = (0..MAX_PARKED_BATCHES).map(|_| cluster.ask(1, &write)).collect();
@@ -16,7 +16,7 @@ fn batches_beyond_the_bound_do_not_wait_for_a_leader() {
 }
 
 #[test]
-fn bytes_beyond_the_bound_do_not_wait_for_a_leader() {
+fn parking_refuses_batches_beyond_byte_limit() {
     let mut cluster = Cluster::new(1);
     let parked = cluster.ask_sized(1, &set("k", "v"), MAX_PARKED_BYTES - 10);
     cluster.ask_sized(1, &set("k", "v"), 11).expect(BUSY);
@@ -29,7 +29,7 @@ fn bytes_beyond_the_bound_do_not_wait_for_a_leader() {
 }
 
 #[test]
-fn room_among_the_parked_comes_back_with_a_deadline_and_with_a_leader() {
+fn parking_capacity_is_freed_by_deadline_and_by_new_leader() {
     let mut cluster = Cluster::new(3);
     for id in [1, 2, 3] {
         cluster.isolate(id);
@@ -46,7 +46,7 @@ fn room_among_the_parked_comes_back_with_a_deadline_and_with_a_leader() {
 }
 
 #[test]
-fn reads_that_come_back_to_be_parked_are_bounded_too() {
+fn parking_limit_applies_to_failed_reads() {
     let mut cluster = Cluster::new(1);
     let parked = cluster.ask_sized(1, &set("k", "v"), MAX_PARKED_BYTES);
     let read = cluster.play(1, "get k\r\n");

@@ -16,7 +16,7 @@ fn a_pipeline_is_one_entry_and_each_value_has_its_token() {
 }
 
 #[test]
-fn a_long_pipeline_takes_several() {
+fn long_pipeline_is_split_into_several_bundles() {
     let set = format!("set k {}", "x".repeat(1000));
     let entries = Cluster::led(3).entries_of(1, &[&*set; 40].join(", "), &["+OK"; 40].join(" "));
     assert_eq!(entries, 3);
@@ -37,7 +37,7 @@ fn a_flush_and_a_watch_have_their_own_indexes() {
 }
 
 #[test]
-fn a_repeat_may_be_bundled_in_another_way() {
+fn retry_with_different_bundling_takes_effect_once() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, "session a\r\n").expect("OK\r\n");
     let mut send = |first_sequence, text| {

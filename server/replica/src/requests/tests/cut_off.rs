@@ -7,7 +7,7 @@ use super::*;
 const CERTAIN_MS: u64 = 400 + 50 + 100 + 20;
 
 #[test]
-fn a_leader_that_is_cut_off_answers_what_waits_and_refuses_what_comes() {
+fn cut_off_leader_fails_pending_and_new_requests() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     cluster.isolate(1);
@@ -29,7 +29,7 @@ fn a_leader_that_is_cut_off_answers_what_waits_and_refuses_what_comes() {
 }
 
 #[test]
-fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
+fn proposed_write_is_reported_as_unknown_when_cut_off() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answer = cluster.ask(1, "incr n 1\r\nget n\r\n");
@@ -44,7 +44,7 @@ fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
 }
 
 #[test]
-fn the_write_of_a_patient_client_stays_until_it_is_decided() {
+fn write_of_client_waiting_through_outage_is_kept_until_decided() {
     // The client sends its write either to the leader or to a follower.
     for (asked, is_replaced) in [(1, false), (1, true), (2, false)] {
         let mut cluster = Cluster::led(3);
@@ -72,7 +72,7 @@ fn the_write_of_a_patient_client_stays_until_it_is_decided() {
 }
 
 #[test]
-fn a_short_silence_costs_no_request() {
+fn short_partition_fails_no_request() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     cluster.isolate(1);
@@ -85,7 +85,7 @@ fn a_short_silence_costs_no_request() {
 }
 
 #[test]
-fn a_deposed_leader_that_hears_of_the_next_one_hands_on_what_waits() {
+fn deposed_leader_forwards_pending_requests_to_new_leader() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     cluster.isolate(1);
@@ -101,7 +101,7 @@ fn a_deposed_leader_that_hears_of_the_next_one_hands_on_what_waits() {
 }
 
 #[test]
-fn who_only_followed_waits_for_the_next_leader() {
+fn isolated_follower_keeps_requests_for_next_leader() {
     let mut cluster = Cluster::led(3);
     cluster.isolate(3);
     cluster.advance_ms(1000);

@@ -67,7 +67,7 @@ fn only_reads_of_expired_items_cost_an_entry_and_they_share_it() {
 }
 
 #[test]
-fn the_first_reads_of_a_new_leader_miss_what_expired_without_one() {
+fn new_leader_misses_items_that_expired_while_leaderless() {
     let mut cluster = without_history();
     cluster.play(1, &lives("k", 5));
     cluster.isolate(1);
@@ -122,7 +122,7 @@ fn a_miss_without_an_entry_holds_under_the_next_leader_whose_clocks_are_behind()
 }
 
 #[test]
-fn a_read_waits_for_a_stuck_write_that_gives_the_item_more_time() {
+fn read_waits_for_stuck_write_that_extends_ttl() {
     let mut cluster = stuck();
     cluster.advance_ms(500);
     cluster.play(1, "touch k 60\r\n").expect_none();
@@ -137,7 +137,7 @@ fn a_read_waits_for_a_stuck_write_that_gives_the_item_more_time() {
 }
 
 #[test]
-fn a_follower_without_a_session_names_the_full_disk_of_its_leader() {
+fn follower_without_session_reports_full_disk_of_leader() {
     let mut cluster = Cluster::led(3);
     cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);
     cluster.play(2, &set("a", "1")).is("SERVER_ERROR disk full, not executed");

@@ -26,7 +26,7 @@ fn bulk(value: &str) -> String {
 }
 
 #[test]
-fn a_repeated_read_sees_nothing_that_happened_after_the_write_behind_it() {
+fn retried_read_does_not_see_later_writes() {
     let mut cluster = counting();
     cluster.play(1, "set a 7 0 3\r\nold\r\n");
     cluster.hold(Kind::Reply);
@@ -67,7 +67,7 @@ fn large_replies_stay_out_of_the_log() {
 }
 
 #[test]
-fn a_large_read_between_writes_outlasts_a_failover() {
+fn large_read_between_writes_survives_failover() {
     let (mut cluster, large) = (counting(), "x".repeat(100_000));
     cluster.command(1, &format!("set k {large}")).is("+OK");
     cluster.hold(Kind::Reply);

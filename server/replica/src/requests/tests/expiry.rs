@@ -9,7 +9,7 @@ pub(super) fn lives(key: &str, seconds: i64) -> String {
 }
 
 #[test]
-fn an_item_expires_everywhere_though_nobody_writes() {
+fn item_expires_on_all_servers_without_writes() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &lives("k", 2)).expect("STORED\r\n");
     cluster.advance_ms(1_900);
@@ -25,7 +25,7 @@ fn an_item_expires_everywhere_though_nobody_writes() {
 }
 
 #[test]
-fn stats_count_no_item_that_is_gone() {
+fn stats_exclude_deleted_and_flushed_items() {
     let mut cluster = Cluster::led(1);
     cluster.play(1, &[set("a/1", "x"), set("a/2", "x"), set("b", "x")].concat());
     for (request, left) in [("mx a/\r\n", 1), ("flush_all\r\n", 0)] {
@@ -35,7 +35,7 @@ fn stats_count_no_item_that_is_gone() {
 }
 
 #[test]
-fn time_makes_no_entries_while_nothing_expires() {
+fn no_clock_entries_are_logged_while_nothing_expires() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &[lives("k", 600), set("j", "1")].concat()).expect("STORED\r\nSTORED\r\n");
     let before = cluster.last_index(1);
@@ -45,7 +45,7 @@ fn time_makes_no_entries_while_nothing_expires() {
 }
 
 #[test]
-fn the_dead_stay_dead_when_another_one_leads_whose_clock_is_behind() {
+fn expired_item_stays_expired_under_leader_with_slow_clock() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &lives("k", 1)).expect("STORED\r\n");
     cluster.advance_ms(2_000);
@@ -76,7 +76,7 @@ fn touch_and_gat_move_the_deadline_and_nothing_else() {
 }
 
 #[test]
-fn a_flush_takes_what_is_there_and_leaves_what_comes() {
+fn flush_removes_existing_items_and_keeps_later_ones() {
     let mut cluster = Cluster::led(3);
     let batch = [&set("a", "1"), "flush_all\r\n", &set("b", "2"), "get a b\r\n"].concat();
     let answer = ["STORED\r\nOK\r\nSTORED\r\n", &hit("b", "2")].concat();
@@ -91,7 +91,7 @@ fn a_flush_takes_what_is_there_and_leaves_what_comes() {
 }
 
 #[test]
-fn a_prefix_goes_at_once_and_leaves_what_comes() {
+fn prefix_delete_is_immediate_and_keeps_later_items() {
     let mut cluster = Cluster::led(3);
     let sets = ["user/1", "user/2", "users"].map(|key| set(key, "1")).concat();
     cluster.play(1, &sets).expect(&"STORED\r\n".repeat(3));
@@ -111,7 +111,7 @@ fn a_prefix_goes_at_once_and_leaves_what_comes() {
 }
 
 #[test]
-fn the_sweep_takes_its_time_unless_it_has_to_keep_up_with_writes() {
+fn sweep_rate_scales_with_write_rate() {
     let mut cluster = Cluster::led(1);
     let sets =
         |keys: Range<usize>| keys.map(|key| set(&format!("k{key}"), "1")).collect::<String>();

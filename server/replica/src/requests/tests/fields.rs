@@ -26,7 +26,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_field_ends_at_its_millisecond_at_every_server() {
+fn field_expires_at_exact_millisecond_on_every_server() {
     for server in 1..=3 {
         for (read, before, after) in [
             ("hget h a", "$1 1", "$-1"),
@@ -45,7 +45,7 @@ fn a_field_ends_at_its_millisecond_at_every_server() {
 }
 
 #[test]
-fn a_hash_ends_with_its_last_field() {
+fn hash_expires_with_its_last_field() {
     let mut cluster = Cluster::led(3);
     let place = cluster.place();
     cluster.command(1, &format!("{TIMED}; hpexpire h 1010 fields 1 b"));
@@ -78,7 +78,7 @@ fn the_leader_removes_expired_fields_in_steps_and_then_rests() {
 }
 
 #[test]
-fn the_next_leader_removes_them_and_a_write_beside_that_stays() {
+fn next_leader_prunes_fields_without_losing_concurrent_write() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, TIMED);
     cluster.isolate(1);
@@ -126,7 +126,7 @@ fn a_read_waits_for_a_stuck_write_that_saves_the_field() {
 }
 
 #[test]
-fn a_tree_outlives_the_flush_of_the_database_that_it_has_left() {
+fn moved_hash_survives_flush_of_source_database() {
     let mut cluster = Cluster::led(3);
     cluster.fill_timed("h", 200);
     let moves =

@@ -30,7 +30,7 @@ impl Answer {
 }
 
 #[test]
-fn a_write_is_logged_before_the_batch_that_it_follows_is_applied_and_a_read_waits() {
+fn follow_up_write_is_pipelined_and_follow_up_read_is_returned() {
     let mut cluster = Cluster::led(3);
     let first = cluster.submit(1, "incr n");
     let (place, before) = (cluster.log_place(), cluster.last_index(1));
@@ -44,7 +44,7 @@ fn a_write_is_logged_before_the_batch_that_it_follows_is_applied_and_a_read_wait
 }
 
 #[test]
-fn those_behind_an_outdated_batch_come_back() {
+fn follow_ups_of_outdated_batch_are_returned() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
         let limits = Limits { sessions: 1, spared_us: 0, ..Default::default() };
@@ -68,7 +68,7 @@ fn those_behind_an_outdated_batch_come_back() {
 }
 
 #[test]
-fn those_behind_a_lost_batch_come_back() {
+fn follow_ups_of_lost_batch_are_returned() {
     let mut cluster = Cluster::led(3);
     cluster.isolate(1);
     let first = cluster.submit(1, "incr n");

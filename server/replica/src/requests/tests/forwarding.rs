@@ -63,7 +63,7 @@ fn a_batch_that_was_forwarded_to_a_server_that_does_not_lead_is_refused() {
 }
 
 #[test]
-fn what_a_lost_link_owes_is_asked_again() {
+fn batch_is_resent_after_link_to_leader_is_lost() {
     let mut cluster = Cluster::led(3);
     cluster.play(3, &set("n", "0"));
     cluster.hold(Kind::Reply);
@@ -78,7 +78,7 @@ fn what_a_lost_link_owes_is_asked_again() {
 }
 
 #[test]
-fn a_request_that_the_link_does_not_take_waits_for_the_link() {
+fn unsendable_request_is_parked_until_link_is_up() {
     let mut cluster = Cluster::led(3);
     cluster.set_no_link(3, true);
     let answer = cluster.play(3, &set("k", "v"));
@@ -91,7 +91,7 @@ fn a_request_that_the_link_does_not_take_waits_for_the_link() {
 }
 
 #[test]
-fn a_forwarded_batch_without_answer_is_unknown_at_its_deadline_and_stays_so() {
+fn unanswered_forwarded_batch_reports_unknown_outcome_at_deadline() {
     let mut cluster = Cluster::led(3);
     cluster.play(3, &set("j", "v"));
     cluster.slow_disk(2);
@@ -107,7 +107,7 @@ fn a_forwarded_batch_without_answer_is_unknown_at_its_deadline_and_stays_so() {
 }
 
 #[test]
-fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
+fn replies_with_unexpected_number_or_sender_are_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.play(3, &set("j", "v"));
     cluster.isolate(1);

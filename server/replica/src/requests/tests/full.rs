@@ -26,7 +26,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_full_store_takes_the_script_that_releases_a_lock() {
+fn full_store_accepts_script_that_releases_lock() {
     let mut cluster = Cluster::led(1);
     cluster.command(1, "set lock 1").is("+OK");
     cluster.make_full(EvictionPolicy::None, 1);
@@ -86,7 +86,7 @@ fn scripts_of_eval_evict_the_least_recently_used_ones_and_no_item() {
 }
 
 #[test]
-fn asking_about_an_item_is_no_use_of_it() {
+fn metadata_commands_do_not_count_as_use() {
     let questions = ["ttl a", "pttl a", "expiretime a", "type a", "exists a", "item.watch a"];
     for command in questions.into_iter().chain(["get a", "touch a"]) {
         let mut cluster = Cluster::led(1);

@@ -8,7 +8,7 @@ use super::*;
 use crate::requests::local::cluster::Versions;
 
 #[test]
-fn they_are_apart_from_the_scripts_and_from_each_other() {
+fn high_databases_are_isolated_from_scripts_and_each_other() {
     let mut cluster = Cluster::led(3);
     let loaded = cluster.command(1, "script load return(0)").text().unwrap();
     let sha = loaded.strip_prefix("$40").unwrap().trim();
@@ -29,7 +29,7 @@ fn they_are_apart_from_the_scripts_and_from_each_other() {
 }
 
 #[test]
-fn flushall_finds_those_that_are_in_use_and_spares_the_others() {
+fn flushall_flushes_only_high_databases_in_use() {
     let many: String = (0..101).map(|key| format!(" {key} v")).collect();
     // The database receives its items either in an unapplied entry or in the same transaction.
     for next in [",", ";"] {
@@ -51,7 +51,7 @@ fn flushall_finds_those_that_are_in_use_and_spares_the_others() {
 }
 
 #[test]
-fn they_are_refused_while_a_member_is_older() {
+fn high_databases_are_refused_while_a_member_is_older() {
     let mut cluster = Cluster::new(3);
     cluster.driver(1).handle_link_up(NodeId(2), 5);
     cluster.elect(1);

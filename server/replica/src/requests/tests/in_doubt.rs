@@ -27,7 +27,7 @@ fn pass_seconds(cluster: &mut Cluster, seconds: u64) {
 }
 
 #[test]
-fn after_ten_seconds_they_are_reported_or_return_by_the_setting() {
+fn unacknowledged_pops_are_requeued_or_reported_after_ten_seconds() {
     let mut cluster = with_lost_pops();
     pass_seconds(&mut cluster, 9);
     cluster.command(1, "llen jobs").is(":1");
@@ -41,7 +41,7 @@ fn after_ten_seconds_they_are_reported_or_return_by_the_setting() {
 }
 
 #[test]
-fn the_time_of_an_outage_returns_nothing() {
+fn outage_does_not_count_toward_requeue_timeout() {
     let mut cluster = with_lost_pops();
     (1..=3).for_each(|id| cluster.isolate(id));
     pass_seconds(&mut cluster, 30);

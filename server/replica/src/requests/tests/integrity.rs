@@ -38,7 +38,7 @@ fn rot(cluster: &mut Cluster, id: u64, key: &str) {
 }
 
 #[test]
-fn replicas_that_agree_say_so_and_nothing_is_checked_without_traffic() {
+fn matching_replicas_pass_and_idle_cluster_runs_no_checks() {
     let mut cluster = agreed(3);
     let (first, last) = (agreed_index(&mut cluster, 1), cluster.last_index(1));
     cluster.advance_ms(5 * INTERVAL_MS);
@@ -53,7 +53,7 @@ fn replicas_that_agree_say_so_and_nothing_is_checked_without_traffic() {
 }
 
 #[test]
-fn commands_bring_a_check_forward() {
+fn command_count_triggers_early_check() {
     let mut cluster = agreed(3);
     let options = IntegrityOptions { commands: 5, ..IntegrityOptions::default() };
     cluster.driver(1).local.set_integrity(options);
@@ -87,7 +87,7 @@ fn checks_go_on_while_prefixes_are_deleted_all_the_time() {
 }
 
 #[test]
-fn whoever_differs_learns_it_from_the_verdict() {
+fn divergent_follower_detects_failure_from_verdict() {
     for culprit in [2, 3] {
         let mut cluster = agreed(3);
         rot(&mut cluster, culprit, "a");
@@ -131,7 +131,7 @@ fn a_server_that_is_away_does_not_keep_the_others_from_a_verdict() {
 }
 
 #[test]
-fn without_a_majority_nobody_is_taken_out_and_it_is_counted() {
+fn disagreement_without_majority_is_counted_and_fails_no_server() {
     let mut cluster = agreed(3);
     rot(&mut cluster, 1, "a");
     assert!(cluster.driver(2).keystore_mut().rot(b"b"));
@@ -145,7 +145,7 @@ fn without_a_majority_nobody_is_taken_out_and_it_is_counted() {
 }
 
 #[test]
-fn a_server_alone_has_nobody_to_compare_with() {
+fn single_server_runs_no_checks() {
     let mut cluster = Cluster::led(1);
     cluster.play(1, &set("a", "1")).expect("STORED\r\n");
     let last = cluster.last_index(1);
@@ -154,7 +154,7 @@ fn a_server_alone_has_nobody_to_compare_with() {
 }
 
 #[test]
-fn a_leader_whose_log_contradicts_what_is_committed_is_told_apart_once_a_turn() {
+fn leader_contradicting_committed_entry_is_reported() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("a", "value")).expect("STORED\r\n");
     let now = cluster.now();

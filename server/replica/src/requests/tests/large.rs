@@ -9,7 +9,7 @@ const LARGE: usize = DEFAULT_MAX_VALUE_BYTES;
 
 /// Sends `text` as a connection does, resending whatever is left unanswered. Returns the replies
 /// and the length of each part.
-fn converse(cluster: &mut Cluster, id: u64, text: &str) -> (String, Vec<usize>) {
+fn send_until_answered(cluster: &mut Cluster, id: u64, text: &str) -> (String, Vec<usize>) {
     let (mut replies, mut left, mut parts) = (BytesMut::new(), requests(text), Vec::new());
     while !left.is_empty() {
         let answer = cluster.play_requests(id, left);
@@ -44,7 +44,7 @@ fn a_get_of_many_keys_is_answered_in_parts() {
     let keys = 3 * MAX_KEYS + 5;
     let gets = ["get", &" k".repeat(keys), "\r\nget k\r\n"].concat();
     for id in [1, 3] {
-        let (replies, parts) = converse(&mut cluster, id, &gets);
+        let (replies, parts) = send_until_answered(&mut cluster, id, &gets);
         let value = "VALUE k 0 1\r\nv\r\n";
         assert!(replies == [&value.repeat(keys), "END\r\n", value, "END\r\n"].concat());
         assert_eq!(parts.len(), 4, "{parts:?}");
@@ -52,7 +52,7 @@ fn a_get_of_many_keys_is_answered_in_parts() {
 }
 
 #[test]
-fn values_that_only_an_unread_reply_has_are_counted() {
+fn replaced_values_held_by_unread_replies_are_counted() {
     let mut cluster = Cluster::led(1);
     let value = "x".repeat(LARGE);
     cluster.play(1, &set("k", &value));
@@ -65,30 +65,30 @@ fn values_that_only_an_unread_reply_has_are_counted() {
 }
 
 #[test]
-fn a_forwarded_batch_is_answered_in_parts_as_if_it_were_not() {
+fn forwarded_batch_split_into_parts_matches_direct_replies() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("k", &"x".repeat(LARGE))).expect("STORED\r\n");
     let gets = "get k\r\nmg k v\r\n".repeat(3);
     let batch = [&set("j", "1"), &gets, "incr j 1\r\nget j k\r\n", &gets, "incr j 1\r\nget j\r\n"];
     let batch = batch.concat();
-    let (direct, parts) = converse(&mut cluster, 1, &batch);
+    let (direct, parts) = send_until_answered(&mut cluster, 1, &batch);
     assert_eq!(parts.len(), 1);
-    let (forwarded, parts) = converse(&mut cluster, 3, &batch);
+    let (forwarded, parts) = send_until_answered(&mut cluster, 3, &batch);
     assert!(direct == forwarded, "{} and {} bytes", direct.len(), forwarded.len());
     assert!(parts.iter().all(|&part| part < 2 * LARGE + 1000), "{parts:?}");
     cluster.play(1, "get j\r\n").expect(&hit("j", "3"));
 }
 
 #[test]
-fn a_get_of_more_than_a_frame_comes_in_halves() {
+fn get_larger_than_a_frame_is_split() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("k", &"x".repeat(LARGE))).expect("STORED\r\n");
     cluster.play(1, &set("s", "small")).expect("STORED\r\n");
     let keys = 2 * MAX_FORWARDED_REPLY_BYTES / LARGE + 2;
     // The set makes a follower forward the batch.
     let batch = ["get s", &" k".repeat(keys), " s\r\n", &set("j", "1"), "get s\r\n"].concat();
-    let (direct, _) = converse(&mut cluster, 1, &batch);
-    let (forwarded, parts) = converse(&mut cluster, 3, &batch);
+    let (direct, _) = send_until_answered(&mut cluster, 1, &batch);
+    let (forwarded, parts) = send_until_answered(&mut cluster, 3, &batch);
     assert!(direct == forwarded, "{} and {} bytes", direct.len(), forwarded.len());
     assert!(parts.iter().all(|&part| part <= MAX_FORWARDED_REPLY_BYTES), "{parts:?}");
 }

@@ -18,7 +18,7 @@ fn propose_alone(cluster: &mut Cluster, batches: &[&str]) -> Vec<Answer> {
 }
 
 #[test]
-fn an_entry_that_lost_is_routed_again_and_executed_once() {
+fn overwritten_entry_is_rerouted_and_executed_once() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answers = propose_alone(&mut cluster, &["incr n 1\r\nget n\r\n", "incr n 1\r\n"]);
@@ -100,7 +100,7 @@ fn a_leader_that_was_deposed_and_elected_again_keeps_its_batches_apart() {
 }
 
 #[test]
-fn a_forwarded_batch_that_lost_is_refused_so_that_its_sender_routes_it_again() {
+fn overwritten_forwarded_batch_is_rejected_and_rerouted_by_sender() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answer = cluster.ask(3, "incr n 1\r\n");
@@ -118,7 +118,7 @@ fn a_forwarded_batch_that_lost_is_refused_so_that_its_sender_routes_it_again() {
 }
 
 #[test]
-fn an_outcome_that_is_unknown_at_the_deadline_is_said_to_be_and_stays_so() {
+fn undecided_write_reports_unknown_outcome_at_deadline() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
     let batch = ["get k\r\n", &set("k", "v"), "get k\r\nversion\r\n"].concat();
@@ -136,7 +136,7 @@ fn an_outcome_that_is_unknown_at_the_deadline_is_said_to_be_and_stays_so() {
 }
 
 #[test]
-fn an_entry_that_loses_after_its_deadline_is_not_executed_again() {
+fn entry_overwritten_after_deadline_is_not_retried() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     let answers = propose_alone(&mut cluster, &["incr n 1\r\n"]);
@@ -172,7 +172,7 @@ fn a_write_that_finds_no_leader_in_time_is_certainly_not_executed() {
 }
 
 #[test]
-fn the_time_behind_other_batches_counts() {
+fn queueing_time_counts_toward_deadline() {
     let mut cluster = Cluster::new(3);
     for id in [1, 2, 3] {
         cluster.isolate(id);
@@ -192,7 +192,7 @@ fn the_time_behind_other_batches_counts() {
 }
 
 #[test]
-fn where_somebody_leads_an_overdue_batch_is_still_executed() {
+fn overdue_batch_is_still_executed_if_there_is_a_leader() {
     let mut cluster = Cluster::led(3);
     let late = Duration::from_secs(60);
     let answers = [1, 2].map(|id| cluster.ask_after(id, late, &set("k", "v")));
@@ -250,7 +250,7 @@ fn a_new_leader_knows_why_it_was_elected() {
 }
 
 #[test]
-fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
+fn new_leader_never_stamps_earlier_than_unapplied_entries() {
     let mut cluster = Cluster::led(3);
     let (late, early) = (cluster.now().wall_ms + 3_600_000, cluster.now().wall_ms);
     cluster.set_wall_clock(late);
@@ -281,7 +281,7 @@ fn a_new_leader_does_not_stamp_behind_what_its_log_holds_unapplied() {
 }
 
 #[test]
-fn a_server_without_a_majority_does_not_fill_its_log() {
+fn leaderless_role_changes_are_logged_at_limited_rate() {
     let (mut log, mut now) = (RoleLog::default(), Cluster::new(1).now());
     let (leader, candidate) = (raft::RoleKind::Leader, raft::RoleKind::Candidate);
     assert!(log.note(now, leader, 3, Some(raft::NodeId(1))));

@@ -87,7 +87,7 @@ fn the_index_has_no_more_keys_than_listings_need() {
 }
 
 #[test]
-fn a_listing_is_of_one_moment_and_holds_up_nobody() {
+fn listing_is_consistent_and_does_not_block_other_requests() {
     let mut cluster = with_keys(3000);
     cluster.play(1, &set("users", "1")).expect("STORED\r\n");
     // Build the index first, because a page may restart until the index is complete.
@@ -107,7 +107,7 @@ fn a_listing_is_of_one_moment_and_holds_up_nobody() {
 }
 
 #[test]
-fn a_follower_goes_on_where_the_leader_has_ended() {
+fn follower_continues_listing_from_cursor_of_leader() {
     let mut cluster = Cluster::led(3);
     let sets = ["user/2", "user/1", "users"].map(|key| set(key, "1")).concat();
     cluster.play(1, &sets).expect(&"STORED\r\n".repeat(3));

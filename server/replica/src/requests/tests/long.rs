@@ -55,7 +55,7 @@ fn time_stands_still_for_a_long_write() {
 }
 
 #[test]
-fn a_long_read_sees_one_instant_and_holds_up_no_write() {
+fn long_read_is_consistent_and_does_not_block_writes() {
     let mut cluster = led();
     cluster.slow_threads(1);
     let reads = [(); 2].map(|()| cluster.command(1, "mget a b c, get a"));
@@ -67,7 +67,7 @@ fn a_long_read_sees_one_instant_and_holds_up_no_write() {
 }
 
 #[test]
-fn a_series_that_its_leader_has_not_finished_runs_again_at_the_next() {
+fn unfinished_series_is_rerun_by_next_leader() {
     let mut cluster = led();
     cluster.slow_threads(1);
     let pairs: String = (0..20).map(|number| format!(" k{number} v")).collect();

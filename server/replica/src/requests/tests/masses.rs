@@ -83,7 +83,7 @@ fn writes_cannot_outrun_the_eviction() {
 }
 
 #[test]
-fn listings_for_watches_cost_what_they_list() {
+fn watch_listing_cost_scales_with_listed_items() {
     let ticks = [2000, 20_000].map(|keys| {
         let mut cluster = Cluster::led(1);
         cluster.fill("other/", keys, (0, "1"));
@@ -101,7 +101,7 @@ fn listings_for_watches_cost_what_they_list() {
 }
 
 #[test]
-fn only_reads_that_it_concerns_wait_for_a_mass_expiry() {
+fn only_affected_reads_wait_for_mass_expiry() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "mset other 1 changed 1 stored 1").is("+OK");
     cluster.fill("cache/", 2000, (1, "1"));

@@ -39,7 +39,7 @@ fn a_store_beyond_the_limit_is_refused_and_not_proposed() {
 }
 
 #[test]
-fn what_does_not_grow_goes_on_while_memory_is_full() {
+fn writes_without_growth_succeed_while_memory_is_full() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &[ten("a"), ten("b")].concat());
     let batch = [
@@ -56,7 +56,7 @@ fn what_does_not_grow_goes_on_while_memory_is_full() {
 }
 
 #[test]
-fn a_deleted_prefix_leaves_its_room_at_once() {
+fn prefix_delete_frees_memory_immediately() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &[ten("a"), ten("b")].concat()).expect("STORED\r\nSTORED\r\n");
     cluster.play(1, "mx a\r\n").expect("HD\r\n");
@@ -64,7 +64,7 @@ fn a_deleted_prefix_leaves_its_room_at_once() {
 }
 
 #[test]
-fn what_is_proposed_and_not_applied_yet_takes_room_too() {
+fn unapplied_writes_count_toward_memory_limit() {
     let mut cluster = with_room_for(3);
     cluster.slow_disk(1);
     let answer = cluster.play(1, &ten("a"));
@@ -77,7 +77,7 @@ fn what_is_proposed_and_not_applied_yet_takes_room_too() {
 }
 
 #[test]
-fn room_that_a_lost_batch_had_taken_comes_back() {
+fn memory_reserved_by_lost_batch_is_released() {
     let mut cluster = Cluster::led(3);
     limit(&mut cluster, 1, Some(item_bytes(11, false)));
     cluster.isolate(1);
@@ -115,7 +115,7 @@ fn evicting(servers: u64, items: u64) -> Cluster {
 }
 
 #[test]
-fn the_item_without_use_for_the_longest_time_is_evicted_everywhere() {
+fn least_recently_used_item_is_evicted_on_all_servers() {
     let mut cluster = evicting(3, 3);
     for key in ["a", "b", "c"] {
         cluster.play(1, &ten(key)).expect("STORED\r\n");
@@ -137,7 +137,7 @@ fn the_item_without_use_for_the_longest_time_is_evicted_everywhere() {
 }
 
 #[test]
-fn eviction_leaves_what_a_store_needs() {
+fn eviction_spares_the_item_being_written() {
     let mut cluster = evicting(1, 2);
     cluster.play(1, &[ten("a"), ten("b")].concat()).expect("STORED\r\nSTORED\r\n");
     cluster.advance_ms(1000);
@@ -147,7 +147,7 @@ fn eviction_leaves_what_a_store_needs() {
 }
 
 #[test]
-fn evicted_room_is_given_away_once() {
+fn evicted_memory_is_not_counted_twice() {
     let mut cluster = evicting(1, 4);
     cluster.play(1, &["a", "b", "c", "d"].map(ten).concat());
     cluster.slow_disk(1);
@@ -158,7 +158,7 @@ fn evicted_room_is_given_away_once() {
 }
 
 #[test]
-fn what_no_eviction_makes_room_for_is_refused() {
+fn store_is_refused_if_eviction_cannot_make_space() {
     let mut cluster = evicting(1, 2);
     cluster.play(1, &[ten("a"), ten("b")].concat());
     cluster.play(1, &set("c", &"x".repeat(400))).expect(FULL);
@@ -174,7 +174,7 @@ fn what_no_eviction_makes_room_for_is_refused() {
 }
 
 #[test]
-fn a_refusal_leaves_before_a_later_write_that_could_be_sent_again() {
+fn refusal_is_sent_before_later_retryable_write_runs() {
     let mut cluster = with_room_for(1);
     cluster.play(1, &["session 5\r\n", &ten("a")].concat()).expect("OK\r\nSTORED\r\n");
     let answer = cluster.play(1, "set b 0 0 1 @5.1.1\r\nx\r\ndelete a @5.2.1\r\n");

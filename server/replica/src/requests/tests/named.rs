@@ -46,7 +46,7 @@ fn a_write_is_sent_to_every_server_and_takes_effect_once() {
 }
 
 #[test]
-fn a_pipeline_is_one_run() {
+fn retried_pipeline_gets_same_replies() {
     let mut cluster = counting();
     let run = "set a 0 0 1 @5.1.1\r\nx\r\nincr n 2 @5.2.1\r\ndelete a @5.3.1\r\n";
     let again = run.replace(".1\r\n", ".1!\r\n");
@@ -58,7 +58,7 @@ fn a_pipeline_is_one_run() {
 }
 
 #[test]
-fn the_leader_dies_after_the_commit() {
+fn retry_takes_effect_once_if_leader_dies_after_commit() {
     let mut cluster = counting();
     cluster.play(1, &incr(1)).expect("1\r\n");
     cluster.isolate(1);
@@ -69,7 +69,7 @@ fn the_leader_dies_after_the_commit() {
 }
 
 #[test]
-fn the_leader_is_deposed_before_the_commit() {
+fn retry_takes_effect_once_if_leader_is_deposed_before_commit() {
     let mut cluster = counting();
     cluster.cut(1, 2);
     cluster.cut(1, 3);
@@ -85,7 +85,7 @@ fn the_leader_is_deposed_before_the_commit() {
 }
 
 #[test]
-fn the_next_leader_has_the_entry_and_the_write_comes_again() {
+fn retry_takes_effect_once_if_next_leader_has_the_entry() {
     let mut cluster = counting();
     // The entry reaches the followers, but their acknowledgements are lost.
     cluster.cut(2, 1);
@@ -102,7 +102,7 @@ fn the_next_leader_has_the_entry_and_the_write_comes_again() {
 }
 
 #[test]
-fn a_session_that_is_not_open_is_told_as_it_is() {
+fn unknown_session_error_distinguishes_first_attempt_from_retry() {
     let mut cluster = counting();
     for server in [1, 3] {
         cluster.play(server, "incr n 1 @6.1.1\r\n").expect(SESSION_UNKNOWN);
@@ -121,7 +121,7 @@ fn a_session_that_is_not_open_is_told_as_it_is() {
 }
 
 #[test]
-fn only_what_was_never_sent_before_is_said_not_to_be_executed() {
+fn only_first_attempt_is_reported_as_not_executed() {
     let mut cluster = counting();
     cluster.isolate(1);
     cluster.isolate(2);
@@ -138,7 +138,7 @@ fn only_what_was_never_sent_before_is_said_not_to_be_executed() {
 }
 
 #[test]
-fn a_follower_sends_it_to_the_next_leader() {
+fn follower_resends_client_named_write_to_next_leader() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &incr(1));
@@ -186,7 +186,7 @@ fn a_session_is_opened_once_through_any_server() {
 }
 
 #[test]
-fn a_crowd_of_clients_ends_no_session_in_use() {
+fn flood_of_new_sessions_evicts_no_active_session() {
     let mut cluster = counting();
     cluster.play(1, &incr(1)).expect("1\r\n");
     let opens: Vec<String> =

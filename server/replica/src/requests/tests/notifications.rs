@@ -98,7 +98,7 @@ fn a_burst_of_expiries_keeps_only_the_notifications_that_have_subscribers() {
 }
 
 #[test]
-fn a_setting_counts_from_the_next_command_on() {
+fn config_set_takes_effect_from_next_command() {
     for separator in [", ", "; "] {
         let mut cluster = Cluster::led(3);
         let lines = "set a 1|config set notify-keyspace-events E$n|set a 2|set b 1|set b 2|\

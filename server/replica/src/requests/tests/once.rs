@@ -34,7 +34,7 @@ fn expect_count(cluster: &mut Cluster, count: u64) {
 }
 
 #[test]
-fn the_leader_dies_between_commit_and_answer() {
+fn write_applies_once_if_leader_dies_between_commit_and_reply() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &["incr n 1 noreply\r\n", INCR].concat());
@@ -46,7 +46,7 @@ fn the_leader_dies_between_commit_and_answer() {
 }
 
 #[test]
-fn reads_do_not_see_the_writes_behind_them() {
+fn retried_reads_do_not_see_later_writes_of_their_batch() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let batch = ["get n\r\nversion\r\n", INCR, "get n\r\n", INCR, "get n\r\n"].concat();
@@ -78,7 +78,7 @@ fn a_write_is_not_left_for_later_because_a_value_has_grown() {
 }
 
 #[test]
-fn the_leader_dies_before_it_commits() {
+fn write_applies_once_if_leader_dies_before_commit() {
     let mut cluster = counting();
     cluster.cut(1, 2);
     cluster.cut(1, 3);
@@ -94,7 +94,7 @@ fn the_leader_dies_before_it_commits() {
 }
 
 #[test]
-fn the_next_leader_has_the_entry_and_has_not_applied_it() {
+fn write_applies_once_if_next_leader_has_unapplied_entry() {
     let mut cluster = counting();
     cluster.cut(2, 1);
     cluster.cut(3, 1);
@@ -125,7 +125,7 @@ fn the_next_leader_has_the_entry_and_has_not_applied_it() {
 }
 
 #[test]
-fn the_forwarding_server_leads_itself() {
+fn write_applies_once_if_forwarder_becomes_leader() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let executed = cluster.play(3, INCR);
@@ -140,7 +140,7 @@ fn the_forwarding_server_leads_itself() {
 }
 
 #[test]
-fn from_server_to_server_and_back() {
+fn write_applies_once_if_leadership_moves_to_forwarder_and_back() {
     let mut cluster = counting();
     // The first write is executed by server 1 and then retried on server 3 itself. A later write is
     // proposed by server 3, lost there, and forwarded to server 1.
@@ -166,7 +166,7 @@ fn from_server_to_server_and_back() {
 }
 
 #[test]
-fn a_deposed_leader_that_is_elected_again() {
+fn write_applies_once_if_deposed_leader_is_reelected() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answers = [cluster.play(3, INCR), cluster.play(3, INCR)];
@@ -186,7 +186,7 @@ fn a_deposed_leader_that_is_elected_again() {
 }
 
 #[test]
-fn a_leader_that_is_isolated_and_comes_back() {
+fn write_applies_once_if_isolated_leader_returns() {
     let mut cluster = counting();
     cluster.cut(1, 2);
     cluster.cut(2, 1);
@@ -215,7 +215,7 @@ fn a_session_that_ended_in_between_leaves_the_outcome_unknown() {
 }
 
 #[test]
-fn a_write_that_only_meets_the_end_of_its_session_gets_another_one() {
+fn first_attempt_on_expired_session_opens_new_session() {
     let mut cluster = counting();
     cluster.outlive_sessions(1);
     cluster
@@ -227,7 +227,7 @@ fn a_write_that_only_meets_the_end_of_its_session_gets_another_one() {
 }
 
 #[test]
-fn an_open_that_is_lost_is_followed_by_another_one() {
+fn session_open_is_retried_if_request_is_lost() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0"));
     cluster.hold(Kind::Open);
@@ -240,7 +240,7 @@ fn an_open_that_is_lost_is_followed_by_another_one() {
 }
 
 #[test]
-fn an_open_whose_answer_is_lost_is_followed_by_another_one() {
+fn session_open_is_retried_if_reply_is_lost() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0"));
     cluster.hold(Kind::Reply);
@@ -253,7 +253,7 @@ fn an_open_whose_answer_is_lost_is_followed_by_another_one() {
 }
 
 #[test]
-fn opens_that_come_again_and_late_bring_nothing_back() {
+fn duplicate_and_late_opens_do_not_revive_sessions() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0"));
     cluster.hold(Kind::Open);
@@ -295,7 +295,7 @@ fn a_server_that_starts_again_has_another_session() {
 }
 
 #[test]
-fn what_is_unanswered_is_bounded() {
+fn unanswered_forwarded_writes_are_bounded() {
     let mut cluster = counting();
     cluster.isolate(1);
     cluster.isolate(2);
@@ -313,7 +313,7 @@ fn what_is_unanswered_is_bounded() {
 }
 
 #[test]
-fn replies_go_once_they_are_with_their_clients() {
+fn session_replies_are_dropped_once_delivered() {
     let mut cluster = counting();
     for count in 1..100 {
         cluster.play(3, INCR).expect(&format!("{count}\r\n"));
@@ -334,7 +334,7 @@ fn replies_go_once_they_are_with_their_clients() {
 }
 
 #[test]
-fn a_write_that_was_executed_is_not_refused_for_want_of_room() {
+fn executed_write_is_not_refused_for_lack_of_memory() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);
     let answer = cluster.play(3, &set("k", "0123456789"));

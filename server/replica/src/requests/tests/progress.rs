@@ -38,7 +38,7 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
 }
 
 #[test]
-fn work_without_a_leader_keeps_nobody_waiting() {
+fn work_without_leader_does_not_extend_deadlines() {
     let mut cluster = counting();
     cluster.isolate(3);
     cluster.advance_ms(PAST_THE_DEADLINE_MS);
@@ -48,7 +48,7 @@ fn work_without_a_leader_keeps_nobody_waiting() {
 }
 
 #[test]
-fn neither_a_slow_disk_nor_work_beside_it_extends_a_chosen_time_limit_for_long() {
+fn explicit_time_limit_is_extended_only_briefly_while_log_is_stuck() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
     let answer =
@@ -60,7 +60,7 @@ fn neither_a_slow_disk_nor_work_beside_it_extends_a_chosen_time_limit_for_long()
 }
 
 #[test]
-fn slow_disks_make_a_reply_late() {
+fn slow_disks_delay_reply_instead_of_failing_it() {
     for servers in [1, 3] {
         let mut cluster = Cluster::led(servers);
         (1..=servers).for_each(|id| cluster.slow_disk(id));
@@ -73,7 +73,7 @@ fn slow_disks_make_a_reply_late() {
 }
 
 #[test]
-fn a_disk_that_hangs_does_not_keep_a_write_for_ever() {
+fn write_on_hanging_disk_eventually_times_out() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
     let answer = cluster.play(1, &set("k", "v"));

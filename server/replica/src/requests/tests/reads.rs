@@ -68,7 +68,7 @@ fn a_read_is_not_answered_before_its_index_is_applied() {
 }
 
 #[test]
-fn a_server_that_waits_for_a_snapshot_has_the_leader_read() {
+fn server_waiting_for_snapshot_forwards_reads() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("k", "v")).expect("STORED\r\n");
     cluster.begin_snapshot(1, 2);
@@ -77,7 +77,7 @@ fn a_server_that_waits_for_a_snapshot_has_the_leader_read() {
 }
 
 #[test]
-fn what_needs_neither_entry_nor_index_waits_for_nobody() {
+fn local_requests_are_answered_without_a_leader() {
     let mut cluster = Cluster::new(3);
     let version = protocol::memcached::VERSION_REPLY;
     let answer = cluster.ask(1, "version\r\nbogus\r\n");
@@ -109,7 +109,7 @@ fn a_read_without_leader_waits_for_one() {
 }
 
 #[test]
-fn a_read_that_a_lost_leader_was_asked_for_is_asked_again_of_the_next() {
+fn pending_read_is_retried_with_next_leader() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("k", "v")).expect("STORED\r\n");
     cluster.isolate(1);
@@ -156,7 +156,7 @@ fn a_read_that_finds_no_leader_in_time_is_an_error_and_never_a_miss() {
 }
 
 #[test]
-fn a_barrier_is_reached_once_all_that_was_acknowledged_is_applied_here() {
+fn barrier_completes_once_acknowledged_writes_are_applied_locally() {
     let mut cluster = Cluster::led(3);
     cluster.play(3, "").expect("");
     cluster.slow_disk(3);

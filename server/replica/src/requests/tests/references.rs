@@ -83,7 +83,7 @@ fn gets_between_writes_are_proposed_at_once_without_their_strings() {
 }
 
 #[test]
-fn a_change_at_both_ends_logs_little_on_both_sides_of_each_change_of_form() {
+fn changes_at_both_ends_log_little_around_encoding_thresholds() {
     let mut cluster = Cluster::led(1);
     for size in [30, 128, 129, 500, 512, 513] {
         let value = "v".repeat(56);
@@ -107,7 +107,7 @@ fn a_change_at_both_ends_logs_little_on_both_sides_of_each_change_of_form() {
 }
 
 #[test]
-fn a_reference_keeps_its_bytes() {
+fn reference_encoding_is_stable() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "setrange k 999 x").is(":1000");
     let before = cluster.last_index(1);

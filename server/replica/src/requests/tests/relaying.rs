@@ -47,7 +47,7 @@ fn told(cluster: &mut Cluster) -> Vec<(u64, Rejection)> {
 }
 
 #[test]
-fn it_goes_to_the_leader_under_its_own_ids_and_takes_effect_once() {
+fn relayed_batch_keeps_its_ids_and_takes_effect_once() {
     let mut cluster = opened();
     let before = cluster.last_index(1);
     send(&mut cluster, 3, 2, named(4, false), "get n\r\nincr n 1\r\n")
@@ -69,7 +69,7 @@ fn it_goes_to_the_leader_under_its_own_ids_and_takes_effect_once() {
 }
 
 #[test]
-fn what_the_leader_refuses_goes_back_as_it_is() {
+fn leader_rejection_is_relayed_unchanged() {
     let mut cluster = Cluster::led(3);
     send(&mut cluster, 3, 1, named(1, false), "incr n 1\r\n");
     assert_eq!(told(&mut cluster), [(1, Rejection::SessionUnknown)]);
@@ -117,7 +117,7 @@ fn a_session_that_ends_within_a_batch_gives_the_rest_back() {
 }
 
 #[test]
-fn without_a_leader_or_a_link_to_it_nothing_waits_there() {
+fn relayed_batch_is_rejected_instead_of_parked() {
     let mut cluster = opened();
     cluster.set_no_link(3, true);
     send(&mut cluster, 3, 2, named(1, false), "incr n 1\r\n");
@@ -133,7 +133,7 @@ fn without_a_leader_or_a_link_to_it_nothing_waits_there() {
 }
 
 #[test]
-fn what_nobody_answers_is_lost_and_not_asked_again_here() {
+fn unanswered_relayed_batch_is_reported_lost_and_not_resent() {
     let mut cluster = opened();
     send(&mut cluster, 3, 2, named(1, false), &set("n", "0")).expect("STORED\r\n");
     cluster.take_sent(3, Kind::Requests);
@@ -152,7 +152,7 @@ fn what_nobody_answers_is_lost_and_not_asked_again_here() {
 }
 
 #[test]
-fn what_was_under_way_to_the_old_leader_is_lost() {
+fn batch_in_flight_to_old_leader_is_reported_lost() {
     let mut cluster = opened();
     cluster.hold(Kind::Reply);
     send(&mut cluster, 3, 2, named(1, false), &set("n", "0"));
@@ -163,7 +163,7 @@ fn what_was_under_way_to_the_old_leader_is_lost() {
 }
 
 #[test]
-fn a_leader_that_is_deposed_says_what_is_lost_and_hands_on_what_comes() {
+fn deposed_leader_reports_lost_batches_and_relays_new_ones() {
     let mut cluster = opened();
     send(&mut cluster, 1, 2, named(1, false), &set("n", "0")).expect("STORED\r\n");
     cluster.cut(1, 2);
@@ -200,7 +200,7 @@ fn reads_of_a_server_whose_disk_is_full_are_relayed_for_load_balancers_only() {
 }
 
 #[test]
-fn a_server_that_begins_anew_says_what_it_leaves() {
+fn restarting_server_rejects_pending_forwarded_batches() {
     let mut cluster = opened();
     send(&mut cluster, 3, 2, named(1, false), &set("n", "0")).expect("STORED\r\n");
     cluster.hold(Kind::Reply);
@@ -218,7 +218,7 @@ fn a_server_that_begins_anew_says_what_it_leaves() {
 }
 
 #[test]
-fn what_the_leader_has_lost_is_told_as_lost() {
+fn lost_rejection_from_leader_is_relayed_as_lost() {
     let mut cluster = opened();
     cluster.hold(Kind::Requests);
     send(&mut cluster, 3, 2, named(1, false), "incr n 1\r\n");

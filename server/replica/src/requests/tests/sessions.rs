@@ -40,7 +40,7 @@ fn leave_the_clock_ahead(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_clock_that_is_ahead_refuses_nobody() {
+fn session_eviction_works_while_replicated_clock_is_ahead() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("n", "0")).expect("STORED\r\n");
     leave_the_clock_ahead(&mut cluster);
@@ -60,7 +60,7 @@ fn a_clock_that_is_ahead_refuses_nobody() {
 }
 
 #[test]
-fn a_pipeline_gets_as_many_as_were_not_used_lately() {
+fn pipeline_opens_sessions_up_to_free_and_idle_slots() {
     let mut cluster = with_room_for(4);
     cluster.play(1, &open(1..=3)).expect(&OK.repeat(3));
     cluster.advance_ms(SPARED_MS);
@@ -73,7 +73,7 @@ fn a_pipeline_gets_as_many_as_were_not_used_lately() {
 }
 
 #[test]
-fn what_is_under_way_counts_as_there() {
+fn unapplied_opens_count_toward_session_limit() {
     let mut cluster = with_room_for(3);
     cluster.slow_disk(1);
     cluster.slow_disk(2);
@@ -92,7 +92,7 @@ fn what_is_under_way_counts_as_there() {
 }
 
 #[test]
-fn a_new_leader_spares_all_for_a_while() {
+fn new_leader_initially_protects_all_sessions() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &open([1, 2])).expect(&OK.repeat(2));
     cluster.advance_ms(60_000);
@@ -107,7 +107,7 @@ fn a_new_leader_spares_all_for_a_while() {
 }
 
 #[test]
-fn sessions_outlast_a_pause_and_leave_room_once_they_have_ended() {
+fn sessions_survive_pause_and_free_slots_on_expiry() {
     let mut cluster = with_room_for(2);
     cluster.play(1, &open([1, 2])).expect(&OK.repeat(2));
     cluster.play(1, &open([3])).expect(REFUSED);
@@ -120,7 +120,7 @@ fn sessions_outlast_a_pause_and_leave_room_once_they_have_ended() {
 }
 
 #[test]
-fn a_clock_that_is_far_behind_shows() {
+fn stats_report_clock_that_is_far_behind() {
     let mut cluster = with_room_for(2);
     let shows = |cluster: &mut Cluster, text: &str| {
         cluster.advance_ms(100);

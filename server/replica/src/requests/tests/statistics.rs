@@ -22,7 +22,7 @@ fn expect(stats: &[(String, String)], name: &str, value: &str) {
 }
 
 #[test]
-fn the_leader_is_named_first_on_every_server() {
+fn get_servers_lists_leader_first_on_every_server() {
     let mut cluster = Cluster::led(3);
     let leader_first = "127.0.0.1:11001\r\n127.0.0.1:11002\r\n127.0.0.1:11003\r\nend\r\n";
     cluster.play(1, "get-servers\r\n").expect(leader_first);
@@ -33,7 +33,7 @@ fn the_leader_is_named_first_on_every_server() {
 }
 
 #[test]
-fn nobody_is_named_without_a_leader() {
+fn get_servers_is_empty_without_a_leader() {
     let mut cluster = Cluster::new(3);
     cluster.ask(1, "get-servers\r\n").expect("end\r\n");
 }
@@ -66,7 +66,7 @@ fn general_statistics_count_what_was_done() {
 }
 
 #[test]
-fn a_reset_is_for_the_server_that_was_asked_and_not_for_its_reports() {
+fn stats_reset_is_local_and_does_not_affect_reports() {
     let mut cluster = Cluster::led(2);
     cluster.play(1, &set("a", "1"));
     cluster.play(1, "get a\r\n");
@@ -127,7 +127,7 @@ fn raft_statistics_tell_roles_apart() {
 }
 
 #[test]
-fn statistics_show_what_waits() {
+fn stats_report_waiting_batches() {
     let mut cluster = Cluster::new(1);
     let waits = cluster.play(1, &set("k", "v"));
     expect(&stats(&cluster.ask(1, "stats raft\r\n")), "waiting_parked", "1");

@@ -8,7 +8,7 @@ fn begin_stop(cluster: &mut Cluster, id: u64) {
 }
 
 #[test]
-fn what_is_parked_when_a_stop_begins_is_certainly_not_executed() {
+fn stop_refuses_parked_batches_as_not_executed() {
     let mut cluster = Cluster::new(3);
     let write = cluster.play(1, &set("k", "v"));
     let read = cluster.play(1, "get k\r\n");
@@ -20,7 +20,7 @@ fn what_is_parked_when_a_stop_begins_is_certainly_not_executed() {
 }
 
 #[test]
-fn a_stopping_server_takes_nothing_that_needs_the_cluster() {
+fn stopping_server_refuses_reads_and_writes() {
     let mut cluster = Cluster::led(3);
     let before = cluster.last_index(1);
     begin_stop(&mut cluster, 3);
@@ -83,7 +83,7 @@ fn a_stopping_leader_hands_over_before_it_is_idle() {
 }
 
 #[test]
-fn a_batch_that_loses_on_a_stopping_server_is_not_routed_again() {
+fn overwritten_batch_is_not_rerouted_by_stopping_server() {
     let mut cluster = Cluster::led(3);
     cluster.isolate(1);
     let answer = cluster.play(1, &set("k", "v"));

@@ -78,7 +78,7 @@ fn a_new_leader_stamps_nothing_before_a_majority_has_told_its_clocks() {
 }
 
 #[test]
-fn the_cluster_follows_a_majority_ahead_runs_on_and_is_reset() {
+fn cluster_time_follows_majority_forward_and_can_be_reset() {
     let mut cluster = Cluster::led(3);
     (1..=3).for_each(|server| cluster.set_ahead(server, DAY_MS));
     cluster.advance_ms(300);
@@ -111,7 +111,7 @@ fn a_reset_needs_clocks_that_agree_and_changes_nothing_without_need() {
 }
 
 #[test]
-fn format_2_begins_once_all_speak_it_and_then_stays() {
+fn format_2_is_written_once_all_support_it_and_never_reverts() {
     let mut cluster = Cluster::led(3);
     let mut written_after = |newest| {
         cluster.driver(1).local.meet(raft::NodeId(3), newest);

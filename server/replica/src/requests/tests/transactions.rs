@@ -64,7 +64,7 @@ fn the_revision_of_a_watch_is_before_the_next_write_of_its_batch() {
 }
 
 #[test]
-fn an_item_that_a_transaction_makes_a_lock_outlasts_its_flush() {
+fn item_made_a_lock_survives_flush_in_same_transaction() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("a.lock", &model::operation::lock_value("me", 1)));
     cluster.command(1, "expire a.lock 50; flushdb; exists a.lock").is("*3 :1 +OK :1");
@@ -124,7 +124,7 @@ fn outdated_transactions_run_again_in_their_order() {
 }
 
 #[test]
-fn the_memory_limit_decides_for_all_or_nothing() {
+fn memory_limit_refuses_transactions_atomically() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "set a 1").is("+OK");
     let limit = 2 * cluster.driver(1).local.keystore.memory_bytes();
@@ -167,7 +167,7 @@ fn a_small_change_of_a_large_item_is_a_small_entry() {
 }
 
 #[test]
-fn large_replies_leave_in_parts() {
+fn large_replies_are_sent_in_parts() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, &format!("set k {}", "x".repeat(600_000))).is("+OK");
     // Both commands are forwarded to the leader.

@@ -38,7 +38,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_changes_nothing_has_no_entry() {
+fn writes_without_effect_are_not_logged() {
     let mut cluster = Cluster::with_session();
     for id in [1, 3] {
         let pipeline = "get lock, lpop q, set lock 2 nx, del a; zpopmin z, get lock";
@@ -48,7 +48,7 @@ fn what_changes_nothing_has_no_entry() {
 }
 
 #[test]
-fn nor_has_a_long_transaction_or_a_large_reply() {
+fn long_or_large_writes_without_effect_are_not_logged() {
     let mut cluster = Cluster::with_session();
     let large = "x".repeat(100_000);
     cluster.command(1, &format!("set large {large}")).is("+OK");
@@ -72,7 +72,7 @@ fn the_reply_waits_for_the_entries_that_it_has_seen() {
 }
 
 #[test]
-fn a_deposed_leader_leaves_it_to_the_next_one() {
+fn deposed_leader_forwards_unlogged_write_to_next_leader() {
     let mut cluster = Cluster::with_session();
     cluster.isolate(1);
     cluster.elect(2);
@@ -85,7 +85,7 @@ fn a_deposed_leader_leaves_it_to_the_next_one() {
 }
 
 #[test]
-fn a_repeat_gets_the_reply_of_the_sending_that_took_effect() {
+fn retry_gets_reply_of_attempt_that_took_effect() {
     Cluster::with_session().repeated("del lock").is(":1");
 }
 
@@ -97,7 +97,7 @@ fn a_repeat_does_not_see_the_later_writes_of_its_batch() {
 }
 
 #[test]
-fn a_delayed_sending_has_no_effect_after_the_answer() {
+fn delayed_attempt_has_no_effect_after_reply() {
     let mut cluster = Cluster::with_session();
     cluster.hold(Kind::Requests);
     let answer = cluster.command(3, "lpop q");
@@ -112,7 +112,7 @@ fn a_delayed_sending_has_no_effect_after_the_answer() {
 }
 
 #[test]
-fn a_late_answer_does_not_hide_the_effect_of_the_next_sending() {
+fn late_reply_does_not_hide_effect_of_next_attempt() {
     let mut cluster = Cluster::with_session();
     cluster.hold(Kind::Reply);
     let answer = cluster.command(3, "lpop q");
@@ -124,7 +124,7 @@ fn a_late_answer_does_not_hide_the_effect_of_the_next_sending() {
 }
 
 #[test]
-fn it_runs_again_if_a_write_that_it_has_seen_is_skipped() {
+fn unlogged_write_reruns_if_observed_write_is_skipped() {
     let mut cluster = Cluster::led(1);
     let limits = Limits { sessions: 1, spared_us: 0, ..Limits::default() };
     cluster.driver(1).keystore_mut().limit_sessions(limits);
@@ -138,7 +138,7 @@ fn it_runs_again_if_a_write_that_it_has_seen_is_skipped() {
 }
 
 #[test]
-fn the_log_has_a_deadline_before_a_reply_shows_that_it_has_passed() {
+fn expiry_is_logged_before_a_reply_reveals_it() {
     let mut cluster = Cluster::led(1);
     cluster.driver(1).keystore_mut().limit_history(0);
     cluster.slow_disk(1);

@@ -246,7 +246,7 @@ fn every_way_to_fill_a_key_wakes_its_waiter() {
 }
 
 #[test]
-fn all_readers_of_a_stream_get_an_entry_and_one_consumer_of_each_group() {
+fn stream_entry_wakes_all_readers_and_one_consumer_per_group() {
     let mut world = World::new();
     world.command(1, "xadd s 1 f old, xgroup create s g $, xgroup create s h $");
     for reader in ["g a", "g b", "h a"] {
@@ -264,7 +264,7 @@ fn all_readers_of_a_stream_get_an_entry_and_one_consumer_of_each_group() {
 }
 
 #[test]
-fn waiters_that_have_left_or_died_hold_up_no_element() {
+fn departed_and_dead_waiters_do_not_block_elements() {
     let mut world = World::new();
     (0..50).for_each(|_| world.block(1, "blpop q 0"));
     world.clients[0].waiter.handle_close();
@@ -291,7 +291,7 @@ fn waiters_keep_their_order_under_the_next_leader() {
 }
 
 #[test]
-fn a_pop_outlasts_the_deadline_of_other_writes_but_not_its_own_timeout() {
+fn pop_survives_request_deadline_but_not_its_own_timeout() {
     let cases = [(60, "waits", "q a", ":1"), (1, "nil", "nil", ":2")];
     for (server, (timeout, meanwhile, reply, left)) in
         cases.into_iter().flat_map(|it| [(1, it), (2, it)])
@@ -333,7 +333,7 @@ fn a_pop_of_the_leaders_own_client_has_ids_for_the_next_leader() {
 }
 
 #[test]
-fn a_waiter_outlasts_a_leader_that_cannot_write() {
+fn waiter_survives_leader_that_cannot_write() {
     let mut world = World::new();
     world.command(1, "rpush q a");
     world.cluster.driver(1).local.obstacles.trouble = Some(Trouble::DiskFull);

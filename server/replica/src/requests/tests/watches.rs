@@ -51,7 +51,7 @@ impl Answer {
 }
 
 #[test]
-fn an_event_wakes_the_polls_that_it_concerns_at_all_servers() {
+fn event_wakes_matching_polls_on_all_servers() {
     let mut cluster = Cluster::led(3);
     let place = cluster.place();
     for id in 1..=3 {
@@ -95,7 +95,7 @@ fn a_poll_without_events_ends_with_a_bookmark_of_the_present() {
 }
 
 #[test]
-fn an_expiry_is_an_event_in_time_though_nobody_reads() {
+fn expiry_produces_timely_event_without_reads() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &lives("k", 1));
     let place = cluster.place();
@@ -110,7 +110,7 @@ fn an_expiry_is_an_event_in_time_though_nobody_reads() {
 }
 
 #[test]
-fn a_quiet_watch_gets_a_new_place_while_other_servers_still_have_its_old_one() {
+fn quiet_watch_gets_new_cursor_before_old_one_expires() {
     let mut cluster = Cluster::led(3);
     (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(4096));
     let first = cluster.place();
@@ -153,7 +153,7 @@ fn a_server_that_stops_gives_its_polls_back() {
 }
 
 #[test]
-fn the_first_watch_at_any_server_gives_all_histories_their_whole_size() {
+fn first_watch_grows_history_to_full_size_on_all_servers() {
     for asked in [1, 3] {
         let mut cluster = Cluster::led(3);
         (1..=3).for_each(|id| cluster.driver(id).keystore_mut().shrink_unwatched_history());
@@ -171,7 +171,7 @@ fn the_first_watch_at_any_server_gives_all_histories_their_whole_size() {
 }
 
 #[test]
-fn without_a_history_a_poll_is_told_so() {
+fn poll_fails_if_history_is_disabled() {
     let mut cluster = Cluster::led(1);
     cluster.driver(1).keystore_mut().limit_history(0);
     let Reply::Error(text) = cluster.poll(1, &[""], EventId::default()).reply() else { panic!() };
@@ -179,7 +179,7 @@ fn without_a_history_a_poll_is_told_so() {
 }
 
 #[test]
-fn a_crowd_of_quiet_watches_gets_its_bookmarks_in_time() {
+fn many_quiet_watches_get_bookmarks_in_time() {
     let mut cluster = Cluster::led(1);
     cluster.driver(1).keystore_mut().limit_history(16 * 1024);
     let first = cluster.place();

@@ -68,7 +68,7 @@ impl InDoubt {
         let Some(stamp) = local.stamp_for_own_transaction(now) else { return };
         let Some(before) = self.overdue_before(local) else { return };
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
-        let (settlements, bytes) = decide(overdue.collect(), &local.keystore);
+        let (settlements, bytes) = settle_overdue(overdue.collect(), &local.keystore);
         if bytes > 2 * MOST_BYTES {
             self.long = Some(Batch::unheard(vec![Request::Transaction(settlements.transaction())]));
         } else if settlements.is_empty()
@@ -101,7 +101,7 @@ impl InDoubt {
 
 /// Decides which overdue pops to requeue or drop. Returns the settlements and the number of bytes
 /// requeued.
-fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Settlements, usize) {
+fn settle_overdue(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Settlements, usize) {
     let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
     let returns = |pop: &UnackedPop<'_>| {
         let has_its_type = || {

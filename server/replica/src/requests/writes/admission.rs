@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_do_not_wait_until_it_is_known_how_much_a_delete_has_freed() {
+    fn stores_get_small_credit_while_prefix_delete_is_swept() {
         let mut keystore = Keystore::new(KeystoreLimits::default());
         for number in 0..200 {
             let (verb, key, value) = (StoreVerb::Set, format!("kept/{number}"), b"x".as_slice());
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_before_the_term_counts_from_its_beginning() {
+    fn earlier_entries_count_as_applied_at_start_of_term() {
         let activity = led_from(5_000, 70);
         assert_eq!(activity.applied_before(5_999, SPAN), None);
         assert_eq!(activity.applied_before(6_000, SPAN), Some(70));
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_is_known_to_one_step() {
+    fn applied_before_is_accurate_to_one_step() {
         let mut activity = led_from(0, 0);
         for index in 1..=10_000 {
             activity.note(index * 7, index, SPAN);
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_used_lately_after_a_rest() {
+    fn no_entry_is_recent_after_idle_period() {
         let mut activity = led_from(0, 0);
         for index in 1..=50 {
             activity.note(100_000 + index, index, SPAN);

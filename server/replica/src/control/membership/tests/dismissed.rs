@@ -31,7 +31,7 @@ fn dismissed(
 }
 
 #[test]
-fn whom_an_operator_removed_is_admitted_once_it_was_started_again() {
+fn dismissed_server_is_readmitted_only_after_restart() {
     let cases = [
         // Each case has the incarnation known to the membership, the one known to the load
         // balancer, the one that asks to join, and whether it is admitted.
@@ -60,7 +60,7 @@ fn whom_an_operator_removed_is_admitted_once_it_was_started_again() {
 }
 
 #[test]
-fn load_balancers_hear_of_the_dismissed_and_others_are_admitted() {
+fn dismissed_server_is_reported_and_does_not_block_others() {
     let (mut driver, members, info) = dismissed(incarnation(3), None);
     let report = driver.report(0);
     let [record] = &report.dismissed[..] else { panic!("{:?}", report.dismissed) };
@@ -71,7 +71,7 @@ fn load_balancers_hear_of_the_dismissed_and_others_are_admitted() {
 
 /// A load balancer may be connected only to followers.
 #[test]
-fn those_who_follow_report_the_dismissed_too() {
+fn followers_report_dismissed_servers() {
     let own = MemberInfo { folder: FolderId(1), ..info(1) };
     let mut membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&own))]);
     membership.dismissed.insert(NodeId(2), info_bytes(&info(2)));
@@ -84,7 +84,7 @@ fn those_who_follow_report_the_dismissed_too() {
 
 /// The reply to the removal was lost, so the command retries.
 #[test]
-fn a_removal_that_is_done_is_found_by_name_and_ended_by_id() {
+fn repeated_removal_succeeds_unless_given_as_explicit_id() {
     let (mut driver, members, info) = dismissed(incarnation(3), None);
     let removed = OrderOutcome::Removes { id: ServerId(2), folder: info.folder, name: info.name };
     // Both the leader and the removed server are named srv-1, and the name resolves to the leader.
@@ -99,7 +99,7 @@ fn a_removal_that_is_done_is_found_by_name_and_ended_by_id() {
 
 /// The server rejoins between two removal orders, with the same name and a new ID.
 #[test]
-fn a_look_says_who_is_meant_and_a_removal_by_id_means_no_other() {
+fn preview_resolves_member_and_removal_by_id_spares_successor() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
     let before = MemberInfo { incarnation: incarnation(3), ..info(2) };

@@ -45,7 +45,7 @@ fn gone_after(dead_after: Duration, silent_ms: &[u64]) -> Option<u64> {
 }
 
 #[test]
-fn one_whose_place_is_taken_leaves_at_once_if_the_others_can_do_without() {
+fn replaced_member_is_removed_promptly_if_majority_remains() {
     let gone = |silent_ms: &[u64], replaced: &[u64]| {
         let replaced: Vec<_> = replaced.iter().map(|id| NodeId(*id)).collect();
         let voters = silent_ms.len() + 1;
@@ -76,7 +76,7 @@ fn the_longest_silent_voter_is_removed_first() {
 }
 
 #[test]
-fn a_silent_learner_goes_unless_the_leader_hears_nobody() {
+fn silent_learner_is_removed_only_while_leader_hears_majority() {
     let with_learner = |silent_ms: &[u64], learner_ms: u64| {
         let mut peers = peers(silent_ms);
         let learner = PeerStatus {
@@ -111,7 +111,7 @@ fn a_learner_that_was_never_heard_has_time_to_read_its_disk() {
 }
 
 #[test]
-fn by_default_a_silent_voter_goes_only_if_three_remain() {
+fn silent_voter_is_removed_by_default_only_if_three_remain() {
     let kept = Members::new(DEAD_AFTER).kept_voters;
     assert_eq!(gone(NOW, 3, &peers(&[10, 33_000]), &[], DEAD_AFTER, kept), None);
     assert_eq!(gone(NOW, 4, &peers(&[10, 33_000, 10]), &[], DEAD_AFTER, kept), Some(NodeId(3)));
@@ -137,7 +137,7 @@ fn replacements(change: impl Fn(&mut [MemberRecord], &mut [PeerStatus])) -> [Vec
 }
 
 #[test]
-fn a_later_server_with_the_address_or_the_name_of_a_silent_one_replaces_it() {
+fn successor_with_same_address_or_name_replaces_silent_member() {
     assert_eq!(replacements(|members, _| members[3].info.name.push('x')), [[2], [4]]);
     assert_eq!(replacements(|members, _| members[3].info.peer.set_port(1)), [[2], [4]]);
     assert_eq!(replacements(|members, _| members[3].voter = true), [vec![2], vec![]]);
@@ -163,7 +163,7 @@ fn one_of_three_voters_stays_until_its_successor_can_take_the_vote() {
 }
 
 #[test]
-fn two_voters_stay() {
+fn last_two_voters_are_never_removed() {
     assert_eq!(gone_after(DEAD_AFTER, &[6_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[]), None);
 }
@@ -171,7 +171,7 @@ fn two_voters_stay() {
 /// A leader that was stalled initially hears from no other server. A removal could not commit then,
 /// but would still take effect on this leader.
 #[test]
-fn nobody_is_removed_unless_those_who_stay_are_there() {
+fn removal_requires_live_majority_of_remaining_voters() {
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 4_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 10]), Some(2));
@@ -185,7 +185,7 @@ fn nobody_is_removed_unless_those_who_stay_are_there() {
 
 /// A reply can arrive after the voter that sent it has died.
 #[test]
-fn an_answer_counts_from_the_time_of_its_question() {
+fn liveness_is_measured_from_time_of_request() {
     let mut peers = peers(&[10, 6_000]);
     assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), Some(NodeId(3)));
     peers[0].alive_at = Some(NOW.mono_us - 900_000);
@@ -194,7 +194,7 @@ fn an_answer_counts_from_the_time_of_its_question() {
 
 /// A new leader initially treats all peers as recently heard, even dead ones.
 #[test]
-fn an_operator_removes_nobody_from_a_majority_that_is_not_there() {
+fn operator_removal_requires_live_majority() {
     let few = |leaving, peers: &[PeerStatus]| few_voters(NOW, NodeId(leaving), peers.len(), peers);
     assert_eq!(few(2, &peers(&[10, 10])), None);
     assert_eq!(few(3, &peers(&[10, 6_000])), None, "the dead one may go");
@@ -277,7 +277,7 @@ fn settle(driver: &mut Driver, actions: &mut crate::requests::Actions) {
 /// A second load balancer asks when the core has just committed the admission but not yet output
 /// it.
 #[test]
-fn a_folder_is_admitted_once() {
+fn directory_is_admitted_only_once() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
     let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
@@ -297,7 +297,7 @@ fn incarnation(count: u64) -> Option<Incarnation> {
 
 /// The server was removed because it was silent, not by an operator.
 #[test]
-fn whoever_was_removed_for_being_silent_comes_back_by_itself() {
+fn server_removed_for_silence_is_readmitted_without_restart() {
     let (mut driver, mut actions) = leader();
     let mut members = Members::new(DEAD_AFTER);
     let info = MemberInfo {
@@ -322,7 +322,7 @@ fn whoever_was_removed_for_being_silent_comes_back_by_itself() {
 }
 
 #[test]
-fn the_leader_notes_its_own_run_and_newer_ones_of_its_peers_once() {
+fn leader_records_each_newer_incarnation_once() {
     let incarnation = |count| Some(Incarnation { count, nonce: count + 70 });
     let (mut driver, mut actions) = leader_of(incarnation(4));
     let mut members = Members::new(DEAD_AFTER);
@@ -362,7 +362,7 @@ fn the_leader_notes_its_own_run_and_newer_ones_of_its_peers_once() {
 
 /// A load balancer may know the new addresses, but not the newest incarnation in the membership.
 #[test]
-fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
+fn moved_member_address_is_updated_unless_directory_is_a_copy() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
     let incarnation = |count, nonce| Incarnation { count, nonce };
@@ -394,7 +394,7 @@ fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
 }
 
 #[test]
-fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
+fn server_is_stale_if_its_log_records_another_incarnation() {
     let incarnation = |count, nonce| Incarnation { count, nonce };
     let (mut driver, mut actions) = leader_of(Some(incarnation(2, 5)));
     assert_eq!(stale_here(&driver, &[]), None);
@@ -414,7 +414,7 @@ fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
 
 /// The disk of a peer must have everything that the peer has acknowledged to this leader.
 #[test]
-fn the_leader_knows_how_far_a_disk_must_have_come() {
+fn leader_tracks_acknowledged_log_positions() {
     let (mut driver, mut actions) = leader();
     let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
     let mut members = Members::new(DEAD_AFTER);
@@ -459,7 +459,7 @@ fn the_leader_knows_how_far_a_disk_must_have_come() {
 /// A server that knows that its disk lost entries votes as if it still had them. It must once have
 /// had everything that it acknowledged.
 #[test]
-fn below_its_floor_a_disk_has_come_as_far_as_the_floor() {
+fn reached_returns_floor_after_known_loss() {
     let floor = raft::Position { index: 9, term: 3 };
     let driver = driver_below(Some(floor), info(1), raft::Membership::default());
     assert_eq!(reached(&driver), Reached { term: 3, log_term: 3, index: 9 });
