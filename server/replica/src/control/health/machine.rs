@@ -10,11 +10,11 @@ use crate::control::{LONGEST_SLEEP, ProcessorUse};
 
 // The process is measured by how long it stalls and how long it waits for a CPU.
 //
-// | | stands still | waits for a processor, each time |
+// | Situation | Stalls | Wait for a CPU, each time |
 // | --- | --- | --- |
-// | a suspended process | most of the time | some 10 us |
-// | a leader on a crowded machine | now and then, in the queue for a processor | 1 ms and more |
-// | a follower on a crowded machine | never: it has little to do | 0.3 ms and more |
+// | a suspended process | most of the time | about 10 us |
+// | a leader on an overloaded machine | occasionally, in the run queue | 1 ms or more |
+// | a follower on an overloaded machine | never, as it has little to do | 0.3 ms or more |
 //
 // A follower on an overloaded machine never stalls and so looks healthy, although it would stall as
 // a leader. Its CPU wait time reveals the overload.

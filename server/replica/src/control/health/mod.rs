@@ -1,10 +1,10 @@
 //! Detects that this server is alive but slow, and transfers leadership to a healthy server.
 //!
-//! | slow | measured by | enough for a leader to hand over |
+//! | Resource | Measured by | Threshold for transferring leadership |
 //! | --- | --- | --- |
-//! | the disk | writes to the log | they take 50 ms on average, or one has taken half a second so far |
-//! | the process | timers that ring late though it did not work | it stood still twice, for 0.4 s of about a second |
-//! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `network.rs` |
+//! | the disk | writes to the log | 50 ms on average, or one write in flight for half a second |
+//! | the process | timers that fire late while it is idle | two stalls that total 0.4 s within about a second |
+//! | the network | round trips and lost packets of its links | reaching a majority takes 20 ms longer than at best, and four times as long as from another server (`network.rs`) |
 //!
 //! A write's duration excludes 0.1 s per megabyte, which is attributable to its size. Pauses of the
 //! whole process do not count against the disk either.

@@ -156,14 +156,14 @@ fn supports_lb_list(driver: &Driver) -> bool {
 
 // The rules by which a leader maintains the list of load balancers and chooses the master.
 //
-// | the master | the leader |
+// | State of the master | What the leader does |
 // | --- | --- |
 // | reports, even while draining | keeps it: clients drop their requests if the master changes |
-// | has ended for a restart | keeps it for `RESTART_WITHIN` |
-// | has stopped, or is no longer a sentinel | names the first live sentinel |
-// | was not heard for `LB_SILENT_AFTER` | names the first live sentinel; lists the old as silent |
-// | is on a standby's host | names one on another host as soon as one serves there |
-// | was seen to end by another sentinel | waits only for `GONE_AFTER` |
+// | has exited for a restart | keeps it for `RESTART_WITHIN` |
+// | has stopped, or is no longer a sentinel | chooses the first live sentinel |
+// | is silent for `LB_SILENT_AFTER` | marks it as silent, and chooses the first live sentinel |
+// | is on a standby's host | chooses a sentinel on another host as soon as one is live |
+// | has exited, according to another sentinel | waits only for `GONE_AFTER` |
 
 /// A load balancer that restarts must report again within this time.
 const RESTART_WITHIN: Duration = Duration::from_secs(10);

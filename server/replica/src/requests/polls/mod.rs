@@ -3,7 +3,7 @@
 //! `table.rs` parks the polls and enforces their deadlines and limits. Each kind of poll has its
 //! own table, so that it cannot crowd out the others, and its own rule for when a poll is ready:
 //!
-//! | kind | is ready when | if the leader changes |
+//! | Kind | Ready when | On a leader change |
 //! | --- | --- | --- |
 //! | `watches` | the history has an event for one of its prefixes | it is answered |
 //! | `waiters` | it is first in the queue of a key that has an element | it is given back |

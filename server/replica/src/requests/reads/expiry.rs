@@ -4,11 +4,11 @@
 //! Such a read must miss, and every later read on any server must miss too, whichever server leads
 //! next. The expiry is therefore decided through the log, and only these reads pay that cost:
 //!
-//! | this server | the read |
+//! | This server | The read |
 //! | --- | --- |
-//! | follows, and the deadline is near or past | goes to the leader |
+//! | follows, and the deadline is near or past | is forwarded to the leader |
 //! | leads | waits for an entry that carries the time |
-//! | leads, but its log is stuck, as with full disks | misses once a majority was told the time |
+//! | leads, but its log is stuck, as with full disks | misses once a majority has received the time |
 //!
 //! In the last case, a write to the same key may be stuck in the log and could still extend the
 //! item's TTL. The read then waits for that write.
