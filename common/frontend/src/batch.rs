@@ -1,4 +1,4 @@
-//! Batches: requests on their way to a service, and the replies on their way back.
+//! Batches, which carry requests to a service and bring the replies back.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -21,69 +21,75 @@ use tokio::sync::oneshot;
 
 pub use crate::rdb_source::RdbSource;
 
-/// Answers the requests of clients: a server's driver, or a load balancer's router.
+/// Answers client requests. Implemented by a server's driver and by a load balancer's router.
 pub trait Service: Send + Sync + 'static {
-    /// Takes over a batch. This is called on the connection's task, so it must not block. The batch
-    /// may be finished at once, or later on any thread.
+    /// Takes ownership of a batch. This runs on the connection's task, so it must not block. The
+    /// batch may be finished immediately, or later on any thread.
     fn call(&self, batch: Batch);
 }
 
-/// Requests that were read from one connection in one go, with a buffer for their replies.
+/// Requests that were read together from one connection, with a buffer for their replies.
 ///
-/// The service answers the requests in their order, each through its [`Batch::responder`].
-/// Then it calls [`Batch::finish`]. If it drops the batch instead, the connection
-/// is closed, so no client waits for an answer that will never come.
+/// The service answers the requests in order, each through its [`Batch::responder`], and then calls
+/// [`Batch::finish`]. If it drops the batch instead, the connection is closed, so that no client
+/// waits for a reply that will never come.
 ///
 /// A service may also [leave](Batch::leave) requests for later, for example because their replies
-/// are too large. Once the client has read the replies so far, they come again as another batch.
+/// are too large. They are submitted again as a new batch once the client has read the earlier
+/// replies.
 pub struct Batch {
     /// The requests, in the order in which they were sent.
     pub requests: Vec<Request>,
-    /// Their writes as they came, if another node has forwarded them.
+    /// The original encoding of the writes, if another node forwarded them.
     pub encoded: EncodedWrites,
-    /// The protocol of the replies.
+    /// The protocol in which replies are encoded.
     pub protocol: Protocol,
-    /// The replies so far.
+    /// The replies encoded so far.
     pub out: Replies,
-    /// The approximate size of `requests`, for bounds on waiting batches.
+    /// The approximate size of `requests` in bytes, used to limit the memory of queued batches.
     pub bytes: usize,
-    /// The ids of the requests, if their client has assigned them. Then all requests are writes,
-    /// with consecutive sequences. Session 0 means that the client has not.
+    /// The write ids assigned by the client, or session 0 if there are none. If ids are present,
+    /// all requests are writes with consecutive sequence numbers.
     pub ids: WriteIds,
-    /// How long the batch has waited behind others that were read together with it.
+    /// How long the batch has waited behind other batches that were read at the same time.
     pub waited: Duration,
-    /// Whether it must fail at a server that does not lead, instead of going on to the leader.
+    /// Whether a server that is not the leader must fail the batch instead of forwarding it.
     pub stays_here: bool,
-    /// Set on its way from a load balancer to the lone server in its process, until that takes it. If it is
-    /// dropped meanwhile, it is [given back](Batch::give_back).
+    /// Set while the batch travels from a load balancer to a single-member server in the same
+    /// process, until the server accepts it. If the batch is dropped in that time, it is [given
+    /// back](Batch::give_back).
     pub is_direct: bool,
-    /// Whether its replies must fit into one frame, because its forwarder knows no long frames.
+    /// Whether the replies must fit in one frame, because the forwarder does not support long
+    /// frames.
     pub needs_one_frame: bool,
-    /// Whether a slow disk makes its reply late. False if a user has chosen its time limit.
+    /// Whether the batch may wait beyond its time limit for a slow disk. False if the user chose
+    /// the limit.
     pub waits_for_disk: bool,
-    /// Set for a follow-up: the place of the batch before it, which may not be answered yet. Unless this one
-    /// can be logged behind that, it must be [given back](Batch::give_back).
+    /// Set for a follow-up, which is a batch sent before its predecessor was answered. Holds the
+    /// predecessor's place in the log. If this batch cannot be logged after that place, it must be
+    /// [given back](Batch::give_back).
     pub follows: Option<LogPlace>,
-    /// Whether its origin waits for [its place](Batch::report_place).
+    /// Whether the origin is waiting for the batch's [place in the log](Batch::report_place).
     pub(crate) wants_place: bool,
-    /// The time limit for the answer.
+    /// The time limit for the reply.
     answer_within: Duration,
-    /// What is left for later.
+    /// The requests that were left for later.
     pub(crate) rest: Rest,
     /// Whether the connection must close if the first reply is an error.
     pub(crate) breaks_on_error: bool,
-    /// Set for the request of a waiter. It lives as long as that wants the request to be sent.
+    /// Set for a waiter's request. The referent stays alive as long as the waiter wants the request
+    /// sent.
     pub(crate) interest: Option<Weak<()>>,
-    /// Set for the request of a waiter with a timeout: see [`Batch::lapses_at`].
+    /// Set for the request of a waiter with a timeout. See [`Batch::lapses_at`].
     pub(crate) lapses_after: Option<Duration>,
-    /// Set if its client waits through an outage: something that lives until the client leaves, and
-    /// the time that it has left.
+    /// Set if the client waits through outages. Holds a token that lives until the client
+    /// disconnects, and the client's remaining waiting time.
     patience: Option<(Weak<()>, Duration)>,
     origin: Option<Arc<dyn Finish>>,
 }
 
-/// Where a leader has logged all requests of a batch. A later entry with the same term and guard takes effect
-/// only if those have.
+/// Identifies where a leader has logged all requests of a batch. A later entry with the same term
+/// and guard takes effect only if those requests did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogPlace {
     /// The leader's term.
@@ -95,41 +101,42 @@ pub struct LogPlace {
 /// Requests that a service has left unanswered.
 #[derive(Default, Debug)]
 pub struct Rest {
-    /// In their order.
+    /// The unanswered requests, in their original order.
     pub requests: Vec<Request>,
-    /// Whether the first one is the second half of a `get` or `gat` whose first half is answered. Its
-    /// end is still to come.
+    /// Whether the first request is the second half of a `get` or `gat` whose first half has been
+    /// answered. The reply's terminator has not been sent yet.
     pub is_halved: bool,
 }
 
 impl Rest {
-    /// Drops the second half of a request, because its first half was refused.
+    /// Drops the second half of a request whose first half was refused.
     pub(crate) fn drop_second_half(&mut self) {
         self.requests.remove(0);
         self.is_halved = false;
     }
 }
 
-/// The origin of a batch, which gets it back.
+/// The origin of a batch, to which the batch returns.
 pub trait Finish: Send + Sync {
-    /// Takes back the buffers of a batch, answered or not.
+    /// Receives the buffers of a batch, whether or not it was answered.
     fn finish(&self, finished: Finished);
 
-    /// Takes the [receipt](model::request::waiter) for a first poll. Returns false if it cannot.
+    /// Receives the [receipt](model::request::waiter) for a waiter's first poll. Returns false if
+    /// this origin cannot accept receipts.
     fn take_receipt(&self, _: &KeysAnswer) -> bool {
         false
     }
 
-    /// Takes the place of a batch in the leader's log, before that batch returns.
+    /// Receives the batch's place in the leader's log, before the batch itself returns.
     fn take_place(&self, _: LogPlace) {}
 }
 
-/// An origin that hands its batch to the task that awaits it.
+/// Creates an origin, and a future that resolves when a batch returns to it.
 pub fn return_channel() -> (Arc<dyn Finish>, Returning) {
     detour(None)
 }
 
-/// The same in front of another origin, which still gets the batch's place at once.
+/// Like `return_channel`, but also passes the batch's log place straight on to `origin`.
 pub(crate) fn detour(origin: Option<Arc<dyn Finish>>) -> (Arc<dyn Finish>, Returning) {
     struct Back(Mutex<Option<oneshot::Sender<Finished>>>, Option<Arc<dyn Finish>>);
 
@@ -160,36 +167,38 @@ impl Future for Returning {
     }
 }
 
-/// The parts of a finished batch, for its origin.
+/// The parts of a finished batch that return to its origin.
 pub struct Finished {
-    /// The requests, whose buffer can be cleared and used again.
+    /// The requests. The vector can be cleared and reused.
     pub requests: Vec<Request>,
-    /// The replies.
+    /// The encoded replies.
     pub out: Replies,
-    /// The requests that are not answered.
+    /// The requests that were left for later.
     pub rest: Rest,
-    /// What it has waited for.
+    /// How long the batch spent in each kind of wait.
     pub waits: Waits,
-    /// Whether all requests are answered. If not, the batch was dropped.
+    /// Whether the service finished the batch normally. False if the batch was dropped.
     pub complete: bool,
 }
 
 impl Finished {
-    /// Whether the batch was [given back](Batch::give_back): nothing of it was executed, and it has no reply.
+    /// Returns whether the batch was [given back](Batch::give_back), meaning that nothing in it was
+    /// executed or answered.
     pub fn is_given_back(&self) -> bool {
         self.requests.is_empty() && !self.rest.requests.is_empty()
     }
 
-    /// The result of a batch with one `set`, which this process has made itself.
+    /// Returns the result of a batch with a single `set` that this process issued itself.
     ///
     /// # Errors
-    /// The write was refused.
+    /// Returns the refusal if the write was refused.
     pub fn result_of_write(self) -> Result<(), Refusal> {
         memcached::result_of_write(&self.out.into_text())
     }
 
-    /// The same for one transaction with a packed reply. The released framing of that is a block of
-    /// memcached's protocol, which nothing else in the port sees.
+    /// Returns the result of a batch with a single transaction whose reply is packed. For
+    /// compatibility with released versions, that reply is framed as a memcached data block, which
+    /// this method hides from the rest of the port.
     pub(crate) fn result_of_transaction(self) -> Result<Reply, Refusal> {
         match self.complete && !self.is_given_back() {
             true => memcached::result_of_transaction(self.out),
@@ -197,14 +206,14 @@ impl Finished {
         }
     }
 
-    /// What goes back to the node that has forwarded the batch.
+    /// Converts this into the reply for the node that forwarded the batch.
     #[inline]
     pub fn into_answer(self) -> BatchAnswer {
         let has_causes = self.requests.iter().any(Request::wants_causes);
         BatchAnswer { left: self.left(), replies: self.out, has_causes }
     }
 
-    /// The requests that are not answered, for [`Batch::leave`] at the sender of the batch.
+    /// Counts the unanswered requests, so that the sender of the batch can call [`Batch::leave`].
     pub fn left(&self) -> Left {
         let mut keys = 0;
         if self.rest.is_halved
@@ -217,7 +226,8 @@ impl Finished {
 }
 
 impl Batch {
-    /// Creates a batch that returns to `origin`. A poll in its released form gets its type here.
+    /// Creates a batch that returns to `origin`. A poll encoded as a transaction, as released
+    /// versions send it, is converted to a typed poll.
     pub fn new(
         mut requests: Vec<Request>,
         out: BytesMut,
@@ -253,35 +263,34 @@ impl Batch {
         }
     }
 
-    /// A batch that returns to nobody. Its replies stay in `out`.
+    /// Creates a batch that nobody waits for. Its replies stay in `out`.
     pub fn unheard(requests: Vec<Request>) -> Self {
         Batch::new(requests, BytesMut::new(), 0, return_channel().0)
     }
 
-    /// The same batch with ids from the client.
+    /// Sets the write ids that the client assigned.
     #[must_use]
     pub fn named(mut self, ids: WriteIds) -> Self {
         self.ids = ids;
         self
     }
 
-    /// The same batch after it has waited behind others.
+    /// Sets how long the batch has already waited behind others.
     #[must_use]
     pub fn after(mut self, waited: Duration) -> Self {
         self.waited = waited;
         self
     }
 
-    /// The same batch with another time limit for the answer.
+    /// Sets the time limit for the reply.
     #[must_use]
     pub fn within(mut self, limit: Duration) -> Self {
         self.answer_within = limit;
         self
     }
 
-    /// The remaining time for the answer. The time runs from the moment when the batch was read.
-    /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
-    /// other.
+    /// Returns the time remaining for the reply, counted from when the batch was read. Otherwise,
+    /// the batches of a deep pipeline could each wait out the full limit, one after another.
     pub fn time_left(&self) -> Duration {
         let deadline = match &self.requests[..] {
             [Request::Poll(poll)] => self.answer_within + poll.wait(),
@@ -294,29 +303,30 @@ impl Batch {
         deadline.saturating_sub(self.waited)
     }
 
-    /// Whether it is the request of a waiter or a patient client that has left. It must not be sent any
-    /// more.
+    /// Returns whether the batch belongs to a waiter that is gone, or to a client that disconnected
+    /// while waiting through an outage. Such a batch must not be sent again.
     #[inline]
     pub fn is_abandoned(&self) -> bool {
         let client = self.patience.as_ref().map(|(presence, _)| presence);
         self.interest.as_ref().or(client).is_some_and(|interest| interest.strong_count() == 0)
     }
 
-    /// For how long after its deadline it is repeated, if its writes may have been executed. Its
-    /// connection itself repeats what was certainly not.
+    /// Returns how long after its deadline the batch should be retried if its writes may have been
+    /// executed. The connection itself retries requests that certainly were not.
     #[inline]
     pub fn overtime(&self) -> Option<Duration> {
         self.patience.as_ref().map(|(_, left)| *left)
     }
 
-    /// Says that its client waits for `overtime` more, while `presence` lives.
+    /// Records that the client will wait for an additional `overtime`, as long as `presence` is
+    /// alive.
     #[inline]
     pub fn set_patience(&mut self, presence: &Arc<()>, overtime: Duration) {
         self.patience = Some((Arc::downgrade(presence), overtime));
     }
 
-    /// Whether it is the pop of a waiter that is still there. Once that may have been executed, it
-    /// has no deadline: an unknown outcome would be a lost element.
+    /// Returns whether this is the pop of a waiter that is still present. Once such a pop may have
+    /// been executed, it has no deadline, because an unknown outcome would lose the element.
     #[inline]
     pub fn needs_outcome(&self) -> bool {
         self.interest.is_some()
@@ -324,29 +334,31 @@ impl Batch {
             && self.requests.iter().any(Request::is_write)
     }
 
-    /// From when on a batch that arrives `now` waits for no leader, even if it may have been executed.
+    /// Returns the time after which a batch arriving at `now` stops waiting for a leader, even if
+    /// it may have been executed.
     #[inline]
     pub fn lapses_at(&self, now: Duration) -> Duration {
         self.lapses_after.map_or(Duration::MAX, |after| now.saturating_add(after))
     }
 
-    /// The time that the batch may wait without any progress.
+    /// Returns how long the batch may wait without any progress.
     pub fn time_limit(&self) -> Duration {
         self.answer_within
     }
 
-    /// The least time for this batch if there is a leader, however long it has waited. A large value
-    /// takes longer, and has also waited for its turn behind those of other clients.
+    /// Returns the minimum time that the batch gets while there is a leader, however long it has
+    /// already waited. A batch with a large value gets more, because it is slower to process and
+    /// has queued behind the large values of other clients.
     pub fn late_chance(&self) -> Duration {
         let least = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
         least.min(self.answer_within)
     }
 
-    /// The same batch. If it is a `gat` of more than `most` items, the others are left for later. So
-    /// the reply fits into an answer between servers, however large the values are.
+    /// If the batch is a `gat` of more than `most` items, leaves the excess for later. This keeps
+    /// the reply within the size limit between servers, however large the values are.
     ///
-    /// It is cut before anybody executes it, and always at the same place. So if a part is sent
-    /// again, it touches the same items, and takes effect once.
+    /// The request is split before it is executed, and always at the same position, so a retried
+    /// part touches the same items and takes effect only once.
     #[must_use]
     pub(crate) fn with_items(mut self, most: usize) -> Self {
         if let [request] = &self.requests[..]
@@ -357,13 +369,15 @@ impl Batch {
         self
     }
 
-    /// Leaves requests for later. They are no longer in `requests`. If `left` cuts a `get`, its
-    /// first half stays there, and its reply gets no end. After that, nothing more can be left.
+    /// Removes trailing requests from `requests` and leaves them for later. If `left` splits a
+    /// `get`, the first half stays in `requests` and its reply gets no terminator. After such a
+    /// split, this method must not be called again.
     pub fn leave(&mut self, left: Left) {
         debug_assert!(!self.rest.is_halved, "{:?}", self.rest);
         let at = self.requests.len().saturating_sub(left.requests);
         let mut rest = self.requests.split_off(at);
-        // The first half of a `gat` is another write than the one that came.
+        // The first half of a `gat` differs from the write that was received, so its original
+        // encoding no longer applies.
         self.encoded.truncate(at);
         if left.keys > 0
             && let Some(request) = rest.first_mut()
@@ -375,7 +389,8 @@ impl Batch {
         self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
     }
 
-    /// Gives the batch to `call`. Whichever thread finishes it, its origin gets it on this task.
+    /// Passes the batch to `call`, and returns it to its origin from the current task regardless of
+    /// which thread finishes it.
     pub(crate) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
         let (back, finished) = detour(self.origin.clone().filter(|_| self.wants_place));
         let origin = self.origin.replace(back);
@@ -385,19 +400,19 @@ impl Batch {
         }
     }
 
-    /// Whether requests were left for later.
+    /// Returns whether any requests were left for later.
     pub fn has_rest(&self) -> bool {
         !self.rest.requests.is_empty()
     }
 
-    /// Whether the second half of the last request was left for later.
+    /// Returns whether the second half of the last request was left for later.
     pub fn is_halved(&self) -> bool {
         self.rest.is_halved
     }
 
-    /// Passes on the receipt for a first poll, and returns whether its origin has taken that. The batch
-    /// becomes a poll with this ticket, so that it keeps its place if it is sent again. Its
-    /// [time](Batch::time_left) begins anew.
+    /// Passes the receipt for a first poll to the origin, and returns whether the origin accepted
+    /// it. The poll takes the receipt's ticket, so that it keeps its position in the queue if it is
+    /// sent again. The batch's [time limit](Batch::time_left) restarts.
     pub fn pass_receipt(&mut self, receipt: &KeysAnswer) -> bool {
         let [Request::Poll(poll)] = &mut self.requests[..] else { return false };
         let Poll::Keys(poll) = &mut **poll else { return false };
@@ -406,8 +421,9 @@ impl Batch {
         self.origin.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
     }
 
-    /// Tells its origin where all of its requests are logged. Only the first call counts: if the batch runs
-    /// again, a follow-up may be under way, and no further one may pass that.
+    /// Tells the origin where all of the batch's requests are logged. Only the first call has an
+    /// effect. If the batch runs again, a follow-up may already be in flight, and no further
+    /// follow-up may overtake that one.
     #[inline]
     pub fn report_place(&mut self, place: LogPlace) {
         if std::mem::take(&mut self.wants_place)
@@ -424,12 +440,13 @@ impl Batch {
         self.finish();
     }
 
-    /// Returns the batch to its origin. All requests must be answered in `out`.
+    /// Returns the batch to its origin. `out` must hold the replies to all of `requests`.
     pub fn finish(self) {
         self.finish_after(Waits::default());
     }
 
-    /// As [`Batch::finish`], with what the batch has waited for, for the log of slow requests.
+    /// Like [`Batch::finish`], but also reports what the batch waited for, for the slow request
+    /// log.
     pub fn finish_after(mut self, waits: Waits) {
         self.return_to_origin(true, waits);
     }
@@ -448,7 +465,7 @@ impl Batch {
     }
 }
 
-/// The request whose answer is the `error` of a packed transaction.
+/// Returns a pre-answered request that replies to a packed transaction with `error`.
 #[cold]
 fn answered(request: &Request, error: &Reply) -> Request {
     let mut out = Replies::default();
@@ -474,19 +491,19 @@ impl std::fmt::Debug for Batch {
     }
 }
 
-/// Takes the responses to one request, and has the batch's protocol encode them.
+/// Encodes the responses to one request in the batch's protocol.
 pub struct Responder<'a> {
-    /// The request.
+    /// The request being answered.
     pub request: &'a Request,
     protocol: Protocol,
     out: &'a mut Replies,
-    /// What is left of the batch, if it begins with the second half of this request.
+    /// The requests left for later, if they begin with the second half of this request.
     second_half: Option<&'a mut Rest>,
 }
 
 impl Responder<'_> {
-    /// Adds a response. The first half of a request has no end, and its refusal is the answer to
-    /// both halves.
+    /// Appends a response. If this is the first half of a split request, the terminator is omitted,
+    /// and a refusal answers both halves.
     #[inline(always)]
     pub fn send(&mut self, response: Response<'_>) {
         if let Response::End = response
@@ -502,26 +519,26 @@ impl Responder<'_> {
         self.protocol.encode(self.request, response, self.out);
     }
 
-    /// Whether the replies of the batch may grow by `bytes`, if they may have `limit` bytes.
+    /// Returns whether the batch's replies can grow by `bytes` without exceeding `limit`.
     #[inline]
     pub fn has_room(&self, bytes: usize, limit: usize) -> bool {
         self.out.len() + bytes <= limit && self.out.own_bytes() <= MAX_REPLY_BYTES
     }
 
-    /// The end of the responses so far, for [`Responder::take_back`].
+    /// Returns the current end of the replies, for use with [`Responder::take_back`].
     #[inline]
     pub fn mark(&self) -> Mark {
         self.out.mark()
     }
 
-    /// Takes back the responses since `mark`.
+    /// Discards the responses appended since `mark`.
     pub fn take_back(&mut self, mark: Mark) {
         self.out.reset(mark);
     }
 }
 
 impl Batch {
-    /// The responder for the request at `position`. Requests are answered in their order.
+    /// Returns the responder for the request at `position`. Requests must be answered in order.
     #[inline]
     pub fn responder(&mut self, position: usize) -> Responder<'_> {
         let is_halved = self.rest.is_halved && position + 1 == self.requests.len();
@@ -533,8 +550,9 @@ impl Batch {
         }
     }
 
-    /// Answers the requests at `positions`, which no server has answered. Those that need no server
-    /// get their usual answer: for example, an error after `quit` would be one too many.
+    /// Fails the requests at `positions`, which no server has answered. Requests that need no
+    /// server get their normal reply. For example, an error in response to `quit` would be one
+    /// reply too many.
     pub fn fail(&mut self, positions: Range<usize>, failure: Failure) {
         for position in positions {
             let mut responder = self.responder(position);
@@ -546,8 +564,8 @@ impl Batch {
         }
     }
 
-    /// Appends replies that another node has encoded. If that node has left requests for later,
-    /// [leave](Batch::leave) them afterwards.
+    /// Appends replies that another node has encoded. If that node left requests for later, call
+    /// [`leave`](Batch::leave) afterwards.
     pub fn relay(&mut self, mut replies: Relayed) {
         if self.rest.is_halved {
             match self.protocol.without_end(&replies.bytes) {
@@ -558,7 +576,8 @@ impl Batch {
         self.protocol.relay(replies, &mut self.out);
     }
 
-    /// The same for the replies of a node in this process. Large values stay shared.
+    /// Like `relay`, but for replies from a node in this process. Large values are shared rather
+    /// than copied.
     pub fn relay_direct(&mut self, replies: Replies) {
         if self.rest.is_halved {
             self.relay(replies.into_text().freeze().into());
@@ -570,48 +589,51 @@ impl Batch {
     }
 }
 
-/// What a batch waits for.
+/// What a batch is waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Wait {
-    /// Its turn.
+    /// Its turn to be processed.
     #[default]
     Quantum,
-    /// A leader.
+    /// A leader to become available.
     Leader,
-    /// The answer of another server.
+    /// The reply of another server.
     Answer,
-    /// A majority that has the writes on its disks, or that confirms the leader for reads.
+    /// A majority to persist its writes, or to confirm the leader for its reads.
     Majority,
 }
 
-/// Where the time of a batch went, as far as its service tells.
+/// A breakdown of a batch's latency, as reported by its service.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Waits {
     now: Wait,
-    /// On the service's clock. `None`: it has not told anything yet.
+    /// When the current wait began, on the service's clock. `None` until the service reports a
+    /// wait.
     since: Option<Duration>,
-    /// For each [`Wait`], in microseconds. A batch that waits for an hour has failed long before.
+    /// The microseconds spent in each [`Wait`]. A `u32` holds over an hour, and a batch fails long
+    /// before that.
     spent_us: [u32; 4],
     disk_us: u32,
-    /// Whether it has waited for a leader, however briefly.
+    /// Whether the batch has waited for a leader, however briefly.
     pub(crate) has_lacked_leader: bool,
-    /// The name by which other nodes know the batch.
+    /// The id that identifies the batch on other nodes.
     pub(crate) trace: Option<TraceId>,
 }
 
 impl Waits {
-    /// The waits of a batch that another node has sent with these ids.
+    /// Creates the record for a batch that another node sent with `ids`.
     pub fn of(ids: &WriteIds) -> Waits {
         Waits { trace: ids.trace(), ..Waits::default() }
     }
 
-    /// The batch is sent to another node, with these ids. From `now` on, it waits for the answer.
+    /// Records that the batch was sent to another node with `ids`, and is waiting for the reply as
+    /// of `now`.
     pub fn send(&mut self, ids: &WriteIds, now: Duration) {
         self.trace = ids.trace();
         self.begin(Wait::Answer, now);
     }
 
-    /// From `now` on, the batch waits for `next`.
+    /// Ends the current wait and starts `next` at `now`.
     pub fn begin(&mut self, next: Wait, now: Duration) {
         if let Some(since) = self.since {
             let spent = &mut self.spent_us[self.now as usize];
@@ -621,12 +643,14 @@ impl Waits {
         (self.now, self.since) = (next, Some(now));
     }
 
-    /// While the batch waits for a majority: this server's own disk had the writes at `time`.
+    /// Records that this server's own disk synced the writes at `time`. Call this while the batch
+    /// is waiting for a majority.
     pub fn synced(&mut self, time: Duration) {
         self.disk_us = micros(time.saturating_sub(self.since.unwrap_or(time)));
     }
 
-    /// The milliseconds of each wait and of this server's disk, if the batch took `took`.
+    /// Splits the total latency `took` into the milliseconds spent in each wait and on this
+    /// server's disk.
     pub(crate) fn millis(&self, took: Duration) -> ([u64; 4], u64) {
         let mut spent_us = self.spent_us.map(u64::from);
         let known_us: u64 = spent_us.iter().sum();

@@ -29,25 +29,25 @@ use crate::polls::channels::Channels;
 use crate::polls::channels::pending::PendingSubscriptions;
 use crate::polls::tracking::Tracker;
 
-/// The initial size of buffers.
+/// The initial capacity of a connection's buffers.
 pub(crate) const INITIAL_BYTES: usize = 4 * 1024;
 
-/// The buffer for the replies of a batch begins with so many bytes for each request.
+/// The initial capacity of a batch's reply buffer, per request.
 pub(crate) const USUAL_REPLY_BYTES: usize = 128;
-/// A buffer that has grown above this size is not kept once it is empty.
+/// A buffer that has grown beyond this size is freed once it is empty.
 pub const KEEP_BYTES: usize = 64 * 1024;
 
-/// The connections of a port that [drains](PortConfig::drains) may begin batches for this long.
+/// How long the connections of a [draining](PortConfig::drains) port may start new batches.
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
-/// A port that restarts waits up to this long for replies that are late, as behind a slow script.
+/// How long a restarting port waits for late replies, such as those delayed by a slow script.
 pub const LATE_REPLIES_WITHIN: Duration = Duration::from_secs(7);
 
-/// By default, a Redis client waits through an outage of up to this length. It ends before PHP's
-/// timeout of a minute.
+/// The default limit on how long a Redis client waits through an outage. It is chosen to be below
+/// PHP's one-minute timeout.
 pub const MAX_PAUSE: Duration = Duration::from_secs(50);
 
-// A write that is repeated for so long does not outlive its session.
+// Ensure that a write retried for `MAX_PAUSE` cannot outlive its session.
 const _: () = assert!(
     SESSION_REFRESHED_AFTER.as_secs()
         + SESSION_RENEWED_AFTER.as_secs()
@@ -56,44 +56,47 @@ const _: () = assert!(
         < SESSION_TTL.as_secs()
 );
 
-/// The most that is written to one client before it is the others' turn. It takes a fraction of a
-/// millisecond.
+/// The maximum number of bytes written to one client before yielding to others. Writing this much
+/// takes a fraction of a millisecond.
 pub(crate) const QUANTUM_BYTES: usize = 256 * 1024;
 
-/// Most threads by default. The loop cannot keep more of them busy.
+/// The maximum default thread count. The node's main loop cannot keep more threads busy.
 const MAX_DEFAULT_THREADS: usize = 8;
 
-/// Most threads.
+/// The upper bound on an explicitly configured thread count.
 const MAX_THREADS: usize = 64;
 
 /// The options of a client port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PortOptions {
-    /// The threads that serve connections, with the caller's. 0: it follows the cores.
+    /// The number of threads that serve connections, including the caller's. 0 derives it from the
+    /// number of cores.
     pub threads: usize,
-    /// Most connections. Further clients are told so, and closed.
+    /// The maximum number of connections. Further clients get an error and are disconnected.
     pub max_connections: usize,
-    /// A connection is closed after this time without bytes from the client; `None` for never.
+    /// How long a client may be idle before its connection is closed. `None` means no limit.
     pub idle_timeout: Option<Duration>,
-    /// Most memory for unread replies and half-sent requests of all clients, in bytes.
+    /// The memory limit in bytes for the unread replies and partial requests of all clients
+    /// together.
     pub max_buffer_bytes: u64,
-    /// The time limit for an answer. If there is none by then, the client gets an error.
+    /// The time limit for a reply, after which the client gets an error.
     pub answer_within: Duration,
-    /// Redis's clients wait for up to this long instead, and then get only errors that they know.
+    /// If set, Redis clients wait up to this long instead of `answer_within`, and then get only
+    /// errors that their libraries know.
     pub max_pause: Option<Duration>,
-    /// Requests that take longer are logged; `None` for none.
+    /// Requests that take longer than this are logged. `None` disables the log.
     pub log_slow: Option<Duration>,
-    /// Clients may end this process by `shutdown`.
+    /// Whether clients may stop this process with `shutdown`.
     pub allow_shutdown: bool,
-    /// The files that decide about access.
+    /// The files that control access to the port.
     pub access: AccessFiles,
-    /// The file with the checked directives of its host's redis.conf.
+    /// The file that holds the validated directives of the host's redis.conf.
     pub directives: Option<PathBuf>,
-    /// Where clients need no TLS, or do not get in.
+    /// Which sockets allow plaintext, and which are closed to clients.
     pub entrances: Entrances,
-    /// The Unix socket at which clients are served, too.
+    /// A Unix socket on which clients are served in addition to TCP.
     pub unix_socket: Option<UnixSocketFile>,
-    /// The proxies that may name their clients by the PROXY protocol.
+    /// The proxies that may report client addresses through the PROXY protocol.
     pub proxies: Vec<ProxyPlace>,
 }
 
@@ -117,71 +120,76 @@ impl Default for PortOptions {
     }
 }
 
-/// The configuration of a port.
+/// The configuration and shared state of a running port.
 #[derive(Clone, Debug)]
 pub struct PortConfig {
-    /// The threads that serve connections, with the caller's.
+    /// The number of threads that serve connections, including the caller's.
     pub threads: usize,
-    /// Most connections. Further clients are told so, and closed.
+    /// The maximum number of connections. Further clients get an error and are disconnected.
     pub max_connections: usize,
-    /// The limit for values, unless the cluster has one: see [`Sizes::of`]. Longer ones are refused, and
-    /// their data skipped.
+    /// The maximum value size unless the cluster sets one (see [`Sizes::of`]). Larger values are
+    /// refused and their data is skipped.
     pub max_value_bytes: usize,
-    /// Who gets in, and what they may do.
+    /// The port's authentication and authorization rules.
     pub access: Arc<Access>,
-    /// A connection is closed after this time without bytes from the client; `None` for never.
+    /// How long a client may be idle before its connection is closed. `None` means no limit.
     pub idle_timeout: Option<Duration>,
-    /// Most memory for unread replies and half-sent requests of all clients, in bytes.
+    /// The memory limit in bytes for the unread replies and partial requests of all clients
+    /// together.
     pub max_buffer_bytes: u64,
-    /// The time limit for an answer. If there is none by then, the client gets an error.
+    /// The time limit for a reply, after which the client gets an error.
     pub answer_within: Duration,
-    /// Redis's clients wait for up to this long instead, and then get only errors that they know.
+    /// If set, Redis clients wait up to this long instead of `answer_within`, and then get only
+    /// errors that their libraries know.
     pub max_pause: Option<Duration>,
-    /// Requests that take longer are logged; `None` for none.
+    /// Requests that take longer than this are logged. `None` disables the log.
     pub log_slow: Option<Duration>,
-    /// Clients may end this process by `shutdown`.
+    /// Whether clients may stop this process with `shutdown`.
     pub allow_shutdown: bool,
-    /// The Unix socket at which clients are served, too.
+    /// A Unix socket on which clients are served in addition to TCP.
     pub unix_socket: Option<Arc<UnixSocket>>,
-    /// The TCP sockets at which they are served, beside the first.
+    /// Additional TCP listeners on which clients are served.
     pub further_sockets: Vec<Arc<TcpListener>>,
-    /// The proxies that may name their clients.
+    /// The proxies that may report client addresses.
     pub proxies: Arc<Proxies>,
-    /// Most bytes of waiting requests and unread replies of one client.
+    /// The limit in bytes on the queued requests and unread replies of one client.
     pub max_pipeline_bytes: usize,
-    /// The buffer sizes of its clients, while `maxmemory-clients` is set.
+    /// The buffer sizes of the port's clients, tracked while `maxmemory-clients` is set.
     pub client_memory: ClientMemory,
-    /// The counters. Keep a clone to show them.
+    /// The port's counters. Keep a clone to report them.
     pub counters: Arc<Counters>,
-    /// Whether its node has long been without a leader.
+    /// Whether the port's node has been without a leader for a long time.
     pub isolation: Isolation,
-    /// What has become of the replies to its blocking pops.
+    /// The delivery outcomes of the replies to the port's blocking pops.
     pub acks: Acks,
-    /// The node's folder, in which it leaves those of `acks` that it could not send.
+    /// The node's directory, where the port saves any `acks` that it could not send.
     pub dir: Option<Arc<Path>>,
-    /// Who answers `SYNC`.
+    /// The source of the RDB files that `SYNC` sends.
     pub rdb_source: Option<RdbSource>,
-    /// Who knows the nodes for `CLUSTER`.
+    /// The source of the node list that `CLUSTER` reports.
     pub shard_source: Option<Arc<dyn ShardSource>>,
-    /// The hub of its subscribers.
+    /// The port's Pub/Sub hub.
     pub channels: Channels,
-    /// It invalidates the caches of its clients.
+    /// The tracker that sends cache invalidations to the port's clients.
     pub tracker: Tracker,
     /// The subscriptions that have not taken effect yet.
     pub pending_subscriptions: Arc<PendingSubscriptions>,
-    /// At a shutdown, each connection goes on until it is idle, or moves to the next process. The
-    /// service must work for [`DRAIN_WITHIN`] more.
+    /// Whether the port drains at shutdown, meaning that each connection continues until it is idle
+    /// or moves to the next process. The service must then keep working for another
+    /// [`DRAIN_WITHIN`].
     pub drains: bool,
-    /// During a restart, each connection that waits for the service holds a weak reference to this.
+    /// During a restart, each connection that is waiting for the service holds a weak reference to
+    /// this, so the weak count is the number of such connections.
     pub awaited_replies: Arc<()>,
 }
 
 impl PortConfig {
-    /// Makes the configuration from `options`. Clients with `key` also get in. A Unix socket is bound
-    /// now, which needs a runtime. `given` tells an item size that was set from the default.
+    /// Builds the configuration from `options`. Clients that have the cluster key `key` are also
+    /// admitted. Any Unix socket is bound immediately, which requires a tokio runtime. `given` is
+    /// used to distinguish an explicitly set `item_size` from the default.
     ///
     /// # Errors
-    /// The file that cannot be read or understood.
+    /// Fails if a file cannot be read or parsed, or if the Unix socket cannot be bound.
     pub fn new(
         options: &PortOptions,
         key: &ClusterKey,
@@ -229,7 +237,7 @@ impl PortConfig {
         }
     }
 
-    /// Makes the counters show its limits.
+    /// Copies the port's current limits into its counters.
     pub(crate) fn publish_limits(&self) {
         let counters = &self.counters;
         counters.slow().set(self.log_slow);
@@ -248,7 +256,7 @@ impl PortConfig {
         counters.allows_shutdown.set(self.allow_shutdown.into());
     }
 
-    /// The most connections now.
+    /// Returns the current connection limit, taking `maxclients` into account.
     pub(crate) fn connection_limit(&self) -> usize {
         let Some(wanted) = self.access.directives.get(const { Parameter::named("maxclients") })
         else {
@@ -257,7 +265,7 @@ impl PortConfig {
         (wanted as usize).min(most_clients().max(self.max_connections))
     }
 
-    /// The time after which an idle connection is closed now.
+    /// Returns the current idle timeout, taking the `timeout` directive into account.
     #[inline]
     pub(crate) fn idle_limit(&self) -> Option<Duration> {
         match self.access.directives.get(const { Parameter::named("timeout") }) {
@@ -266,18 +274,19 @@ impl PortConfig {
         }
     }
 
-    /// The longest value that is accepted now.
+    /// Returns the current maximum value size.
     #[inline]
     pub(crate) fn value_limit(&self) -> usize {
         self.access.max_value_bytes().unwrap_or(self.max_value_bytes)
     }
 
-    /// The longest value in memcached's commands.
+    /// Returns the maximum value size for memcached's commands.
     pub(crate) fn item_size(&self) -> usize {
         Sizes::of(self.value_limit(), NEWEST).item
     }
 
-    /// So many items fit into an answer between servers, with their keys and the rest of their lines.
+    /// Returns how many maximum-size items fit in one reply between servers, including their keys
+    /// and header lines.
     pub(crate) fn items_in_an_answer(&self) -> usize {
         (MAX_FORWARDED_REPLY_BYTES / (self.item_size() + 2 * MAX_KEY_BYTES)).max(1)
     }
@@ -289,8 +298,8 @@ impl Default for PortConfig {
     }
 }
 
-/// The number of threads for the option `threads`, with the loop's. 0 follows the cores that this
-/// process may use, by its affinity and its cgroup.
+/// Resolves the `threads` option to a thread count, which includes the main loop's thread. 0
+/// derives the count from the cores that this process may use according to its affinity and cgroup.
 fn threads_for(option: usize) -> usize {
     match option {
         0 => by_default(std::thread::available_parallelism().map_or(1, NonZero::get)),
@@ -298,7 +307,7 @@ fn threads_for(option: usize) -> usize {
     }
 }
 
-/// One core is left for the log's thread and the kernel.
+/// Returns the default thread count, which leaves one core for the log thread and the kernel.
 fn by_default(cores: usize) -> usize {
     (cores - 1).clamp(1, MAX_DEFAULT_THREADS)
 }

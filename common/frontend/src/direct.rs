@@ -1,12 +1,14 @@
-//! The path from a load balancer to the server in the same process, which needs no frame or link.
+//! The fast path from a load balancer to the server in the same process, which bypasses framing and
+//! the network link.
 //!
-//! | the server | a batch |
+//! | if the server | then a batch |
 //! | --- | --- |
-//! | is the only member, and leads | goes to it without ids; what the server does not execute comes back to the router |
-//! | has peers | stays with the router, which numbers its writes, and hands a copy of its requests over |
+//! | is the leader and only member | is passed to it without ids; anything it does not execute returns to the router |
+//! | has peers | stays with the router, which numbers its writes and passes on a copy of its requests |
 //!
-//! So whenever another server could take over, the router can retry a write there, and it takes
-//! effect once. The two nodes still have a link, for reports and for rejections.
+//! Whenever another server could take over, the router can therefore retry a write there, and the
+//! write takes effect only once. The two nodes still have a link, which carries reports and
+//! rejections.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,20 +21,21 @@ use model::request::WriteIds;
 
 use crate::batch::{Batch, Service};
 
-/// A server, as the load balancer in its process sees it.
+/// The interface of a server to the load balancer in the same process.
 pub trait DirectServer: Service {
-    /// The id of the server's data directory. The load balancer identifies the server's link by it.
+    /// Returns the id of the server's data directory, by which the load balancer identifies the
+    /// server's link.
     fn folder(&self) -> FolderId;
 
-    /// Takes a batch as the attempt with this `number`, as if it had come over the link. Never
-    /// blocks.
+    /// Accepts a batch as attempt `number`, as if it had arrived over the link. Never blocks.
     fn forward(&self, number: u64, ids: WriteIds, batch: Batch);
 }
 
-/// Where the two nodes of one process find each other. Either may restart.
+/// The shared state through which the two nodes of one process find each other. Either node may
+/// restart.
 #[derive(Default)]
 pub struct Direct {
-    /// The number that the load balancer has drawn for its hello.
+    /// The random number that the load balancer sends in its hello message.
     load_balancer: AtomicU64,
     server: Mutex<Option<Arc<dyn DirectServer>>>,
     is_alone: AtomicBool,
@@ -40,12 +43,12 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// Records the number in the hello of a load balancer that starts.
+    /// Records the number that a starting load balancer sends in its hello message.
     pub fn set_load_balancer(&self, number: u64) {
         self.load_balancer.store(number, Relaxed);
     }
 
-    /// Whether a hello with this number is from the load balancer in this process.
+    /// Returns whether a hello message with `number` comes from the load balancer in this process.
     pub fn is_load_balancer(&self, number: u64) -> bool {
         self.load_balancer.load(Relaxed) == number
     }
@@ -58,30 +61,30 @@ impl Direct {
         drop(before);
     }
 
-    /// The server, while it takes batches.
+    /// Returns the server if it is accepting batches.
     #[inline]
     pub fn server(&self) -> Option<Arc<dyn DirectServer>> {
         locked(&self.server).clone()
     }
 
-    /// Notes whether the server's own port is [internal](crate::Entrances::is_internal).
+    /// Records whether the server's own port is [internal](crate::Entrances::is_internal).
     pub fn set_internal_port(&self, is_internal: bool) {
         self.has_internal_port.store(is_internal, Relaxed);
     }
 
-    /// Whether the server's port is internal. The load balancer then advertises its own port
-    /// instead.
+    /// Returns whether the server's port is internal, in which case the load balancer advertises
+    /// its own port instead.
     pub fn has_internal_port(&self) -> bool {
         self.has_internal_port.load(Relaxed)
     }
 
-    /// Notes whether the server leads a cluster that has no other member.
+    /// Records whether the server is the leader and only member of its cluster.
     #[inline]
     pub fn set_alone(&self, is_alone: bool) {
         self.is_alone.store(is_alone, Relaxed);
     }
 
-    /// The server, while it leads a cluster that has no other member.
+    /// Returns the server if it is the leader and only member of its cluster.
     #[inline]
     pub fn lone_server(&self) -> Option<Arc<dyn DirectServer>> {
         self.is_alone.load(Relaxed).then(|| self.server())?

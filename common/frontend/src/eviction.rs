@@ -1,9 +1,9 @@
-//! `maxmemory-clients`: when the buffers of a port's clients exceed the limit together, the clients
-//! with the largest buffers are disconnected.
+//! Implements `maxmemory-clients`: when the buffers of a port's clients together exceed the limit,
+//! the clients with the largest buffers are disconnected.
 //!
-//! No connection closes another one. It only takes the larger clients off the books and wakes them.
-//! Each of those then reports its current size, and closes itself if it is still the largest. So a
-//! client that has read its replies in the meantime stays.
+//! A connection never closes another one. It only removes the larger clients from the accounting
+//! and wakes them. Each of those then reports its current size, and closes itself if it is still
+//! the largest. A client that has read its replies in the meantime therefore stays connected.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,15 +12,15 @@ use std::task::Waker;
 
 use base::os::sync::locked;
 
-/// The buffer sizes of a port's clients. Clones share them.
+/// The buffer sizes of a port's clients. Clones share the same state.
 #[derive(Clone, Default, Debug)]
 pub struct ClientMemory(Arc<Mutex<Books>>);
 
 #[derive(Default, Debug)]
 struct Books {
     total_bytes: u64,
-    /// The clients that may be evicted, by size and account id. Of two equally large ones, the one
-    /// that has had its buffers for longer is evicted first.
+    /// The clients that may be evicted, ordered by size and account id. Between two of equal size,
+    /// the one that has held its buffers longer is evicted first.
     evictable: BTreeMap<(u64, Reverse<u64>), Waker>,
     last_id: u64,
 }

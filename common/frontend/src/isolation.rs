@@ -1,40 +1,41 @@
-//! Whether a load balancer has been without a leader for longer than a failover takes.
+//! Tracks whether a load balancer has been without a leader for longer than a failover takes.
 //!
-//! It cannot tell whether the servers are down, or only its way to them. In the second case its
-//! clients could work elsewhere, but they look only once their connections close
-//! (`handler/redis/outage.rs`).
+//! The load balancer cannot tell whether the servers are down or only unreachable from its own
+//! host. In the second case its clients could be served elsewhere, but they only look for another
+//! node once their connections close (see `handler/redis/outage.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::introspection::counters::Counters;
 
-/// What a load balancer reaches.
+/// Whether a load balancer can reach a leader and, if not, whether its clients have an alternative.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
-    /// A leader, or none for so short a time that its clients should stay.
+    /// A leader is reachable, or has been unreachable so briefly that clients should stay.
     Leader,
-    /// No leader. Nobody knows whether its clients can find another load balancer.
+    /// No leader is reachable, and it is unknown whether clients can find another load balancer.
     Nothing,
-    /// No leader, but its clients can find others, which may have one.
+    /// No leader is reachable, but clients can find other load balancers, which may reach one.
     OthersMay,
 }
 
-/// The [`Reach`] of a port, for its connections. Clones share it.
+/// Publishes a port's [`Reach`] to its connections. Clones share the same state.
 #[derive(Clone, Default, Debug)]
 pub struct Isolation(Arc<Shared>);
 
 #[derive(Default, Debug)]
 struct Shared {
-    /// The number of changes between having a leader and not. It is odd without one.
+    /// The number of transitions between having a leader and having none. Odd while there is no
+    /// leader.
     changes: AtomicU64,
     has_others: AtomicBool,
     is_outage: AtomicBool,
 }
 
 impl Isolation {
-    /// Sets the reach. If that is news, it wakes the connections of the port with these `counters`.
-    /// Only one task may call this. Returns whether it was news.
+    /// Sets the reach and returns whether it changed. A change wakes the connections of the port
+    /// that owns `counters`. Only one task may call this method.
     pub fn set(&self, reach: Reach, counters: &Counters) -> bool {
         let before = self.reach();
         if before == reach {
@@ -56,7 +57,8 @@ impl Isolation {
         }
     }
 
-    /// Whether a waiter has waited through a whole failover in vain, and no later one has heard a leader.
+    /// Returns whether a blocking command has waited through an entire failover without a reply,
+    /// and no later waiter has heard from a leader.
     pub(crate) fn is_outage(&self) -> bool {
         self.0.is_outage.load(Ordering::Relaxed)
     }
@@ -65,7 +67,8 @@ impl Isolation {
         self.0.is_outage.store(is_outage, Ordering::Relaxed);
     }
 
-    /// A number for the current time without a leader. `None` while there is one.
+    /// Returns a number that identifies the current leaderless period, or `None` while there is a
+    /// leader.
     #[inline]
     pub(crate) fn period(&self) -> Option<u64> {
         Some(self.0.changes.load(Ordering::Acquire)).filter(|changes| changes % 2 == 1)

@@ -1,43 +1,44 @@
-//! The TCP side that faces clients.
+//! The client-facing TCP port of a node.
 //!
-//! Each connection is a loop:
+//! Each connection runs this loop:
 //!
-//! 1. Read.
-//! 2. Parse all complete requests, up to a bound, into one [`Batch`].
-//! 3. Give the batch to the [`Service`], and wait until it returns with the replies.
+//! 1. Read from the socket.
+//! 2. Parse all complete requests, up to a limit, into one [`Batch`].
+//! 3. Pass the batch to the [`Service`] and wait for it to come back with the replies.
 //! 4. Write all replies at once.
 //!
-//! So each batch takes one read, one hand-over and one write. If the client does not take its
-//! replies, the connection reads on all the same. [`handler`] decides all that without IO, and
-//! `task` runs it on a socket. A Redis client that multiplexes may have further batches under way
-//! (`handler/redis/follow_ups.rs`).
+//! A batch therefore costs one read, one handoff and one write. The connection keeps reading even
+//! if the client does not consume its replies. [`handler`] makes these decisions without doing any
+//! IO, and `task` drives a handler on a socket. A Redis client that multiplexes may have several
+//! batches in flight (`handler/redis/follow_ups.rs`).
 //!
-//! The requests and the reply buffer travel with the batch and return with it. Both are used again,
-//! so a busy connection does not allocate. The thread that finishes a batch also writes its replies
-//! to the socket (see `task/reply_side.rs`). The connection's task sleeps on until the client's next
-//! bytes. With several threads, the task of a connection on a worker does that (`task/workers.rs`).
+//! The requests and the reply buffer travel with the batch and are reused when it returns, so a
+//! busy connection does not allocate. The thread that finishes a batch also writes its replies to
+//! the socket (see `task/reply_side.rs`), which lets the connection's task sleep until the client
+//! sends more. If the port has several threads, a connection on a worker thread writes its replies
+//! from its own task instead (`task/workers.rs`).
 //!
 //! # Modules
 //!
-//! Each uses only those listed before it.
+//! Each module depends only on the modules listed before it.
 //!
-//! | module | job |
+//! | module | responsibility |
 //! | --- | --- |
-//! | `batch` | what a [`Service`] gets, and how it answers |
-//! | `direct` | the way to a server in the same process |
-//! | `access` | who a client is and what it may do: addresses, TLS, users |
+//! | `batch` | the input of a [`Service`], and how it replies |
+//! | `direct` | the fast path to a server in the same process |
+//! | `access` | client identity and permissions: addresses, TLS, users |
 //! | `introspection` | counters, statistics, slow requests, the list of clients |
-//! | `isolation` | whether the node has long been without a leader |
+//! | `isolation` | whether the node has been without a leader for a long time |
 //! | `eviction` | which clients `maxmemory-clients` disconnects |
 //! | `polls` | requests that wait: watches, blocking commands, subscriptions and tracking |
 //! | `config` | the options, and the state that all connections share |
-//! | [`commands`] | what a Redis client's commands leave for its later ones |
+//! | [`commands`] | the per-connection state that Redis commands change |
 //! | [`connection`] | the buffers of one client, and their flow control |
-//! | [`handler`] | one client in its protocol, without a socket or a clock |
-//! | `task` | runs a handler on a socket, or hands it to the next process |
+//! | [`handler`] | the protocol state machine of one client, without a socket or a clock |
+//! | `task` | runs a handler on a socket, or hands it over to the next process |
 //! | `listener` | accepts clients |
 //!
-//! # Memory of a connection
+//! # Memory use per connection
 //!
 //! | connection | memory |
 //! | --- | --- |
@@ -45,25 +46,28 @@
 //! | busy | one incomplete request, or the bytes read of a pipeline; and the replies of one batch |
 //! | not reading | also up to [`PortConfig::max_pipeline_bytes`] of further requests and replies |
 //!
-//! An incomplete request may be a `get` line of
-//! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), or a line and the largest value, or a
-//! transaction. The commands of a `MULTI` count as an incomplete request until `EXEC`. Large
-//! values in replies take no memory on a server, which shares them with its keystore
-//! ([`Replies`](protocol::Replies)). Batches that were forwarded are answered in parts ([`Batch::leave`]).
+//! An incomplete request can be a `get` line of up to
+//! [`MAX_GET_LINE_BYTES`](model::limits::MAX_GET_LINE_BYTES), a command line plus a value of the
+//! maximum size, or a transaction. The commands of a `MULTI` count as an incomplete request until
+//! `EXEC`. Large values in replies use no extra memory on a server, which shares them with its
+//! keystore ([`Replies`](protocol::Replies)). Forwarded batches are answered in parts
+//! ([`Batch::leave`]).
 //!
-//! # Greedy clients
+//! # Fairness
 //!
-//! Nobody may hold up the others:
+//! These rules keep one client from delaying the others:
 //!
-//! - A connection writes at most 256 KiB before it is the others' turn (`task/reply_side.rs`).
-//! - Large requests wait for their turn in the sockets, and large answers in memory (`task/large_requests.rs`).
-//! - Some clients do not read their replies, or send half a request. While all of these together
-//!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
-//!   longer than a second (`connection/mod.rs`).
-//! - The user may set lower limits by Redis's directives (`handler/limits.rs`).
-//! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
-//!   places are taken, the oldest of them gives way to the next client (`common/base/src/auth/unauthenticated.rs`).
-//!   Until the login, only short lines are read.
+//! - A connection writes at most 256 KiB before it yields to other connections
+//!   (`task/reply_side.rs`).
+//! - Large requests wait for their turn in the socket buffers, and large replies wait in memory
+//!   (`task/large_requests.rs`).
+//! - Some clients do not read their replies, or send only part of a request. While such clients
+//!   together use more memory than [`PortOptions::max_buffer_bytes`], those that have been stalled
+//!   for more than a second are disconnected (`connection/mod.rs`).
+//! - The user can set lower limits with Redis's directives (`handler/limits.rs`).
+//! - A client has ten seconds to complete its TLS handshake and log in. At the connection limit,
+//!   the oldest unauthenticated client is evicted to admit a new one
+//!   (`common/base/src/auth/unauthenticated.rs`). Only short lines are read before the login.
 
 mod access;
 mod batch;

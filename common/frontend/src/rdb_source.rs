@@ -1,4 +1,4 @@
-//! The one reply that is too long for a batch: an RDB file.
+//! The source of RDB files, the only replies that are too large for a batch.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use bytes::Bytes;
 use protocol::RdbRequest;
 use tokio::sync::mpsc::Receiver;
 
-/// Answers `SYNC`.
+/// Produces the reply to `SYNC`.
 #[derive(Clone)]
 pub struct RdbSource(Arc<dyn Fn(RdbRequest) -> Receiver<Bytes> + Send + Sync>);
 
 impl RdbSource {
-    /// `reply` returns the reply in pieces: a framed file, or an error. The pieces end early if the
-    /// file cannot be completed. It must not block.
+    /// Creates a source from `reply`, which must not block. It returns a stream of pieces that form
+    /// either a framed file or an error. The stream ends early if the file cannot be completed.
     pub fn new(reply: impl Fn(RdbRequest) -> Receiver<Bytes> + Send + Sync + 'static) -> Self {
         RdbSource(Arc::new(reply))
     }

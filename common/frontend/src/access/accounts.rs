@@ -1,4 +1,4 @@
-//! All users of a port: those with ACL rules, and those of `store user` and of a file of users.
+//! All users of a port: those defined by ACL rules, by `store user`, and by a users file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,31 +9,33 @@ use model::settings::{ClusterSettings, DEFAULT_USER, RedisConf, USER};
 use super::hashing::PasswordCheck;
 use super::users::{Rights, Users};
 
-/// The users in force at a port.
+/// The users that a port currently accepts.
 pub(crate) struct Accounts {
     with_rules: BTreeMap<Vec<u8>, Arc<Account>>,
-    /// The other users, and the salted passwords of those above.
+    /// The users without ACL rules, plus the salted passwords of the users in `with_rules`.
     logins: Users,
-    /// Whether a client has made `default` what it is. Only then do clients without a login stay when
-    /// it gets a password.
+    /// Whether a client last changed the user `default`. Only in that case do anonymous clients
+    /// stay connected when `default` gets a password.
     is_default_by_client: bool,
 }
 
 struct Account {
     user: User,
     rights: Arc<Rights>,
-    /// While this stays the same, its rules are not read again.
+    /// The user's serialized form. The rules are parsed again only when this changes.
     stored: String,
 }
 
 impl Accounts {
-    /// The users of a node with these own files. `None` if everybody may do everything.
+    /// Combines the node's own users file and redis.conf with the cluster's settings. Returns
+    /// `None` if access is unrestricted.
     pub(super) fn in_force(
         (file, own): (Option<&Users>, RedisConf<'_>),
         settings: &ClusterSettings,
         before: Option<&Accounts>,
     ) -> Option<Accounts> {
-        // No setting opens a port that is closed by a file which the cluster does not have.
+        // If a local file that the cluster does not share requires a login, no cluster setting may
+        // lift that requirement.
         let shared = settings.redis_conf();
         let closes = |conf: RedisConf<'_>| ClusterSettings::default().needs_login_by(conf);
         let is_stricter = closes(own) && !closes(shared);
@@ -53,7 +55,8 @@ impl Accounts {
         let mut users = BTreeMap::from_iter(
             settings.acl_users(conf).map(|(name, text)| (name.as_bytes(), text)),
         );
-        // A stricter port stays closed if a client removes the password, so that of its file must work.
+        // A stricter port still requires a login after a client removes the password, so the
+        // password from its own file must keep working.
         if is_stricter && !settings.needs_login_by(conf) {
             let in_file = own.users().map(|(name, text)| (name.as_bytes(), text));
             users.extend(in_file.filter(|(name, _)| is_default(name)));
@@ -101,19 +104,21 @@ impl Accounts {
         self.with_rules.get(name).map(|it| (&it.user, &it.rights))
     }
 
-    /// Whether there is a user with this name and with ACL rules.
+    /// Returns whether `name` is a user with ACL rules.
     pub(super) fn has_rules(&self, name: &[u8]) -> bool {
         self.with_rules.contains_key(name)
     }
 
-    /// The rights of a client that has not logged in, if it has any.
+    /// Returns the permissions of a client that has not logged in, or `None` if a login is
+    /// required.
     pub(super) fn anonymous(&self) -> Option<Arc<Rights>> {
         let (user, rights) = self.account(DEFAULT_USER.as_bytes())?;
         (user.is_enabled && user.is_nopass).then(|| Arc::clone(rights))
     }
 
-    /// The rights with which a client goes on that had the `old` ones, or was at an open port. `None` if
-    /// it must prove itself again.
+    /// Returns the permissions that an existing client keeps under these accounts, or `None` if it
+    /// must authenticate again. `old` holds its previous permissions, and is `None` if the port was
+    /// unrestricted.
     pub(super) fn continued(
         &self,
         old: Option<&Rights>,
@@ -130,12 +135,13 @@ impl Accounts {
         rights.cloned()
     }
 
-    /// The next hash that [`Accounts::log_in`] needs to judge this password.
+    /// Returns the next hash that must be computed before [`Accounts::log_in`] can decide on this
+    /// password.
     pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
         self.logins.password_check(name, password).filter(|_| self.log_in(name, password).is_none())
     }
 
-    /// Returns the rights of the user with that name, if the password is known to be right.
+    /// Returns the permissions of the user `name` if `password` is known to be correct.
     pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
         match self.account(name).filter(|(user, _)| user.is_enabled) {
             Some((user, rights))
@@ -147,12 +153,11 @@ impl Accounts {
         }
     }
 
-    /// The user with this name.
+    /// Returns the user `name` in ACL form.
     pub(crate) fn get(&self, name: &[u8]) -> Option<User> {
         self.with_rules.get(name).map(|it| it.user.clone()).or_else(|| self.logins.as_acl(name))
     }
 
-    /// The names of all users.
     pub(crate) fn names(&self) -> BTreeSet<&[u8]> {
         self.with_rules
             .keys()
@@ -161,7 +166,7 @@ impl Accounts {
             .collect()
     }
 
-    /// The lines of an ACL file for the users with rules.
+    /// Returns one ACL file line for each user with ACL rules.
     pub(crate) fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
         let each = self.with_rules.iter();
         each.map(|(name, it)| {
@@ -169,7 +174,8 @@ impl Accounts {
         })
     }
 
-    /// The text of an ACL file. The `known` passwords of `default` are hashed so that Redis reads them.
+    /// Renders an ACL file. Passwords of `default` that are among the `known` plaintexts are
+    /// written as unsalted hashes, which Redis can read.
     pub(crate) fn file(&self, known: &[Vec<u8>]) -> String {
         let lines = self.with_rules.iter().map(|(name, account)| {
             let mut user = account.user.clone();
@@ -179,7 +185,8 @@ impl Accounts {
         lines.collect()
     }
 
-    /// For the other users, the rules of Redis that come closest. They have no passwords.
+    /// Returns the closest equivalent ACL line, without passwords, for each user that has no ACL
+    /// rules.
     pub(crate) fn summaries(&self) -> impl Iterator<Item = Vec<u8>> {
         self.logins.rights().filter(|it| !self.with_rules.contains_key(&it.name)).map(|rights| {
             let mut pattern = Vec::new();
@@ -242,7 +249,7 @@ mod tests {
         let outdated = port(&settings, b"app:first");
         assert!(outdated.log_in(b"app", b"first").is_none());
         assert!(outdated.password_check(b"app", b"second").unwrap().verifier.hash.is_of(b"second"));
-        // After a change by files alone, each node's own file counts again.
+        // After a change made only through files, each node's own file takes effect again.
         adopt(&mut settings, b"third");
         assert!(port(&settings, b"app:fourth").log_in(b"app", b"fourth").is_some());
     }

@@ -1,26 +1,27 @@
-//! Where a client is, for logs and `stats conns`.
+//! The address of a client, as shown in logs and `stats conns`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// Where a client is. It decides nothing about access.
+/// The address of a client. It does not determine the client's permissions.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize,
 )]
 pub enum ClientAddress {
-    /// At this address, by its connection or by the word of a trusted proxy.
+    /// A TCP address, taken from the connection or reported by a trusted proxy.
     Tcp(SocketAddr),
-    /// At the Unix socket.
+    /// A client of the Unix socket.
     Unix {
-        /// Its user, if the system tells.
+        /// The client's user id, if the OS reports it.
         uid: Option<u32>,
-        /// Its process, if the system tells.
+        /// The client's process id, if the OS reports it.
         pid: Option<i32>,
     },
 }
 
 impl ClientAddress {
-    /// The address of its host.
+    /// Returns the IP address of the client's host, which is the loopback address for a Unix
+    /// socket.
     pub(crate) fn ip(self) -> IpAddr {
         match self {
             ClientAddress::Tcp(address) => address.ip(),
@@ -28,12 +29,12 @@ impl ClientAddress {
         }
     }
 
-    /// The same for all connections of one host, although each has another port.
+    /// Returns the address with port 0, which is the same for all connections from one host.
     pub(super) fn host(self) -> SocketAddr {
         SocketAddr::new(self.ip(), 0)
     }
 
-    /// The form of memcached's `stats conns`, which begins with the protocol.
+    /// Formats the address with a protocol prefix, as memcached's `stats conns` does.
     pub(crate) fn with_protocol(self) -> String {
         match self {
             ClientAddress::Tcp(SocketAddr::V4(address)) => format!("tcp:{address}"),

@@ -1,16 +1,16 @@
-//! The limits that the user has set for the memory of clients, by Redis's directives.
+//! The limits on client memory that the user has configured with Redis's directives.
 
 use model::settings::directives::syntax::bytes;
 use model::settings::directives::{BytesOrPercent, OutputLimit, OutputLimits};
 use model::settings::{ClusterSettings, MEMORY_LIMIT, RedisConf};
 
-/// As in Redis, a lower `maxmemory-clients` counts as this size.
+/// As in Redis, a lower nonzero `maxmemory-clients` is raised to this size.
 const MIN_TOTAL_BYTES: u64 = 128 * 1024;
 
 /// As in Redis, a lower `client-query-buffer-limit` is invalid.
 const MIN_QUERY_BYTES: u64 = 1024 * 1024;
 
-/// The limits in force at a port. Each is `None` unless the user has set it.
+/// The client memory limits of a port. Each is `None` unless the user has set it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClientLimits {
     /// `maxmemory-clients`, in bytes.
@@ -25,7 +25,8 @@ pub(crate) struct ClientLimits {
 }
 
 impl ClientLimits {
-    /// The limits of a host with the directives `own`. Values from `CONFIG SET` override those.
+    /// Computes the limits from the host's directives `own`. Values from `CONFIG SET` take
+    /// precedence.
     pub(super) fn new(own: RedisConf<'_>, settings: &ClusterSettings) -> Self {
         const OUTPUT: &str = "client-output-buffer-limit";
         let value = |name| settings.parameter(name).or_else(|| own.get(name));

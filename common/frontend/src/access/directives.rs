@@ -1,5 +1,5 @@
-//! The directives that a node has from its host's redis.conf, and the parameters that its port
-//! obeys.
+//! The directives from the redis.conf of a node's host, and the current values of the parameters
+//! that affect its port.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -19,7 +19,7 @@ use super::ClientLimits;
 pub(crate) struct Parameter(usize);
 
 impl Parameter {
-    /// The parameter with this name. In a constant, an unknown name is a compile error.
+    /// Looks up a parameter by name. In a const context, an unknown name is a compile error.
     pub(crate) const fn named(name: &str) -> Parameter {
         let mut row = 0;
         while !ALL[row].name.eq_ignore_ascii_case(name) {
@@ -61,15 +61,15 @@ fn read_text(path: &Path) -> Result<Arc<str>, FileError> {
 }
 
 impl Directives {
-    /// Reads the directives at `path`. If the file is missing, as after a move of the data
-    /// directory, the cluster's copy counts.
+    /// Reads the directives at `path`. If the file is missing, for example because the data
+    /// directory was moved, the cluster's copy applies instead.
     pub(crate) fn read(path: Option<&Path>) -> Result<Directives, FileError> {
         let path = path.filter(|it| !matches!(it.try_exists(), Ok(false)));
         let text = Mutex::new(path.map(read_text).transpose()?.unwrap_or_default());
         Ok(Directives { path: path.map(Path::to_owned), text, ..Directives::default() })
     }
 
-    /// Directives that are in no file.
+    /// Creates directives from `text`, without a backing file.
     pub(super) fn of_text(text: &str) -> Directives {
         Directives {
             path: Some(PathBuf::new()),
@@ -78,7 +78,7 @@ impl Directives {
         }
     }
 
-    /// Reloads the directives that any node of this host has [saved](super::saving). Returns
+    /// Reloads the directives if any node of this host has [saved](super::saving) them. Returns
     /// whether they changed.
     pub(super) fn reload(&self) -> bool {
         let text = self.path.as_deref().and_then(|path| read_text(path).ok());
@@ -86,23 +86,23 @@ impl Directives {
         saved.map(|text| *locked(&self.text) = text).is_some()
     }
 
-    /// The host's directives, as the text of a [`RedisConf`].
+    /// Returns the host's directives as the text of a [`RedisConf`].
     pub(crate) fn text(&self) -> Arc<str> {
         locked(&self.text).clone()
     }
 
-    /// The value of a directive, if the host's configuration gives it.
+    /// Returns the value of the directive `name` in the host's configuration.
     pub(crate) fn own(&self, name: &str) -> Option<String> {
         RedisConf(&self.text()).get(name).map(str::to_owned)
     }
 
-    /// The value of `parameter`, if it overrides the port's options.
+    /// Returns the value of `parameter` if it overrides the port's options.
     #[inline]
     pub(crate) fn get(&self, parameter: Parameter) -> Option<i64> {
         Some(self.values[parameter.0].load(Ordering::Relaxed)).filter(|it| *it != UNSET)
     }
 
-    /// The limits for the memory of clients, if the user has set any.
+    /// Returns the limits on client memory if the user has set any.
     #[inline]
     pub(crate) fn client_limits(&self) -> Option<ClientLimits> {
         self.has_client_limits.load(Ordering::Relaxed).then(|| *locked(&self.client_limits))
@@ -114,7 +114,8 @@ impl Directives {
         self.has_client_limits.store(limits != ClientLimits::default(), Ordering::Relaxed);
         for (row, value) in ALL.iter().zip(&self.values).filter(|(row, _)| row.scope == Scope::Port)
         {
-            // If the directive has an option, that option holds or overrides the file's value.
+            // If the directive has a corresponding option, that option already contains or
+            // overrides the file's value.
             let own = self.own(row.name).filter(|_| row.option.is_none());
             let number =
                 settings.parameter(row.name).or(own.as_deref()).and_then(|it| it.parse().ok());
@@ -122,7 +123,8 @@ impl Directives {
         }
     }
 
-    /// The `given` options, plus those of the host's directives that the cluster adopts.
+    /// Returns the `given` options extended by those of the host's directives that the cluster
+    /// adopts.
     pub(super) fn added_to(&self, given: &Options) -> Options {
         let mut all = given.clone();
         if self.path.is_none() {
@@ -136,14 +138,15 @@ impl Directives {
             let stored = |conf: RedisConf<'_>| conf.get(row.name).map(|it| row.stored(it));
             let setting = setting_for(row.name, "").map(|(setting, _)| setting);
             let now = stored(own);
-            // An option that still has the file's value from the start takes the saved value.
+            // If the option still has the value that the file gave it at startup, update it to the
+            // saved value.
             if let Some((option, now)) = setting.and_then(|it| all.get_mut(it)).zip(now.as_ref())
                 && own.saved().get(row.name).is_some()
                 && *option == stored(own.at_start()).unwrap_or_else(|| row.stored(row.default))
             {
                 option.clone_from(now);
             }
-            // `save ""` must differ from no line at all.
+            // `save ""` must be distinguishable from an absent directive.
             let now = now
                 .map(|it| if it.is_empty() && setting.is_none() { "\"\"".to_owned() } else { it });
             all.insert(

@@ -1,26 +1,26 @@
-//! A port's sockets are its *entrances*. All have the same users, but some may do without TLS, or be
-//! closed to clients.
+//! Per-socket access rules. Each listening socket of a port is an *entrance*. All entrances have
+//! the same users, but some may allow plaintext or be closed to clients.
 
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-/// How the entrances of a port differ. By default, they do not.
+/// How the listening sockets of a port differ in their access rules. By default, all are alike.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Entrances {
-    /// The TCP port at which clients need no TLS.
+    /// The TCP port on which clients may connect without TLS.
     pub plain_port: Option<u16>,
-    /// Whether they need none at the Unix socket.
+    /// Whether clients may use the Unix socket without TLS.
     pub is_unix_plain: bool,
-    /// Whether TCP is only for commands that have the cluster key.
+    /// Whether TCP is reserved for management commands that have the cluster key.
     pub is_unix_only: bool,
-    /// Whether other machines need the cluster key while the cluster has only one voter.
+    /// Whether clients on other machines need the cluster key while the cluster has only one voter.
     pub is_internal: bool,
 }
 
-/// What an entrance asks of a client without the cluster key.
+/// What an entrance requires of a client without the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Entrance {
-    /// TLS, if the port has a certificate.
+    /// TLS is required if the port has a certificate.
     Usual,
     /// The client chooses whether to use TLS.
     Plain,
@@ -28,8 +28,9 @@ pub(super) enum Entrance {
 }
 
 impl Entrances {
-    /// The entrance of a connection. It follows from the socket's own address, so no proxy can claim
-    /// another, and it also holds for a connection from the process before this one.
+    /// Returns the entrance through which `socket` connected. This depends only on the socket's
+    /// local address, so a proxy cannot claim a different entrance, and it also works for
+    /// connections inherited from the previous process.
     pub(super) fn of(self, socket: &TcpStream) -> Entrance {
         if self == Entrances::default() {
             return Entrance::Usual;

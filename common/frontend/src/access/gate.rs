@@ -1,17 +1,18 @@
-//! The gate between a connection's decoder and the service. It lets no client pass before login, and
-//! lets each user do only what their rights allow.
+//! Authentication and authorization for one connection. The *gate* sits between the decoder and the
+//! service. It blocks requests until the client has logged in, and then enforces the user's
+//! permissions.
 //!
-//! When the rules change, each gate reviews its client:
+//! When the access rules change, each gate *reviews* its client:
 //!
 //! | the new rules | the client |
 //! | --- | --- |
-//! | need no login | stays, and may do everything |
-//! | have ACL rules for its user | stays, with the new rights, as with Redis |
-//! | have its user with the same rights | stays, also if the password has changed, as with Redis |
-//! | accept its name and password | stays, with the new rights |
-//! | still need the login that it has not made yet | stays |
-//! | begin to need a login, which is its next request | stays if that succeeds |
-//! | anything else | is closed |
+//! | require no login | stays, with full access |
+//! | have ACL rules for its user | stays, with the new permissions, as in Redis |
+//! | have its user with the same permissions | stays, even if the password changed, as in Redis |
+//! | accept its name and password | stays, with the new permissions |
+//! | still require a login, and it has not logged in yet | stays |
+//! | newly require a login, and its next request is one | stays if the login succeeds |
+//! | anything else | is disconnected |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,37 +29,41 @@ use super::hashing::PasswordCheck;
 use super::in_force::Published;
 use super::users::Rights;
 
-/// The gate of one connection. Without users, it lets everything pass.
+/// The authentication state of one connection. If the port has no users, every request passes.
 #[derive(Default)]
 pub(crate) struct Gate {
     users: Option<Arc<Accounts>>,
     rights: Option<Arc<Rights>>,
-    /// The name and the password of the login in force, or the last ones sent to an open port.
+    /// The name and password of the current login, or the last ones sent while the port required no
+    /// login.
     credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// Held until the first login.
     pending_auth: Option<PendingAuth>,
-    /// A login has failed, so waiting for a hash no longer extends the time limit.
+    /// Whether a login has failed. After that, waiting for a hash no longer extends the login
+    /// deadline.
     has_failed: bool,
-    /// The client came in without a login, and stays only if the one under way succeeds.
+    /// Whether the client connected before logins were required, and may stay only if its current
+    /// login attempt succeeds.
     has_one_chance: bool,
-    /// The client came in by rules that the port knew to be outdated.
+    /// Whether the client was admitted under rules that the port knew to be outdated.
     is_early: bool,
-    /// `None` for a client with the cluster key, which no change of the rules concerns.
+    /// The port's rules. `None` for a client with the cluster key, which rule changes do not
+    /// affect.
     rules: Option<Arc<Published>>,
-    /// The generation of the rules that the client was last admitted by.
+    /// The generation of the rules under which the client was last admitted.
     generation: u64,
 }
 
-/// What new rules mean for a client.
+/// The outcome of checking a client against new rules.
 pub(crate) enum Review {
     Admitted,
-    /// That is known after [`Gate::password_check`].
+    /// The outcome depends on the hash that [`Gate::password_check`] returns.
     NeedsHash,
     Revoked,
 }
 
 impl Gate {
-    /// The gate for a client that has passed everything but a login.
+    /// Creates the gate for a client that has passed every check except the login.
     pub(super) fn new(rules: &Arc<Published>, pending_auth: PendingAuth) -> Self {
         let is_early = rules.is_behind();
         let now = rules.rules();
@@ -67,19 +72,21 @@ impl Gate {
             pending_auth: now.needs_login().then_some(pending_auth),
             rights: now.users.as_ref().and_then(|users| users.anonymous()),
             users: now.users,
-            // A port that has closed during the handshake must still review its client.
+            // If the port closed during the handshake, start one generation behind to force a
+            // review.
             generation: now.generation - u64::from(now.closed.is_some()),
             rules: Some(Arc::clone(rules)),
             ..Gate::default()
         }
     }
 
-    /// The name and the password of the login in force.
+    /// Returns the name and password of the current login.
     pub(crate) fn credentials(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         self.credentials.clone()
     }
 
-    /// Takes a login that another process has accepted. The client has no rights until the next review.
+    /// Restores a login that the previous process accepted. The client has no permissions until the
+    /// next review.
     pub(crate) fn resume(&mut self, credentials: (Vec<u8>, Vec<u8>)) {
         self.credentials = Some(credentials);
         self.rights = None;
@@ -87,37 +94,38 @@ impl Gate {
         self.generation = self.generation.wrapping_sub(1);
     }
 
-    /// Whether every client may do everything.
+    /// Returns whether the port has no users, so that every client has full access.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.users.is_none()
     }
 
-    /// Whether the client is served without a login.
+    /// Returns whether the client is being served without a login.
     fn is_anonymous(&self) -> bool {
         self.is_open() || self.rights.is_some() && self.credentials.is_none()
     }
 
-    /// Whether this client may run a command that concerns all users, such as `sync`.
+    /// Returns whether the client may run a command that affects the data of all users, such as
+    /// `sync`.
     pub(crate) fn allows(&self, command: &'static str) -> bool {
         self.scope()
             .is_some_and(|it| !it.is_confined() && it.decide_as(command, Keyspace::Unnamed).is_ok())
     }
 
-    /// What the client may do. `None` if it must log in first.
+    /// Returns the client's permissions, or `None` if it must log in first.
     #[inline]
     pub(crate) fn scope(&self) -> Option<&Scope> {
         static ALL: Scope = Scope { prefix: Bytes::new(), is_read_only: false, rules: None };
         self.rights.as_ref().map(|it| &it.scope).or(self.is_open().then_some(&ALL))
     }
 
-    /// The name and the rights of the client's user, if the port has users.
+    /// Returns the name and permissions of the client's user, if the port has users.
     pub(crate) fn user(&self) -> Option<(&[u8], Scope)> {
         self.rights.as_ref().map(|rights| (&rights.name[..], rights.scope.clone()))
     }
 
-    /// The rights that the client keeps among new users without a proof. It keeps none from the time
-    /// before the port knew the cluster's settings.
+    /// Returns the permissions that the client keeps under `users` without authenticating again.
+    /// Permissions granted before the port knew the cluster's settings are never kept.
     fn continued(&self, users: &Accounts) -> Option<Arc<Rights>> {
         let is_settled =
             self.generation >= self.rules.as_ref()?.first_confirmed.load(Ordering::Acquire);
@@ -125,40 +133,40 @@ impl Gate {
         rights.filter(|_| is_settled && !self.is_early && self.scope().is_some())
     }
 
-    /// Whether the connection must close after the answer to its login.
+    /// Returns whether the connection must close after the reply to its login.
     pub(crate) fn must_close_after_login(&self) -> bool {
         self.has_one_chance && self.scope().is_none()
     }
 
-    /// Whether the rules have changed since the last [`Gate::review`].
+    /// Returns whether the rules have changed since the last [`Gate::review`].
     #[inline]
     pub(crate) fn is_outdated(&self) -> bool {
         self.rules.as_ref().is_some_and(|rules| rules.generation() != self.generation)
     }
 
-    /// Whether logins were turned on since the last [`Gate::review`].
+    /// Returns whether the port has started to require a login since the last [`Gate::review`].
     pub(crate) fn is_open_no_longer(&self) -> bool {
         let users =
             self.rules.as_ref().filter(|_| self.is_anonymous()).and_then(|it| it.rules().users);
         users.is_some_and(|it| it.anonymous().or_else(|| self.continued(&it)).is_none())
     }
 
-    /// Whether the client has sent a password that a review can check.
+    /// Returns whether the client has sent a password that a review can check.
     pub(crate) fn has_password(&self) -> bool {
         self.credentials.is_some()
     }
 
-    /// Applies the rules in force to the client.
+    /// Checks the client against the current rules and updates its permissions.
     pub(crate) fn review(&mut self, is_logging_in: bool) -> Review {
         let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
         let was_open = self.is_anonymous();
         let continued = rules.users.as_ref().and_then(|users| self.continued(users));
         self.users = rules.users;
-        // The login under way replaces a password that was sent while none was needed.
+        // The pending login replaces any password that was sent while none was required.
         self.credentials.take_if(|_| was_open && (is_logging_in || continued.is_some()));
         match (&self.users, &self.credentials) {
             _ if rules.closed.is_some() => return Review::Revoked,
-            // A user that `ACL DELUSER` has deleted does not become `default`.
+            // A client whose user was deleted by `ACL DELUSER` must not fall back to `default`.
             (None, _) if self.rights.as_ref().is_some_and(|it| it.created != 0) => {
                 return Review::Revoked;
             }
@@ -189,8 +197,9 @@ impl Gate {
         Review::Admitted
     }
 
-    /// The hash that must be computed before the review under way, or else before this login.
-    /// The time limit for a login spares a client that waits for the hash of its first password.
+    /// Returns the hash that must be computed to finish a pending review or, failing that, to
+    /// process `login`. A client that is waiting for the hash of its first password is exempt from
+    /// the login deadline.
     pub(crate) fn password_check(&self, login: Option<&Login>) -> Option<PasswordCheck> {
         let users = self.users.as_ref()?;
         match (&self.credentials, login) {
@@ -206,7 +215,7 @@ impl Gate {
         }
     }
 
-    /// Whether a request may pass without a look at it.
+    /// Returns whether all requests may pass without being inspected.
     #[inline]
     pub(crate) fn passes_all(&self) -> bool {
         match &self.rights {
@@ -215,23 +224,25 @@ impl Gate {
         }
     }
 
-    /// Whether a login would succeed by the rules so far. ACL rules are the cluster's to confirm.
+    /// Returns whether a login could succeed under the rules known so far. Always false for users
+    /// with ACL rules, which the cluster must confirm.
     pub(crate) fn would_accept(&self, name: &[u8], password: &[u8]) -> bool {
         self.users.as_ref().filter(|users| !users.has_rules(name)).is_some_and(|users| {
             users.log_in(name, password).is_some() || users.password_check(name, password).is_some()
         })
     }
 
-    /// Whether the client has the cluster key.
+    /// Returns whether the client authenticated with the cluster key.
     pub(crate) fn is_by_key(&self) -> bool {
         self.rules.is_none()
     }
 
-    /// Handles a step of a login that needs no [`Gate::password_check`].
+    /// Handles one step of a login. Any [`Gate::password_check`] must have been completed first.
     pub(crate) fn log_in(&mut self, login: &Login, failure_logs_out: bool) -> Notice {
         let notice = match (login, &self.users) {
             (Login::End, _) => Notice::LoggedOut,
-            // This node may be about to learn of the first users. The review then checks it.
+            // Keep the password, because this node may be about to learn of the first users. The
+            // review will then check it.
             (Login::Password { name, password }, None)
                 if name.len() + password.len() <= MAX_LINE_BYTES =>
             {
@@ -246,7 +257,8 @@ impl Gate {
                 None => Notice::LoginFailed,
                 rights => {
                     self.rights = rights;
-                    // Any password is right for `nopass`, so that login proves nothing later on.
+                    // `nopass` accepts any password, so such a login is no proof of identity in a
+                    // later review.
                     let is_anyone = self.rights == users.anonymous();
                     self.credentials = (!is_anyone).then(|| (name.to_vec(), password.to_vec()));
                     self.pending_auth = None;

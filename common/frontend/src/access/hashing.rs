@@ -1,14 +1,14 @@
-//! Checks passwords against the cluster's hashes. One check takes a CPU for a tenth of a second,
-//! and for most of a second without SHA instructions. So a node hashes as rarely as possible:
+//! Checks passwords against the cluster's hashes. One check occupies a CPU for a tenth of a second,
+//! or for most of a second without SHA instructions, so a node hashes as rarely as possible:
 //!
-//! - A node remembers each user's right password, and the last wrong ones. So a pool of connections
-//!   costs one hash, and once a user has logged in, guesses cost none.
-//! - After a start, all users log in at once. Their first checks run on all CPUs. Where [`pbkdf2`]
-//!   can, one CPU runs several checks in the time of one.
-//! - After a user's first wrong password, its checks are *guesses*. One guess is hashed at a time.
-//!   After a wrong guess, the next waits as long as that one took. So guesses take at most half
-//!   a CPU.
-//! - Users take turns, so guesses at one name delay another user's login by at most one check.
+//! - A node caches each user's correct password and the most recent wrong ones. A connection pool
+//!   therefore costs one hash, and once a user has logged in, guesses cost nothing.
+//! - After a start, all users log in at once, so their first checks run on all CPUs. Where
+//!   [`pbkdf2`] supports it, one CPU runs several checks in the time of one.
+//! - After a user's first wrong password, further checks for that user count as *guesses*. Only one
+//!   guess is hashed at a time, and a wrong guess is followed by a pause as long as the hash took.
+//!   Guesses thus use at most half a CPU.
+//! - Users take turns, so guesses for one name delay another user's login by at most one check.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
@@ -22,7 +22,7 @@ use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 
 static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// The first checks that wait for a CPU, oldest first. Each user has at most one.
+/// The first checks that are waiting for a CPU, oldest first. Each user has at most one.
 static FIRST_CHECKS: Mutex<VecDeque<PendingCheck>> = Mutex::new(VecDeque::new());
 
 static PROCESSORS: LazyLock<Semaphore> =
@@ -31,8 +31,8 @@ static PROCESSORS: LazyLock<Semaphore> =
 /// How many wrong passwords a node remembers for one user.
 const WRONG_PASSWORDS: usize = 32;
 
-/// The SHA-256 of a name, a zero byte and a password. The time that it takes to compare two of
-/// these reveals nothing about the password itself.
+/// The SHA-256 of a name, a zero byte and a password. The time taken to compare two such digests
+/// reveals nothing about the password.
 pub(super) type Secret = [u8; 32];
 
 pub(super) fn secret(name: &[u8], password: &[u8]) -> Secret {
@@ -40,7 +40,7 @@ pub(super) fn secret(name: &[u8], password: &[u8]) -> Secret {
     digest(&SHA256, &both).as_ref().try_into().expect("32 bytes")
 }
 
-/// A user's hash, and what logins have shown about it.
+/// A user's password hash, with the cached results of earlier checks against it.
 pub(super) struct Verifier {
     pub(super) hash: PasswordHash,
     right: OnceLock<Secret>,
@@ -53,14 +53,14 @@ impl Verifier {
         Verifier { hash, right: OnceLock::new(), wrong: Mutex::default(), turn: Arc::default() }
     }
 
-    /// Whether `secret` is the user's. `None` if only hashing the password can tell.
+    /// Returns whether `secret` is correct, or `None` if the password must be hashed to find out.
     pub(super) fn known_result(&self, secret: &Secret) -> Option<bool> {
         let is_wrong = || locked(&self.wrong).contains(secret);
         self.right.get().map(|right| right == secret).or_else(|| is_wrong().then_some(false))
     }
 }
 
-/// A password that must be hashed. Afterwards, all connections know the result.
+/// A password that must be hashed. The result is cached for all connections.
 pub struct PasswordCheck {
     pub(super) verifier: Arc<Verifier>,
     pub(super) secret: Secret,
@@ -68,7 +68,7 @@ pub struct PasswordCheck {
 }
 
 impl PasswordCheck {
-    /// Hashes the password on this thread. Returns whether it is right.
+    /// Hashes the password on the calling thread and returns whether it is correct.
     pub fn run(&self) -> bool {
         let is_right = self.verifier.hash.is_of(&self.password);
         self.remember(is_right);
@@ -90,7 +90,8 @@ impl PasswordCheck {
         }
     }
 
-    /// Hashes the password on another thread, unless another connection does so first.
+    /// Hashes the password on a blocking thread, unless another connection determines the result
+    /// first.
     pub(crate) async fn run_in_turn(self) {
         let users_turn = Arc::clone(&self.verifier.turn).lock_owned().await;
         if self.verifier.known_result(&self.secret).is_some() {
@@ -118,19 +119,21 @@ impl PasswordCheck {
     }
 }
 
-/// A check that holds its user's turn until it ends, so a client gains nothing by disconnecting.
-/// Dropping it wakes the client.
+/// A queued or running check. It holds its user's lock until it finishes, so a client cannot bypass
+/// the rate limit by disconnecting. Dropping it wakes the client.
 struct PendingCheck {
     check: PasswordCheck,
     _users_turn: OwnedMutexGuard<()>,
     _done: oneshot::Sender<()>,
 }
 
-/// Runs queued first checks until none is left. Returns at once if all CPUs already run some.
+/// Runs queued first checks until none are left. Returns immediately if all CPUs are already
+/// running checks.
 fn run_first_checks() {
     let processors = &*PROCESSORS;
     loop {
-        // A thread looks at the queue after it releases its CPU, so no check is left behind.
+        // Each thread checks the queue again after releasing its permit, so no check is left
+        // behind.
         let mut waiting = locked(&FIRST_CHECKS);
         let count = waiting.len().min(pbkdf2::batch_size());
         if count == 0 {

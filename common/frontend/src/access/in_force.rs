@@ -1,5 +1,6 @@
-//! The rules in force at a port: its own files, combined with the cluster's settings. When they
-//! change, all connections are woken, and their gates review their clients.
+//! The effective access rules of a port, which combine its own files with the cluster's settings.
+//! When the rules change, all connections are woken so that their gates can check their clients
+//! again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,24 +15,25 @@ use model::settings::{
 use super::accounts::Accounts;
 use super::users::Users;
 
-/// What a client without the cluster key must do to get in.
+/// The effective requirements for clients without the cluster key.
 #[derive(Clone, Default)]
 pub(super) struct InForce {
-    /// `None`: everybody may do everything.
+    /// The users, or `None` if access is unrestricted.
     pub(super) users: Option<Arc<Accounts>>,
-    /// Why nobody gets in, and what to do about it.
+    /// If the port rejects all clients, the reason and the remedy.
     pub(super) closed: Option<String>,
-    /// It grows with each change.
+    /// Incremented on every change.
     pub(super) generation: u64,
 }
 
 impl InForce {
-    /// Whether clients need a name and a password.
+    /// Returns whether clients must log in with a name and a password.
     pub(super) fn needs_login(&self) -> bool {
         self.users.as_ref().is_some_and(|it| it.anonymous().is_none())
     }
 
-    /// The rules that follow these, at a port with these `own` users, and with files for this `tls`.
+    /// Computes the next generation of the rules. `own` and `conf` are the node's users file and
+    /// directives, and `tls` is the level of TLS that its files provide.
     pub(super) fn next(
         &self,
         (own, conf): (Option<&Users>, RedisConf<'_>),
@@ -63,7 +65,7 @@ impl InForce {
     }
 }
 
-/// The rules in force, for all connections.
+/// The effective rules, shared by all connections of a port.
 #[derive(Default)]
 pub(super) struct Published {
     /// The generation of the rules. A connection reads it before each batch.
@@ -71,7 +73,8 @@ pub(super) struct Published {
     /// The first generation of the rules with the cluster's confirmed settings. It is 0 at a port
     /// that follows no cluster, and `u64::MAX` while a port awaits its first confirmation.
     pub(super) first_confirmed: AtomicU64,
-    /// A client of this port has made the settings of this version. It is 0 once they are in force.
+    /// The settings version that a client of this port has created and that the port has not
+    /// applied yet, or 0 if there is none.
     pub(super) awaited_version: AtomicU64,
     state: Mutex<RulesInForce>,
 }
@@ -83,7 +86,7 @@ struct RulesInForce {
     next: u64,
 }
 
-/// A task is woken at each change of the rules, until this is dropped.
+/// Wakes a task on every change of the rules until it is dropped.
 pub(crate) struct Subscription {
     published: Arc<Published>,
     number: u64,

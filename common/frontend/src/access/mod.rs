@@ -1,6 +1,6 @@
-//! Access to a client port: who may use it, and for what.
+//! Access control for a client port: who may connect, and what they may do.
 //!
-//! Three kinds of files decide, and each is optional:
+//! Three kinds of files control access, and each is optional:
 //!
 //! ```text
 //! users      alice:secret            may do everything
@@ -9,8 +9,9 @@
 //! client CA  only clients with a certificate of this authority get in
 //! ```
 //!
-//! The commands that manage the cluster need none of that: they prove by TLS that they have the
-//! cluster key. So does the port, and a stranger who listens in its place learns nothing.
+//! Commands that manage the cluster need none of these. They prove through TLS that they have the
+//! cluster key. The port proves the same, so an impostor listening on its address learns nothing.
+//! The first byte of a connection selects the method:
 //!
 //! ```text
 //! first byte   what follows
@@ -19,9 +20,10 @@
 //! others       requests, unless the port has a certificate and the entrance is not plain
 //! ```
 //!
-//! The cluster's settings add users, and may require TLS ([`Access::set_settings`]).
-//! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
-//! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
+//! The cluster's settings add users and may require TLS ([`Access::set_settings`]).
+//! [`Access::reload`] picks up changed files. If a file cannot be read or parsed, the previous
+//! rules remain. Existing connections stay open unless the new rules would not admit them
+//! (`gate.rs`).
 
 mod accounts;
 mod client_address;
@@ -88,8 +90,8 @@ pub(crate) use tls::TlsSession;
 pub(crate) use unix_socket::BACKLOG;
 pub use unix_socket::{UnixSocket, UnixSocketFile};
 
-/// A connection that was closed for an error goes on reading for this time. So its client sees the
-/// reply instead of a reset.
+/// How long a connection keeps reading after it is closed because of an error, so that the client
+/// receives the error reply instead of a reset.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
 
 const PROTECTED: &str = "protected mode: without a password, only its own host is served";
@@ -97,41 +99,41 @@ const PROTECTED: &str = "protected mode: without a password, only its own host i
 const INTERNAL: &str = "other machines are served only at this host's port for Redis";
 const UNIX_ONLY: &str = "clients are served only at the Unix socket";
 
-/// The reason why a file that decides about access cannot be used.
+/// An error from reading or parsing an access file.
 pub type AccessError = FileError;
 
-/// The files that decide about access. By default there are none.
+/// The files that control access to a port. By default there are none.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct AccessFiles {
-    /// Names and passwords, like memcached's `-Y`.
+    /// A file of names and passwords, like that of memcached's `-Y`.
     pub users: Option<PathBuf>,
     /// The files for TLS, if the port uses it.
     pub tls: Option<TlsFiles>,
 }
 
 impl AccessFiles {
-    /// Whether every client that can reach the port gets in.
+    /// Returns whether these files admit every client that can reach the port.
     pub fn are_open(&self) -> bool {
         let asks_for_certificate = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         self.users.is_none() && !asks_for_certificate
     }
 
-    /// Reads the files, and returns what may not work as their author expects. Each warning names
-    /// its file and the remedy.
+    /// Reads the files and returns warnings about anything that may not work as intended. Each
+    /// warning names its file and the remedy.
     ///
     /// # Errors
-    /// As [`Access::load`].
+    /// Fails in the same cases as [`Access::load`].
     pub fn warnings(&self) -> Result<Vec<String>, AccessError> {
         Ok(Rules::read(self)?.warnings)
     }
 }
 
-/// The current content of the files.
+/// The parsed contents of the access files.
 #[derive(Default)]
 struct Rules {
     users: Option<Arc<Users>>,
     tls: Option<Arc<rustls::ServerConfig>>,
-    /// The bytes of the files. They show whether anything has changed.
+    /// The raw contents of the files, used to detect changes.
     bytes: Vec<Vec<u8>>,
     warnings: Vec<String>,
     expires_ms: Option<u64>,
@@ -143,17 +145,18 @@ struct Rules {
 pub struct Access {
     files: AccessFiles,
     entrances: Entrances,
-    /// The TLS for commands that have the cluster key.
+    /// The TLS configuration for management commands that have the cluster key.
     by_key: Mutex<Option<Arc<rustls::ServerConfig>>>,
     rules: Mutex<Arc<Rules>>,
-    /// Its lock also puts changes of the rules in order.
+    /// The cluster's settings. This lock also serializes changes to the rules.
     settings: Mutex<Arc<ClusterSettings>>,
     is_unconfirmed: AtomicBool,
     pub(crate) directives: Directives,
     servers: OnceLock<Box<dyn Servers>>,
-    /// Until this is set, the password of this node's start counts even if a client has turned it off.
+    /// Until this is set, the password that this node was started with applies even if a client has
+    /// removed it.
     may_lose_password: AtomicBool,
-    /// The cluster's limit for values; 0 if it has none.
+    /// The cluster's maximum value size, or 0 if it has none.
     max_value_bytes: AtomicUsize,
     in_force: Arc<Published>,
     copier: Mutex<Copier>,
@@ -163,10 +166,10 @@ pub struct Access {
 }
 
 impl Access {
-    /// Reads the files. Commands that have the cluster key also get in.
+    /// Reads the access files. Clients that have the cluster key `key` are admitted as well.
     ///
     /// # Errors
-    /// The file that cannot be read or understood, and the reason.
+    /// Fails if a file cannot be read or parsed. The error names the file and the reason.
     pub fn load(files: AccessFiles, key: &ClusterKey) -> Result<Self, AccessError> {
         let rules = Rules::read(&files)?;
         rules.warn(&Rules::default());
@@ -177,31 +180,33 @@ impl Access {
         Ok(access)
     }
 
-    /// The rules of a simulated host with these directives. It reads no file.
+    /// Creates the rules of a simulated host from the directives in `text`, without reading any
+    /// file.
     pub fn of_directives(text: &str) -> Self {
         Access::default().with_directives(Directives::of_text(text))
     }
 
-    /// The same rules for a port whose entrances differ.
+    /// Sets the per-socket rules of the port.
     pub(crate) fn with_entrances(self, entrances: Entrances) -> Self {
         Access { entrances, ..self }
     }
 
-    /// The same rules, with those of a redis.conf.
+    /// Adds the directives of a redis.conf to the rules.
     pub(crate) fn with_directives(self, directives: Directives) -> Self {
         let access = Access { directives, ..self };
         access.combine(&ClusterSettings::default());
         access
     }
 
-    /// Lets commands in that have this cluster key, from now on.
+    /// Replaces the cluster key that new management connections must have.
     pub fn set_key(&self, key: &ClusterKey) {
         let by_key = Some(key.accepting_tls());
         *locked(&self.by_key) = by_key;
         self.expiries.set_host_ms(key.expires_ms());
     }
 
-    /// When the certificates expire. The other fields are empty.
+    /// Returns the certificate-related vitals, such as expiry times. All other fields have their
+    /// defaults.
     pub(crate) fn vitals(&self) -> Vitals {
         Vitals {
             tls_cert_expires_ms: self.rules().expires_ms,
@@ -216,22 +221,22 @@ impl Access {
         }
     }
 
-    /// What the port's certificate has in place of `ip`, if it lacks that address.
+    /// If the port's certificate does not cover `ip`, returns what it covers instead.
     pub fn certificate_gap(&self, ip: IpAddr) -> Option<CertificateGap> {
         tls::gap(self.rules().certificate.as_ref()?, ip)
     }
 
-    /// Reads the files again, and uses them if they have changed. Returns whether they have. Blocks
-    /// on the disk.
+    /// Reads the files again and applies any changes. Returns whether the files changed. Blocks on
+    /// disk IO.
     ///
     /// # Errors
-    /// As [`Access::load`]. The previous rules then stay in force.
+    /// Fails in the same cases as [`Access::load`], and then keeps the previous rules.
     pub fn reload(&self) -> Result<bool, AccessError> {
         self.reload_directives();
         let (before, new) = (self.rules(), Rules::read(&self.files)?);
         new.warn(&before);
         let is_new = before.bytes != new.bytes;
-        // A certificate expires without a change of its file.
+        // The warnings can change even if the files do not, because certificates expire.
         if is_new || before.warnings != new.warnings {
             *locked(&self.rules) = Arc::new(new);
             self.combine(&locked(&self.settings));
@@ -245,12 +250,12 @@ impl Access {
         }
     }
 
-    /// Whether there are files that may change.
+    /// Returns whether there are any files to watch for changes.
     pub(crate) fn has_files(&self) -> bool {
         self.files != AccessFiles::default() || self.has_directives()
     }
 
-    /// Whether every client that can reach the port gets in.
+    /// Returns whether every client that can reach the port is admitted.
     pub(crate) fn is_open(&self) -> bool {
         let Entrances { plain_port, is_unix_only, .. } = self.entrances;
         (self.files.required_tls() < RequiredTls::ClientCertificate || plain_port.is_some())
@@ -262,12 +267,12 @@ impl Access {
         !self.needs_login() && self.closed().is_none()
     }
 
-    /// Whether a client needs TLS or a login, or does not get in at all.
+    /// Returns whether clients need TLS or a login, or are rejected altogether.
     pub(crate) fn is_guarded(&self) -> bool {
         self.files.tls.is_some() || !self.is_open_to_plain()
     }
 
-    /// The same for the client of this socket.
+    /// Returns whether the client of `socket` needs TLS or a login, or is rejected altogether.
     pub(crate) fn is_guarded_at(&self, socket: &TcpStream) -> bool {
         match self.entrances.of(socket) {
             Entrance::Usual => self.is_guarded(),
@@ -276,42 +281,44 @@ impl Access {
         }
     }
 
-    /// Why no client gets in, if that is so.
+    /// Returns the reason if the port rejects all clients.
     pub(crate) fn closed(&self) -> Option<String> {
         self.in_force.rules().closed
     }
 
-    /// Whether clients need a name and a password.
+    /// Returns whether clients must log in with a name and a password.
     pub(crate) fn needs_login(&self) -> bool {
         self.in_force.rules().needs_login()
     }
 
-    /// Whether a client without a login lacks any right.
+    /// Returns whether a client that has not logged in has less than full access.
     pub(crate) fn is_restricted(&self) -> bool {
         self.accounts()
             .is_some_and(|all| all.anonymous().is_none_or(|it| !it.scope.has_all_rights()))
     }
 
-    /// The users. `None` if everybody may do everything.
+    /// Returns the port's users, or `None` if access is unrestricted.
     pub(crate) fn accounts(&self) -> Option<Arc<Accounts>> {
         self.in_force.rules().users
     }
 
-    /// The passwords of `default` in this node's file.
+    /// Returns the plaintext passwords of `default` from this node's users file.
     pub(crate) fn own_default_passwords(&self) -> Vec<Vec<u8>> {
         let rules = self.rules();
         let all = rules.users.iter().flat_map(|users| users.with_passwords());
         all.filter(|it| it.0.name == DEFAULT_USER.as_bytes()).map(|it| it.1.to_vec()).collect()
     }
 
-    /// Whether Redis's protected mode keeps this client out, now that the file's password is gone.
+    /// Returns whether Redis's protected mode rejects `client`. This applies to remote clients once
+    /// the password from the configuration file has been removed.
     fn is_protected_from(&self, client: ClientAddress) -> bool {
         !client.ip().to_canonical().is_loopback()
             && self.accounts().is_some_and(|all| all.anonymous().is_some())
             && self.directives.own(PROTECTED_BY_PASSWORD).is_some()
     }
 
-    /// Whether this is a single host's internal port, and the client is on another machine.
+    /// Returns whether this is the internal port of a single-host cluster and the client is on
+    /// another machine.
     fn is_internal_to(&self, socket: &TcpStream) -> bool {
         let is_local = || {
             let [own, peer] = [socket.local_addr(), socket.peer_addr()]
@@ -321,12 +328,13 @@ impl Access {
         self.entrances.is_internal && self.settings().get(VOTERS).unwrap_or(1) == 1 && !is_local()
     }
 
-    /// The gate for a client without TLS, which has no time limit for its login.
+    /// Creates a gate for a plaintext client, with no login deadline.
     pub(crate) fn gate(&self) -> Gate {
         Gate::new(&self.in_force, PendingAuth::default())
     }
 
-    /// The gate for a client without TLS from another process. `None` if no such client gets in.
+    /// Creates a gate for a plaintext client inherited from the previous process. Returns `None` if
+    /// its entrance does not admit plaintext clients.
     pub(crate) fn readmit(&self, pending_auth: PendingAuth, socket: &TcpStream) -> Option<Gate> {
         let is_admitted = match self.entrances.of(socket) {
             Entrance::Usual => self.files.tls.is_none(),
@@ -336,9 +344,9 @@ impl Access {
         is_admitted.then(|| Gate::new(&self.in_force, pending_auth))
     }
 
-    /// Waits until the settings in force are known to be the cluster's.
+    /// Waits until the port's settings are confirmed to be the cluster's current ones.
     pub(crate) async fn confirmed(&self) {
-        // The sender is a part of `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.changes().wait_for(|()| self.is_confirmed()).await;
     }
 
@@ -346,11 +354,13 @@ impl Access {
         locked(&self.rules).clone()
     }
 
-    /// Waits for the first bytes of a client, and performs the TLS handshake if there is one. Returns
-    /// the TLS session and the gate of the connection. `input` gets the first bytes for the parser.
+    /// Waits for a client's first bytes and performs the TLS handshake if the client starts one.
+    /// Returns the connection's TLS session and gate. Bytes already read for the parser are left in
+    /// `input`.
     ///
     /// # Errors
-    /// The client has left, or lacks the TLS or the certificate that the port requires.
+    /// Fails if the client disconnects, if the port is closed to it, or if it lacks the TLS or the
+    /// certificate that the port requires.
     pub(crate) async fn admit(
         &self,
         pending_auth: PendingAuth,
@@ -359,14 +369,15 @@ impl Access {
         to: &mut OwnedWriteHalf,
         input: &mut BytesMut,
     ) -> io::Result<(Option<TlsSession>, Gate)> {
-        // Where everybody gets in, a client may be silent for as long as it likes.
+        // The login deadline does not apply if the port requires neither TLS nor a login.
         let pending_auth =
             Some(pending_auth).filter(|_| self.is_guarded_at(from.as_ref())).unwrap_or_default();
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if self.is_behind() && input[0] != PROVES_KEY {
-            // If the settings do not come, its requests wait for them.
+            // If the settings do not arrive in time, the client's requests will wait for them
+            // instead.
             let _ = tokio::time::timeout(REQUEST_DEADLINE, self.confirmed()).await;
         }
         let entrance = self.entrances.of(from.as_ref());
@@ -415,7 +426,7 @@ impl Access {
         Ok((Some(session), gate.unwrap_or_default()))
     }
 
-    /// Logs a failed handshake, unless one of the same host was logged a moment ago.
+    /// Logs a failed handshake, unless one from the same host was logged recently.
     fn note_refusal(&self, client: ClientAddress, why: &str) {
         if self.refusals.is_due(client.host(), std::time::Instant::now()) {
             let why = why.replace(char::is_control, " ");
@@ -451,7 +462,7 @@ impl Rules {
         Ok(rules)
     }
 
-    /// Logs the warnings that the rules `before` did not have.
+    /// Logs the warnings that are new compared to `before`.
     fn warn(&self, before: &Rules) {
         let known: HashSet<_> = before.warnings.iter().collect();
         for warning in self.warnings.iter().filter(|warning| !known.contains(warning)) {
@@ -460,13 +471,13 @@ impl Rules {
     }
 }
 
-/// Announces the end, and discards what the client still sends. Closing with unread bytes would reset
-/// the connection, and the client could miss the reason.
+/// Shuts down the write side and discards whatever the client still sends. Closing a socket with
+/// unread data resets the connection, and the client could miss the error message.
 async fn linger(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf) {
     let drain = async {
         to.shutdown().await?;
         tokio::io::copy(from, &mut tokio::io::sink()).await
     };
-    // Either the client has closed, or the time is up.
+    // It does not matter whether the client closed the connection or the timeout expired.
     let _ = tokio::time::timeout(LINGER, drain).await;
 }

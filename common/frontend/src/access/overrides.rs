@@ -1,4 +1,4 @@
-//! Compares what a host was started with and what clients have set since.
+//! Compares a host's startup configuration with what clients have set since.
 
 use model::commands::acl::{Password, User};
 use model::settings::{ClusterSettings, Conflict, DEFAULT_USER, RedisConf, directives};
@@ -6,7 +6,8 @@ use model::settings::{ClusterSettings, Conflict, DEFAULT_USER, RedisConf, direct
 use super::Access;
 
 impl Access {
-    /// The passwords of `default` by `requirepass`, or by a file of users.
+    /// Returns the password hashes of `default` from `requirepass` or, failing that, from the users
+    /// file.
     fn own_password_hashes(&self) -> Vec<Password> {
         match self.directives.own("requirepass") {
             Some(saved) if saved.is_empty() => Vec::new(),
@@ -15,13 +16,15 @@ impl Access {
         }
     }
 
-    /// Whether this host's own configuration keeps clients from being `default` without a login.
+    /// Returns whether this host's own configuration prevents clients from acting as `default`
+    /// without a login.
     pub(super) fn gives_password(&self) -> bool {
         !self.own_password_hashes().is_empty()
             || ClusterSettings::default().needs_login_by(RedisConf(&self.directives.text()))
     }
 
-    /// The directives of this host that clients have overridden. Passwords and rules are not shown.
+    /// Returns the directives of this host that clients have overridden. The values of passwords
+    /// and ACL rules are omitted.
     pub(crate) fn overridden(&self, settings: &ClusterSettings) -> Vec<Conflict> {
         let text = self.directives.text();
         let own = RedisConf(&text);

@@ -1,8 +1,9 @@
-//! The PROXY protocol, versions 1 and 2: a proxy begins a connection with the address of its client.
+//! The PROXY protocol, versions 1 and 2, in which a proxy starts a connection with a header that
+//! contains its client's address.
 //!
-//! Only trusted addresses may send the header. They need not, because servers and the commands of
-//! `store` use the same port, often from the proxy's host. No request begins like a header, so nothing
-//! is guessed. The address is only shown, and decides nothing about access.
+//! Only trusted addresses may send the header. It is optional even for them, because servers and
+//! the `store` commands use the same port, often from the proxy's host. No request starts like a
+//! header, so detection is unambiguous. The address does not determine the client's permissions.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -16,21 +17,23 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::client_address::ClientAddress;
 
-/// How the headers of the two versions begin.
+/// The prefixes of version 1 and version 2 headers.
 const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
 
-/// The longest header. Those with all extensions of the usual proxies have a few hundred bytes.
+/// The maximum header size. Headers from common proxies have a few hundred bytes even with all
+/// extensions.
 const MAX_HEADER_BYTES: usize = 4096;
 
-/// A proxy sends its header as soon as it has connected. Whoever is silent for this long is no proxy.
+/// A proxy sends its header as soon as it connects, so a peer that stays silent for this long is
+/// treated as a direct client.
 const HEADER_WITHIN: Duration = Duration::from_secs(3);
 
-/// Where trusted proxies are.
+/// A location from which proxies are trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProxyPlace {
-    /// In this network, which may be one address.
+    /// A network, or a single IP address.
     Network(IpNet),
-    /// At the Unix socket.
+    /// The Unix socket.
     Unix,
 }
 
@@ -61,7 +64,8 @@ impl ProxyPlace {
     }
 }
 
-/// The proxies that a port trusts. By default there are none, and the port knows no headers.
+/// The proxies that a port trusts. By default there are none, and the port does not look for
+/// headers.
 #[derive(Default)]
 pub struct Proxies {
     trusted: Vec<ProxyPlace>,
@@ -73,8 +77,8 @@ impl Proxies {
         Proxies { trusted, refusals: LimitedLog::default() }
     }
 
-    /// Reads the header of a connection from `peer`, if it has one, and returns where the client is.
-    /// `input` gets the bytes that follow. `None`: the connection must be closed.
+    /// Reads the PROXY header from `peer`, if there is one, and returns the client's address. Bytes
+    /// that follow the header are left in `input`. Returns `None` if the connection must be closed.
     pub(crate) async fn client(
         &self,
         peer: ClientAddress,
@@ -105,7 +109,7 @@ impl Proxies {
     ) -> Result<ClientAddress, &'static str> {
         while !has_signature(input) {
             let may_follow = SIGNATURES.iter().any(|signature| signature.starts_with(input));
-            // The next read finds an end or an error again.
+            // EOF and errors can be ignored here, because the next read will see them again.
             if !may_follow || !matches!(socket.read_buf(input).await, Ok(1..)) {
                 return Ok(peer);
             }
@@ -117,7 +121,7 @@ impl Proxies {
         loop {
             match ProxyHeader::parse(&input[..input.len().min(MAX_HEADER_BYTES)], config) {
                 Ok((header, bytes)) => {
-                    // A proxy's own health check names no client.
+                    // A proxy's own health check has no client address.
                     let client = header.proxied_address().map(|address| address.source.into());
                     input.advance(bytes);
                     return Ok(client.unwrap_or(peer));
@@ -158,7 +162,8 @@ mod tests {
         [SIGNATURES[1], &[command, family], &(rest.len() as u16).to_be_bytes(), rest].concat()
     }
 
-    /// The client and the bytes for the parser, if `sent` arrives in pieces of this size.
+    /// Delivers `sent` in chunks of `piece` bytes. Returns the client's address and the bytes left
+    /// for the parser.
     async fn read(trusted: &str, sent: &[u8], piece: usize) -> Option<(String, Vec<u8>)> {
         let proxies = Proxies::new(trusted.split(',').flat_map(str::parse).collect());
         let ((mut near, mut far), sent) = (tokio::io::duplex(piece), sent.to_vec());

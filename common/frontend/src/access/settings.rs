@@ -1,4 +1,4 @@
-//! A port's part in the cluster's settings: it obeys them, and offers its file of users.
+//! Applies the cluster's settings to a port, and offers the port's users file to the cluster.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -21,11 +21,12 @@ use super::in_force::Subscription;
 use super::users::Users;
 use super::{Access, AccessError, AccessFiles};
 
-/// A server with at most so many users in its file hashes their passwords before it serves.
+/// If a server's users file has at most this many users, the server hashes their passwords before
+/// it starts serving.
 const FEW_USERS: usize = 8;
 
 impl AccessFiles {
-    /// What a port with these files asks of its clients.
+    /// Returns the level of TLS that a port with these files requires of its clients.
     pub fn required_tls(&self) -> RequiredTls {
         match &self.tls {
             None => RequiredTls::No,
@@ -35,10 +36,10 @@ impl AccessFiles {
     }
 }
 
-/// The value of the setting `auth-file` for the users in this file.
+/// Returns the value of the `auth-file` setting for the users in `file`.
 ///
 /// # Errors
-/// The file cannot be read or understood.
+/// Fails if the file cannot be read or parsed.
 pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
     let (users, _) = Users::parse(file, &text_file::read(file)?)?;
     let copy = Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true);
@@ -46,7 +47,7 @@ pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessEr
 }
 
 impl Access {
-    /// Obeys these settings from now on. Until they `are_confirmed`, requests for data wait.
+    /// Applies `settings`. Requests for data wait until this is called with `are_confirmed` set.
     pub fn set_settings(&self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
         let mut own = locked(&self.settings);
         if own.version() != settings.version() {
@@ -73,15 +74,15 @@ impl Access {
             self.in_force.awaited_version.store(0, Ordering::Release);
         }
         let are_confirmed = are_confirmed && !self.is_behind();
-        // Only now, when these settings are in force.
+        // Release waiting requests only now that the new settings have been applied.
         if self.is_unconfirmed.swap(!are_confirmed, Ordering::AcqRel) == are_confirmed {
             self.in_force.wake_all();
             self.changes.send_replace(());
         }
     }
 
-    /// A client of this port has changed the settings. No later command is judged before the port has
-    /// them, with at least this version.
+    /// Makes later commands wait until the port has settings of at least `version`. Called after a
+    /// client of this port has changed the settings.
     pub fn await_settings(&self, version: u64) {
         let own = locked(&self.settings);
         if own.version() < version {
@@ -90,27 +91,28 @@ impl Access {
         }
     }
 
-    /// A client of this port changes the password, so the one of the start may end.
+    /// Records that a client of this port is changing the password, so the startup password may
+    /// stop applying.
     pub(crate) fn expect_new_password(&self) {
         self.may_lose_password.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the port still waits for those.
+    /// Returns whether the port is still waiting for settings that one of its own clients changed.
     pub(crate) fn is_behind(&self) -> bool {
         self.in_force.is_behind()
     }
 
-    /// The settings in force.
+    /// Returns the settings that the port currently applies.
     pub(crate) fn settings(&self) -> Arc<ClusterSettings> {
         locked(&self.settings).clone()
     }
 
-    /// Has all connections polled.
+    /// Wakes the tasks of all connections.
     pub(crate) fn wake_all(&self) {
         self.in_force.wake_all();
     }
 
-    /// Puts the files and these settings in force.
+    /// Recomputes and publishes the effective rules from the files and `settings`.
     pub(super) fn combine(&self, settings: &ClusterSettings) {
         let reset = settings.password_reset();
         let reset = reset
@@ -143,40 +145,40 @@ impl Access {
         self.changes.send_replace(());
     }
 
-    /// Whether the settings in force are known to be the cluster's.
+    /// Returns whether the port's settings are confirmed to be the cluster's current ones.
     #[inline]
     pub(crate) fn is_confirmed(&self) -> bool {
         !self.is_unconfirmed.load(Ordering::Acquire)
     }
 
-    /// Whether the port answers `CLUSTER`.
+    /// Returns whether the port supports the `CLUSTER` command.
     pub(crate) fn is_cluster_enabled(&self) -> bool {
         locked(&self.settings).get(CLUSTER_CLIENTS) == Some(true)
     }
 
-    /// Whether the port speaks TLS.
+    /// Returns whether the port is configured for TLS.
     pub(crate) fn has_tls(&self) -> bool {
         self.files.tls.is_some()
     }
 
-    /// Wakes a task whenever the rules change, or are confirmed.
+    /// Wakes `waker` whenever the rules change or are confirmed.
     pub(crate) fn subscribe(&self, waker: Waker) -> Subscription {
         self.in_force.subscribe(waker)
     }
 
-    /// Signals each change of the rules.
+    /// Returns a receiver that is notified whenever the rules change.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// The cluster's limit for values, if it has one.
+    /// Returns the cluster's maximum value size, if it has one.
     #[inline]
     pub(crate) fn max_value_bytes(&self) -> Option<usize> {
         Some(self.max_value_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// Hashes the passwords of a short file of users on another thread, so that [`Access::options`]
-    /// has them. It does not yield if there is nothing to hash.
+    /// Hashes the passwords of a short users file on another thread, so that [`Access::options`]
+    /// can include them. Completes without yielding if there is nothing to hash.
     pub async fn prepare_options(self: &Arc<Self>, cluster: ClusterId) {
         let settings = Arc::<ClusterSettings>::default();
         let needs_hash = self.rules().users.as_ref().is_some_and(|users| {
@@ -188,7 +190,8 @@ impl Access {
         }
     }
 
-    /// The `given` options of this node, with the users of its file if their passwords are hashed.
+    /// Returns the `given` options of this node, extended by the users of its file if their
+    /// passwords have been hashed.
     pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
         let copy = self.rules().users.as_ref().map(|users| {
             let copy =
@@ -198,7 +201,8 @@ impl Access {
         self.complete(given, copy)
     }
 
-    /// Adds what the cluster adopts of this host's directives, and the `copy` of its file of users.
+    /// Extends `given` with the host's directives that the cluster adopts, and with the hashed
+    /// `copy` of its users file.
     fn complete(&self, given: &Options, copy: Option<String>) -> Options {
         let mut all = self.directives.added_to(given);
         all.extend(copy.map(|copy| (AUTH_FILE.to_owned(), copy)));
@@ -206,7 +210,8 @@ impl Access {
         all
     }
 
-    /// Copies the file of users on another thread. That ends early if this future is dropped.
+    /// Builds the hashed copy of the users file on another thread. Dropping the future stops the
+    /// work early.
     async fn hash_users(
         self: &Arc<Self>,
         cluster: ClusterId,
@@ -224,8 +229,8 @@ impl Access {
         copy.await.ok()?
     }
 
-    /// Passes this node's options to `take`, once its passwords are hashed and whenever they change.
-    /// Never returns.
+    /// Calls `take` with this node's options once its passwords are hashed, and again whenever the
+    /// options change. Never returns.
     pub async fn follow_options(
         self: Arc<Self>,
         cluster: ClusterId,
@@ -249,28 +254,30 @@ impl Access {
                 && Arc::ptr_eq(&directives, &self.directives.text())
                 && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
             {
-                // This is the sender, so the channel stays open.
+                // This cannot fail, because `self` owns the sender.
                 let _ = changes.changed().await;
             }
         }
     }
 }
 
-// The copy of a node's file of users, as the value of the setting `auth-file`.
+// The hashed copy of a node's users file, which is the value of the `auth-file` setting.
 //
-// Servers with the same users must have the same copy, so that a majority can agree on it. So the
-// salts follow from the cluster and the names. And a cheaper hash that the cluster has from an
-// earlier release stays until its password changes: that release may still run on other servers.
+// Servers with the same users must produce identical copies so that a majority can agree on one.
+// Salts are therefore derived from the cluster id and the user name. A cheaper hash from an earlier
+// release is kept until its password changes, because other servers may still run that release.
 
-/// Makes copies, and remembers their hashes. So a change of the file costs only its new passwords.
+/// Builds hashed copies of a users file. It caches the hashes, so that only new passwords are
+/// hashed after the file changes.
 #[derive(Clone, Default)]
 pub(super) struct Copier {
-    /// By the secret of the salt and the password.
+    /// Cached hashes, keyed by the digest of the salt and the password.
     hashes: HashMap<Secret, PasswordHash>,
 }
 
 impl Copier {
-    /// The copy for a cluster with these settings. `None` if `may_hash` has refused a costly hash.
+    /// Builds the copy for a cluster with the given settings. Returns `None` if an expensive hash
+    /// is needed and `may_hash` returns false.
     pub(super) fn copy(
         &mut self,
         users: &Users,

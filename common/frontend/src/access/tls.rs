@@ -1,8 +1,8 @@
-//! TLS on a client port, as a filter between the socket and the connection.
+//! TLS on a client port, implemented as a filter between the socket and the connection.
 //!
-//! Bytes from the socket are [opened](TlsSession::open), and replies [sealed](TlsSession::seal).
-//! Everything else works as without TLS. So a reply is still one write, on the thread that finished
-//! the batch.
+//! Bytes from the socket are [decrypted](TlsSession::open), and replies are
+//! [encrypted](TlsSession::seal). Everything else works as it does without TLS, so a reply still
+//! takes one write, on the thread that finished the batch.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::IpAddr;
@@ -24,27 +24,27 @@ use rustls::{CertificateError, ServerConfig, ServerConnection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Room for one record: at most 16 KiB, and its frame.
+/// Enough space for one TLS record: up to 16 KiB of payload, plus framing.
 const RECORD_BYTES: usize = 17 * 1024;
 
-/// The files of a port that speaks TLS.
+/// The certificate and key files of a TLS port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsFiles {
-    /// The certificate, followed by those that lead from it to a known authority (PEM).
+    /// The server's certificate, followed by the chain that leads to a known authority (PEM).
     pub cert: PathBuf,
-    /// Its private key (PEM: PKCS#8, PKCS#1 or SEC1).
+    /// The certificate's private key (PEM: PKCS#8, PKCS#1 or SEC1).
     pub key: PathBuf,
-    /// The authorities for clients' certificates (PEM). If set, clients need a certificate that
-    /// leads to one of them.
+    /// The certificate authorities for clients (PEM). If set, clients must present a certificate
+    /// that chains to one of them.
     pub client_ca: Option<PathBuf>,
 }
 
-/// The TLS of a port, as its files are now.
+/// The TLS configuration of a port, as loaded from its files.
 pub(super) struct Tls {
     pub(super) config: Arc<ServerConfig>,
-    /// The bytes of the files.
+    /// The raw contents of the files, used to detect changes.
     pub(super) bytes: Vec<Vec<u8>>,
-    /// What makes some handshakes fail, but not all.
+    /// Problems that make some handshakes fail, but not all.
     pub(super) warnings: Vec<FileError>,
     /// When the certificate expires, in Unix milliseconds.
     pub(super) expires_ms: Option<u64>,
@@ -56,7 +56,8 @@ impl Tls {
         let (cert, key) = (PkiFile::read(&files.cert)?, PkiFile::read(&files.key)?);
         let own = pki::identity(&cert, &key, Usage::Server)?;
         let mut bytes = vec![cert.bytes().to_vec(), key.bytes().to_vec()];
-        // The port serves all the same, as other libraries accept more, or check nothing.
+        // A flawed certificate is only a warning, because some TLS libraries are more lenient and
+        // some clients skip verification.
         let flaw = pki::flaw(&own.cert, Usage::Server, UnixTime::now());
         let flaw = flaw.map(|why| format!("`client` and others refuse this certificate: {why}"));
         let mut warnings = Vec::from_iter(flaw.map(|why| FileError::new(&files.cert, why)));
@@ -85,7 +86,8 @@ impl Tls {
     }
 }
 
-/// `None` if the certificate is valid for `ip`. Otherwise, what it has instead.
+/// Returns `None` if `certificate` is valid for `ip`, and otherwise what kind of names it covers
+/// instead.
 pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<CertificateGap> {
     let parsed = ParsedCertificate::try_from(certificate).ok()?;
     let error = rustls::client::verify_server_name(&parsed, &ServerName::from(ip)).err()?;
@@ -96,7 +98,8 @@ pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<Certif
     else {
         return None;
     };
-    // The library words them like `IpAddress(10.0.0.1)`. Not all its IPv6 addresses can be parsed.
+    // rustls formats addresses like `IpAddress(10.0.0.1)`. Some of its IPv6 addresses cannot be
+    // parsed.
     let mut addresses =
         presented.iter().filter_map(|it| it.strip_prefix("IpAddress(")?.strip_suffix(')'));
     Some(match addresses.all(|it| it.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())) {
@@ -105,8 +108,8 @@ pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<Certif
     })
 }
 
-/// Why a handshake has failed, if the operator can do something about it. A client that has left,
-/// or does not speak TLS at all, is not worth a line.
+/// Explains a failed handshake if the operator can do something about it. Returns `None` for cases
+/// not worth logging, such as a client that disconnected or does not speak TLS.
 pub(super) fn refusal(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref()? {
         rustls::Error::InvalidCertificate(refusal) => {
@@ -127,7 +130,8 @@ pub(super) fn refusal(error: &io::Error) -> Option<String> {
     })
 }
 
-/// When the client's certificate has expired, if a handshake has failed for that reason.
+/// If a handshake failed because the client's certificate has expired, returns the expiry time in
+/// Unix milliseconds.
 pub(super) fn expired_ms(error: &io::Error) -> Option<u64> {
     match error.get_ref()?.downcast_ref()? {
         rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
@@ -137,22 +141,23 @@ pub(super) fn expired_ms(error: &io::Error) -> Option<u64> {
     }
 }
 
-/// The server's side of one TLS connection. Reading and writing may happen on different threads.
+/// The server side of one TLS connection. Reading and writing may happen on different threads.
 pub(crate) struct TlsSession(Mutex<ServerConnection>);
 
 impl TlsSession {
     pub(super) fn new(config: Arc<ServerConfig>) -> Result<Self, rustls::Error> {
         let mut session = ServerConnection::new(config)?;
-        // The callers bound the size of the replies.
+        // The callers already limit the size of replies.
         session.set_buffer_limit(None);
         Ok(TlsSession(Mutex::new(session)))
     }
 
-    /// Performs the handshake, of which the client has already sent the bytes in `input`. They are
-    /// replaced by the requests that it has sent after the handshake.
+    /// Performs the handshake. On entry, `input` holds the handshake bytes received so far. On
+    /// return, it holds the plaintext that the client sent after the handshake.
     ///
     /// # Errors
-    /// The client has no certificate although one is required, or has gone.
+    /// Fails if the handshake fails, for example because a required client certificate is missing,
+    /// or if the client disconnects.
     pub(super) async fn handshake(
         &self,
         from: &mut OwnedReadHalf,
@@ -164,7 +169,8 @@ impl TlsSession {
         input.clear();
         loop {
             let opened = self.open(&mut sealed, input);
-            // The answer is sent even after a failure, because it tells the client the reason.
+            // Send the pending output even after a failure, because the alert in it tells the
+            // client why.
             let answer = take_written(&mut locked(&self.0));
             to.write_all(&answer).await?;
             opened?;
@@ -177,13 +183,13 @@ impl TlsSession {
         }
     }
 
-    /// When the certificate that the client has shown expires, in Unix milliseconds.
+    /// Returns when the client's certificate expires, in Unix milliseconds.
     pub(super) fn client_expires_ms(&self) -> Option<u64> {
         pki::expires_ms(locked(&self.0).peer_certificates()?.get(..1)?)
     }
 
-    /// Takes the bytes from the socket out of `sealed`, and appends their plain text to `input`.
-    /// Returns its length.
+    /// Consumes the ciphertext in `sealed`, appends the plaintext to `input`, and returns the
+    /// number of bytes appended.
     pub(crate) fn open(&self, sealed: &mut BytesMut, input: &mut BytesMut) -> io::Result<usize> {
         let mut session = locked(&self.0);
         let before = input.len();
@@ -202,13 +208,13 @@ impl TlsSession {
         Ok(input.len() - before)
     }
 
-    /// Whether the client has said that it will send no more. It may keep its socket open, and wait
-    /// for the answers and for the same from us.
+    /// Returns whether the client has sent `close_notify`. It may keep its socket open to wait for
+    /// the remaining replies and for our own `close_notify`.
     pub(crate) fn has_ended(&self) -> bool {
         locked(&self.0).process_new_packets().is_ok_and(|state| state.peer_has_closed())
     }
 
-    /// Takes up to `most` bytes off `plain`. Returns them as bytes for the client.
+    /// Consumes up to `most` bytes of `plain` and returns them encrypted.
     pub(crate) fn seal(&self, plain: &mut impl Buf, most: usize) -> io::Result<BytesMut> {
         let mut left = plain.remaining().min(most);
         if left == 0 {
@@ -217,7 +223,7 @@ impl TlsSession {
         let mut session = locked(&self.0);
         let mut sealed = Vec::with_capacity(left + left / 256 + 64);
         while left > 0 {
-            // Sealing in pieces avoids a third copy of the data.
+            // Encrypting in pieces avoids a third copy of the data.
             let piece = plain.chunk().len().min(left).min(RECORD_BYTES);
             session.writer().write_all(&plain.chunk()[..piece])?;
             while session.wants_write() {
@@ -229,7 +235,7 @@ impl TlsSession {
         Ok(BytesMut::from(bytes::Bytes::from(sealed)))
     }
 
-    /// Returns the message that tells the client that nothing more will come.
+    /// Returns the `close_notify` alert, which tells the client that nothing more will be sent.
     pub(crate) fn close_notify(&self) -> Vec<u8> {
         let mut session = locked(&self.0);
         session.send_close_notify();
@@ -237,17 +243,18 @@ impl TlsSession {
     }
 }
 
-/// Takes the bytes that the session has for the client.
+/// Takes the session's pending output.
 fn take_written(session: &mut ServerConnection) -> Vec<u8> {
     let mut written = Vec::new();
     while session.wants_write() && session.write_tls(&mut written).is_ok() {}
     written
 }
 
-// When the certificates expire that a port does not read from its own files: the host's, and those
-// of its clients.
+// Expiry times of the certificates that a port does not read from its own files: the host's and
+// those of its clients.
 
-/// A client's certificate is forgotten if it was not shown for this time. It may have been replaced.
+/// A client certificate that has not been presented for this long is forgotten, because it may have
+/// been replaced.
 const FORGET_AFTER_MS: u64 = 60 * 60 * 1000;
 
 #[derive(Default)]
@@ -256,7 +263,8 @@ pub(super) struct Expiries(Mutex<Known>);
 #[derive(Default)]
 struct Known {
     host_ms: Option<u64>,
-    /// The last one that was shown near or after its end, and when.
+    /// The most recently presented certificate that had expired or was about to, and when it was
+    /// presented.
     client: Option<(ClientCertificate, u64)>,
 }
 
@@ -265,7 +273,7 @@ impl Expiries {
         locked(&self.0)
     }
 
-    /// When the certificate that the cluster key names expires, in Unix milliseconds.
+    /// Returns when the host certificate named by the cluster key expires, in Unix milliseconds.
     pub(super) fn host_ms(&self) -> Option<u64> {
         self.known().host_ms
     }
@@ -274,14 +282,14 @@ impl Expiries {
         self.known().host_ms = expires_ms;
     }
 
-    /// Notes a certificate that a client has shown.
+    /// Records a certificate that a client presented, if it has expired or expires soon.
     pub(super) fn shown(&self, certificate: ClientCertificate, now_ms: u64) {
         if u128::from(certificate.expires_ms.saturating_sub(now_ms)) < EXPIRES_SOON.as_millis() {
             self.known().client = Some((certificate, now_ms));
         }
     }
 
-    /// A certificate near or after its end that a client has shown lately.
+    /// Returns a recently presented client certificate that has expired or expires soon.
     pub(super) fn client(&self, now_ms: u64) -> Option<ClientCertificate> {
         let (certificate, shown_ms) = self.known().client?;
         (now_ms < shown_ms + FORGET_AFTER_MS).then_some(certificate)

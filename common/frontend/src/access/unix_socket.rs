@@ -1,5 +1,5 @@
-//! The Unix socket of a port for clients. Its clients are served like those of the TCP port: with
-//! the same logins, and within the same limit of connections.
+//! The Unix socket of a client port. Its clients have the same logins as TCP clients and count
+//! toward the same connection limit.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -15,38 +15,41 @@ use tokio::net::{TcpStream, UnixListener};
 
 use super::client_address::ClientAddress;
 
-/// Clients that may connect at once and wait until they are accepted. The system may have a bound
-/// of its own (`net.core.somaxconn`).
+/// The maximum number of connections waiting to be accepted. The OS may impose a lower limit
+/// (`net.core.somaxconn`).
 pub(crate) const BACKLOG: i32 = 4096;
 
-/// Where a Unix socket is, and who may use it.
+/// The path and permissions of a Unix socket.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnixSocketFile {
-    /// Its path.
+    /// The path of the socket file.
     pub path: PathBuf,
-    /// Its permissions, such as `0o770`.
+    /// The permission bits of the file, such as `0o770`.
     pub mode: u32,
-    /// The id of its group, unless that is the one of this process.
+    /// The group id of the file, or `None` for the group of this process.
     pub group: Option<u32>,
 }
 
-/// A socket that listens. Its file is removed with it, unless another process has the socket, too.
+/// A listening Unix socket. Dropping it removes its file, unless another process also holds the
+/// socket.
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: UnixListener,
     pub(crate) path: PathBuf,
-    /// The device and the inode of the file. Another process may have replaced it by the end.
+    /// The device and inode of the file, used on drop to detect that another process has replaced
+    /// it.
     identity: (u64, u64),
-    /// Whether systemd has made it.
+    /// Whether systemd created the socket (socket activation).
     is_activated: bool,
     _listening: Listening,
 }
 
 impl UnixSocketFile {
-    /// Checks what can be known without a look at the socket itself.
+    /// Validates the path without connecting to or binding the socket.
     ///
     /// # Errors
-    /// The path is too long, its folder is missing, or it names a file that is not a socket.
+    /// Fails if the path is too long, its directory is missing, or it names a file that is not a
+    /// socket.
     pub fn check(&self) -> Result<SockAddr, FileError> {
         let refuse = |why| Err(self.error(why));
         let Ok(address) = SockAddr::unix(&self.path) else {
@@ -61,10 +64,11 @@ impl UnixSocketFile {
         }
     }
 
-    /// Listens for a moment, which needs a runtime.
+    /// Binds the socket and closes it again, to test whether a port could listen there. Requires a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// Why a port could not listen there.
+    /// Fails if the socket cannot be bound.
     pub fn probe(&self) -> Result<(), FileError> {
         self.bind().map(drop)
     }
@@ -81,7 +85,8 @@ impl UnixSocketFile {
         })
     }
 
-    /// Listens. A socket that a killed process has left is replaced, and no other file.
+    /// Binds the socket and starts listening. A stale socket left by a killed process is replaced,
+    /// but no other kind of file is.
     pub(crate) fn bind(&self) -> Result<UnixSocket, FileError> {
         let address = self.check()?;
         let bind = || {
@@ -95,7 +100,7 @@ impl UnixSocketFile {
                 }
             };
             socket.set_nonblocking(true)?;
-            // Nobody can connect before `listen`, so the mode of the umask never counts.
+            // Nobody can connect before `listen`, so the initial mode from the umask is harmless.
             if !is_activated {
                 self.set_group()?;
                 fs::set_permissions(&self.path, Permissions::from_mode(self.mode))?;
@@ -133,19 +138,20 @@ fn remove_if_stale(path: &Path, address: &SockAddr) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => fs::remove_file(path),
         Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
-        // If it would block, a process listens that accepts nothing just now.
+        // `WouldBlock` means that a process is listening but is not accepting right now.
         _ => Err(io::Error::other("another process listens there")),
     }
 }
 
 impl UnixSocket {
-    /// The descriptor at which it listens.
+    /// Returns the file descriptor of the listener.
     pub(crate) fn descriptor(&self) -> RawFd {
         self.listener.as_raw_fd()
     }
 
-    /// Accepts a client. Its connection has the type of TCP connections, which only reads, writes and
-    /// polls its descriptor. So one code serves both, and requests pay nothing for the choice.
+    /// Accepts a client. The connection is wrapped in a `TcpStream`, which only reads, writes and
+    /// polls its descriptor. This lets the same code serve both kinds of socket with no per-request
+    /// dispatch.
     pub(crate) fn poll_accept(
         &self,
         cx: &mut Context<'_>,
@@ -162,7 +168,7 @@ impl Drop for UnixSocket {
     fn drop(&mut self) {
         let stays = self.is_activated || handover::has_successor();
         if !stays && identity(&self.path).is_ok_and(|there| there == self.identity) {
-            // If it stays, the next start replaces it.
+            // If removal fails, the next start replaces the file.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -181,7 +187,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = at(dir.path().join("s"));
         let why = |file: &UnixSocketFile| file.bind().unwrap_err().to_string();
-        // It was bound and never listened, like that of a process that is gone.
+        // A socket that is bound but not listening looks like one left by a dead process.
         new_socket().unwrap().bind(&file.check().unwrap()).unwrap();
         let socket = file.bind().unwrap();
         assert_eq!(fs::metadata(&file.path).unwrap().mode() & 0o777, 0o660);

@@ -1,4 +1,4 @@
-//! The file of users: memcached's format, with optional rights at the end of a line.
+//! The users file, in memcached's format with optional permissions at the end of each line.
 //!
 //! ```text
 //! # name:password[:prefix:r|rw]
@@ -8,12 +8,13 @@
 //! odd:pass\:word          a colon in the password
 //! ```
 //!
-//! `name:password:prefix` is short for `name:password:prefix:rw`. But to memcached, everything after
-//! the first colon is the password. Nothing in such a line tells which is meant. It keeps the meaning
-//! that files in use rely on, which is also the one with fewer rights, and it is named in a warning.
+//! `name:password:prefix` is short for `name:password:prefix:rw`. Such a line is ambiguous, because
+//! memcached treats everything after the first colon as the password. It is read as a prefix, since
+//! existing files rely on that and it grants fewer permissions, and it produces a warning.
 //!
-//! Blanks at the ends of a name or a password are slips that nobody sees, so the user logs in
-//! without them. But memcached and earlier releases count them, so a login with them works, too.
+//! Whitespace around a name or password is an easily overlooked mistake, so the user can log in
+//! without it. memcached and earlier releases treat it as significant, so a login that includes it
+//! works too.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ const TWO_READINGS: &str = "the password ends at the second colon, and the rest 
 const BLANKS: &str = "the name or the password begins or ends with a space: the user can log in \
     with the spaces or without them. Remove them";
 
-/// The logins whose passwords are in a file of users, or have salted hashes.
+/// The logins whose passwords come from a users file or are stored as salted hashes.
 pub(super) struct Users(Vec<User>);
 
 #[derive(Clone)]
@@ -48,16 +49,15 @@ struct User {
 
 #[derive(Clone)]
 enum Password {
-    /// From this node's file.
+    /// A plaintext password from this node's file.
     Plain(Vec<u8>, Secret),
-    /// From the cluster.
+    /// A salted hash from the cluster's settings.
     Hashed(Arc<Verifier>),
 }
 
-/// What a user may do.
+/// The identity and permissions of a user.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Rights {
-    /// The user's name.
     pub(super) name: Vec<u8>,
     /// See [`acl::User::created`].
     pub(super) created: u64,
@@ -70,12 +70,13 @@ impl User {
         User { password: Password::Plain(password.to_vec(), secret(name, password)), rights }
     }
 
-    /// A user of the cluster.
+    /// Creates a user from the cluster's settings.
     fn stored(user: StoredUser, before: Option<&Users>) -> User {
         User::hashed(Rights::confined(&user.name, &user.prefix, user.writes), user.password, before)
     }
 
-    /// What logins have shown `before` about the same hash stays known.
+    /// Creates a user with a hashed password. If `before` has the same hash, its cached login
+    /// results are reused.
     fn hashed(rights: Arc<Rights>, hash: PasswordHash, before: Option<&Users>) -> User {
         let known =
             before.and_then(|all| all.verifiers(&rights.name).find(|it| it.hash == hash).cloned());
@@ -85,11 +86,12 @@ impl User {
 }
 
 impl Users {
-    /// Returns the users, and warnings about lines that may not do what their author meant.
+    /// Parses a users file. Returns the users, and warnings about lines that may not work as
+    /// intended.
     pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<(Self, Vec<FileError>), FileError> {
         let (mut users, mut trimmed, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (number, line) in (1..).zip(text_file::decode(bytes).split(|byte| *byte == b'\n')) {
-            // No part of a line is ever quoted: any may belong to a password.
+            // Never quote any part of a line, because it could belong to a password.
             let about = |why: &str| FileError::new(path, format!("line {number}: {why}"));
             if matches!(line.trim_ascii().first(), None | Some(b'#')) {
                 continue;
@@ -123,7 +125,7 @@ impl Users {
             }
             warnings.extend(obstacle(meant.0, meant.1).map(about));
         }
-        // A line that matches a login exactly decides its rights.
+        // Trimmed variants go last, so that a line that matches a login exactly takes precedence.
         users.extend(trimmed);
         match users.is_empty() {
             true => Err(FileError::new(path, "there are no users in it")),
@@ -131,8 +133,8 @@ impl Users {
         }
     }
 
-    /// The users of a node. Its `own` file takes the place of the cluster's copy, and the cluster's
-    /// added, removed and redefined users come before both.
+    /// Returns the effective users of a node. Its `own` file replaces the cluster's copy of the
+    /// file. Users that the cluster has added, removed or redefined take precedence over both.
     pub(super) fn in_force(
         own: Option<&Users>,
         settings: &ClusterSettings,
@@ -151,7 +153,8 @@ impl Users {
         Users(own.cloned().chain(redefined.chain(settings.added_users()).map(stored)).collect())
     }
 
-    /// Keeps those that are wanted, and gives them the renamed commands.
+    /// Keeps only the users for which `is_wanted` is true, and applies `renames` to their
+    /// permissions.
     pub(super) fn restrict(&mut self, is_wanted: impl Fn(&[u8]) -> bool, renames: &Renames) {
         self.0.retain(|user| is_wanted(&user.rights.name));
         for User { rights, .. } in self.0.iter_mut().filter(|_| !renames.is_empty()) {
@@ -164,7 +167,7 @@ impl Users {
         self.0.push(User::hashed(rights, hash, before));
     }
 
-    /// The user with this name, in the terms of ACLs.
+    /// Returns the user `name` as an equivalent ACL user.
     pub(super) fn as_acl(&self, name: &[u8]) -> Option<acl::User> {
         let rights = self.rights().find(|it| it.name == name)?;
         let mut user = acl::User::confined(&rights.scope.prefix, rights.writes());
@@ -177,7 +180,7 @@ impl Users {
         Some(user)
     }
 
-    /// The users from this node's file, with their passwords.
+    /// Returns the users from this node's file, with their plaintext passwords.
     pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&Rights, &[u8])> {
         self.0.iter().filter_map(|user| match &user.password {
             Password::Plain(password, _) => Some((&*user.rights, &password[..])),
@@ -189,7 +192,7 @@ impl Users {
         self.0.iter().map(|user| &*user.rights)
     }
 
-    /// The rights of the user with the same name and prefix, who writes if the `old` one does.
+    /// Returns the permissions of the user that matches `old` in name, key prefix and write access.
     pub(super) fn like(&self, old: &Rights) -> Option<&Arc<Rights>> {
         self.0.iter().map(|user| &user.rights).find(|new| {
             (&new.name, new.created, &new.scope.prefix)
@@ -199,7 +202,8 @@ impl Users {
         })
     }
 
-    /// The next hash that [`Users::log_in`] needs to judge this password.
+    /// Returns the next hash that must be computed before [`Users::log_in`] can decide on this
+    /// password.
     pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
         let secret = secret(name, password);
         let mut results = self.verifiers(name).map(|it| (it, it.known_result(&secret)));
@@ -217,7 +221,7 @@ impl Users {
         })
     }
 
-    /// Returns the rights of the user with that name, if the password is known to be right.
+    /// Returns the permissions of the user `name` if `password` is known to be correct.
     pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
         let secret = secret(name, password);
         let user = self.0.iter().find(|user| match &user.password {
@@ -228,12 +232,13 @@ impl Users {
     }
 }
 
-/// A field without blanks at its ends. It never becomes empty: an empty prefix allows all keys.
+/// Trims whitespace from a field. An all-whitespace field is left unchanged, because an empty
+/// prefix would allow all keys.
 fn without_blanks(field: &[u8]) -> &[u8] {
     Some(field.trim_ascii()).filter(|rest| !rest.is_empty()).unwrap_or(field)
 }
 
-/// What may keep this user from logging in.
+/// Returns a warning if this name or password may prevent the user from logging in.
 fn obstacle(name: &[u8], password: &[u8]) -> Option<&'static str> {
     if name.iter().any(u8::is_ascii_whitespace) {
         Some("the name has a space, so it cannot log in by the text protocol: remove the space")
@@ -259,7 +264,7 @@ impl Rights {
         })
     }
 
-    /// Whether these rights include writes.
+    /// Returns whether the user may write.
     pub(super) fn writes(&self) -> bool {
         !self.scope.is_read_only
     }

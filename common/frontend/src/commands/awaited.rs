@@ -1,9 +1,11 @@
-//! Replies that a handler reads or completes before they leave: those to `WATCH` and `EXEC`, and those
-//! to *questions*. These are commands that the node answers, such as `CLIENT LIST` and `INFO`.
+//! Replies that a handler must inspect or complete before sending them: those to `WATCH`, to
+//! `EXEC`, and to *questions*. A question is a command that the client's node answers itself, such
+//! as `CLIENT LIST` or `INFO`.
 //!
-//! A question has a batch of its own, and so has an `EXEC` with any of them. The node is asked
-//! when that batch returns, and its answers replace placeholders. So it sees the effects of all
-//! earlier commands, and a `CLIENT KILL` in a transaction that does not run kills nobody.
+//! A question gets a batch of its own, as does an `EXEC` that contains one. The node computes its
+//! answers when that batch returns, and they replace placeholders in the reply. A question
+//! therefore sees the effects of all earlier commands, and a `CLIENT KILL` in a transaction that
+//! does not run kills nobody.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,13 +19,13 @@ use protocol::resp::scan;
 
 use crate::introspection::{ClientState, Registration};
 
-/// Most of these commands in one transaction. Each answer may take megabytes.
+/// The maximum number of questions in one transaction. Each answer can take megabytes.
 const MAX_QUESTIONS: usize = 16;
 
-/// The longest of them, in bytes.
+/// The maximum size of a question, in bytes.
 const MAX_QUESTION_BYTES: usize = 64 * 1024;
 
-/// The commands for the node in one request.
+/// The commands of one request that the node answers itself.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Questions {
     all: Vec<Question>,
@@ -33,11 +35,11 @@ pub(super) struct Questions {
 #[derive(Clone, Debug)]
 struct Question {
     node: Arc<Registration>,
-    /// Its place in a transaction.
+    /// The command's index in its transaction, or `None` outside `MULTI`.
     place: Option<usize>,
     spec: &'static Spec,
     arguments: Vec<Bytes>,
-    /// The connection as the commands before it leave it.
+    /// The state of the connection after the preceding commands.
     state: ClientState,
 }
 
@@ -50,7 +52,7 @@ impl Questions {
         self.bytes
     }
 
-    /// Adds a checked command, which has this `place` if it is in a transaction.
+    /// Adds a validated command. `place` is its index if it is part of a transaction.
     pub(super) fn add(
         &mut self,
         node: Arc<Registration>,
@@ -59,7 +61,7 @@ impl Questions {
         state: ClientState,
     ) -> Result<(), Reply> {
         let spec = Spec::of(command.words()).expect("it was checked");
-        // The node needs nothing of such a command but its short reply.
+        // For a configuration command, the node needs only the short reply, not the arguments.
         if spec.verb == Some(Verb::Configure) {
             self.bytes += size_of::<Question>();
             self.all.push(Question { node, place, spec, arguments: Vec::new(), state });
@@ -78,8 +80,8 @@ impl Questions {
         Ok(())
     }
 
-    /// The reply to a single `INFO` that no server answers. It has no role, so that a proxy which checks
-    /// that takes another node.
+    /// Returns a fallback reply to a standalone `INFO` that no server has answered. The reply omits
+    /// the role, so that a proxy that checks it picks another node.
     pub(super) fn info_without_cluster(&self) -> Option<Replies> {
         let is_info = |it: &&Question| it.place.is_none() && it.spec.name == "info";
         let info = self.all.first().filter(is_info)?;
@@ -94,7 +96,7 @@ impl Questions {
         let wanted = sections.into_iter().filter(|(name, _)| wants_all || is_named(name));
         let text = wanted.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n");
         let mut out = Replies::default();
-        // Until the users are known, nobody may see the node's own figures.
+        // Do not reveal the node's own statistics until the users are known.
         match info.node.knows_users() {
             true => info.answer(text.as_bytes(), &mut out),
             false => put_reply(&Reply::Text(text.into()), info.form(), &mut out),
@@ -102,7 +104,8 @@ impl Questions {
         Some(out)
     }
 
-    /// Puts the node's answers into the reply to the request, unless that has not run.
+    /// Replaces the placeholders in `reply` with the node's answers, unless the request did not
+    /// run.
     pub(super) fn answer(&self, reply: &mut Replies) {
         let Some(first) = self.all.first() else { return };
         let mut out = reply.successor();
@@ -167,15 +170,15 @@ fn text_of_bulk(encoded: &[u8]) -> Option<&[u8]> {
     encoded[memchr::memchr(b'\n', encoded)? + 1..].strip_suffix(b"\r\n")
 }
 
-/// The reply to the last request of a batch, on which the next commands depend. The thread that
-/// finishes the batch reads it for the connection.
+/// The pending reply to the last request of a batch, on which later commands depend. The thread
+/// that finishes the batch inspects the reply on behalf of the connection.
 #[derive(Clone, Debug)]
 pub struct Awaited {
     is_watch: bool,
     pub(super) questions: Questions,
-    /// Set if the reply is an array. For `WATCH`, it has the array's numbers.
+    /// Set if the reply is an array. For `WATCH`, it holds the array's integers.
     array: Arc<OnceLock<Vec<i64>>>,
-    /// The place for an array that its client gets later, in another form.
+    /// Storage for an array reply that the client receives later in a modified form.
     withheld: Option<Arc<OnceLock<BytesMut>>>,
 }
 
@@ -184,22 +187,22 @@ impl Awaited {
         Awaited { is_watch, questions: Questions::default(), array: Arc::default(), withheld: None }
     }
 
-    /// For an `EXEC` whose array must not leave.
+    /// Creates an `Awaited` for an `EXEC` whose array reply must be held back.
     pub(super) fn withholding() -> Self {
         Awaited { withheld: Some(Arc::default()), ..Awaited::new(false) }
     }
 
-    /// That array.
+    /// Returns the array reply that was held back.
     pub(super) fn withheld(&self) -> Option<&BytesMut> {
         self.withheld.as_ref()?.get()
     }
 
-    /// The same, for a request with commands that the node answers.
+    /// Attaches the commands of the request that the node answers itself.
     pub(super) fn asking(self, questions: Questions) -> Self {
         Awaited { questions, ..self }
     }
 
-    /// Whether [`Awaited::read`] writes a file, which the port's thread must not wait for.
+    /// Returns whether [`Awaited::read`] writes a file, and so must not run on the port's thread.
     pub(crate) fn writes_file(&self) -> bool {
         self.questions
             .all
@@ -207,7 +210,8 @@ impl Awaited {
             .any(|it| ["acl|save", "acl|load", "config|rewrite"].contains(&it.spec.name))
     }
 
-    /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
+    /// Inspects and completes the last reply in `replies`. The reply to a `WATCH` is replaced by
+    /// `OK`.
     pub fn read(&self, replies: &mut Replies) {
         self.questions.answer(replies);
         let Some(at) = scan::last_array(replies) else { return };
@@ -225,7 +229,8 @@ impl Awaited {
         });
     }
 
-    /// `None` if the request was refused, or was an `EXEC` that has not run.
+    /// Returns the recorded array, or `None` if the request was refused or was an `EXEC` that did
+    /// not run.
     pub(super) fn array(&self) -> Option<&[i64]> {
         self.array.get().map(Vec::as_slice)
     }

@@ -1,4 +1,4 @@
-//! The decoder of a Redis client, and what its handler reads of the state of its commands.
+//! The decoder of a Redis client, with accessors for the connection state that its handler needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct RedisDecoder {
     pub(super) state: Dispatcher,
 }
 
-/// What a Redis client has chosen for its connection, and what it watches.
+/// The options and watched keys of a Redis connection, saved for handover to another process.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SavedCommands {
@@ -45,15 +45,16 @@ pub(crate) struct SavedCommands {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     peeks: bool,
     db: u8,
-    /// A release without high databases does not know this field, and so refuses the connection.
+    /// A release without high databases does not know this field, and therefore rejects the
+    /// connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     uses_high_database: bool,
     name: Vec<u8>,
     library: Vec<u8>,
     library_version: Vec<u8>,
-    /// `None` if a `WATCH` has failed.
+    /// The watched keys, or `None` if a `WATCH` has failed.
     watched: Option<Vec<WatchedKey>>,
-    /// With whether `CLIENT CACHING` was the last command.
+    /// The tracking options, and whether the last command was `CLIENT CACHING`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tracking: Option<Box<(TrackingOptions, bool)>>,
 }
@@ -161,7 +162,8 @@ impl Decoder for RedisDecoder {
         self.parser.held_bytes() + self.state.held_bytes()
     }
 
-    /// Before the login, [`RedisDecoder::decode`] has answered all that is no login.
+    /// Before the login, [`RedisDecoder::decode`] has already answered every command that is not a
+    /// login.
     fn as_login(request: Request) -> Unauthenticated {
         match matches!(request, Request::Replied(_)) {
             true => Unauthenticated::Other(request),
@@ -171,7 +173,8 @@ impl Decoder for RedisDecoder {
 
     fn answer(&mut self, notice: Notice, _: bool) -> Request {
         let state = &mut self.state;
-        // Redis without a password has one user. Any password is right if the client names it.
+        // A Redis without a password has only the user `default`, and accepts any password from a
+        // client that names that user.
         let is_anyone = notice == Notice::NoLogins && state.names_default_user;
         let notice = if is_anyone { Notice::LoggedIn } else { notice };
         let reply = match notice {
@@ -192,7 +195,7 @@ impl Decoder for RedisDecoder {
 }
 
 impl RedisDecoder {
-    /// Notes which node the connection belongs to.
+    /// Associates the connection with its node.
     pub(crate) fn set_node(&mut self, node: Arc<Registration>) {
         self.state.profile.id = node.client.id;
         self.state.is_monitored = node.is_monitored();
@@ -200,18 +203,19 @@ impl RedisDecoder {
         self.state.show();
     }
 
-    /// What `client-query-buffer-limit` limits: the argument that is being read, and the commands
-    /// since `MULTI`. As in Redis, the earlier arguments of an incomplete command do not count.
+    /// Returns the size that `client-query-buffer-limit` applies to: the argument being read, plus
+    /// the commands queued since `MULTI`. As in Redis, the earlier arguments of an incomplete
+    /// command do not count.
     pub(crate) fn query_bytes(&self) -> usize {
         self.parser.awaited_argument_bytes() + self.state.queued_bytes()
     }
 
-    /// Whether the client has sent `CLIENT NO-EVICT ON`.
+    /// Returns whether the client has sent `CLIENT NO-EVICT ON`.
     pub(crate) fn is_no_evict(&self) -> bool {
         self.state.profile.is_no_evict
     }
 
-    /// Tells that node what the last requests have changed in the connection.
+    /// Reports the connection's state to its node if recent requests changed it.
     #[inline]
     pub(crate) fn show_changes(&mut self) {
         if self.state.has_changed {
@@ -219,7 +223,8 @@ impl RedisDecoder {
         }
     }
 
-    /// The replies to these requests, with the errors of limits in a form that this client notices.
+    /// Rewrites the limit errors among `replies` into a form that this client's library will
+    /// notice.
     pub(crate) fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
         match self.state.profile.library.is_empty() {
             true => resp::spread_errors(requests, replies),
@@ -227,12 +232,14 @@ impl RedisDecoder {
         }
     }
 
-    /// The reply to the last batch, if that asks for a report that tools need in an outage.
+    /// Returns a fallback reply if the last batch is an `INFO`, which tools need even during an
+    /// outage.
     pub(crate) fn info_without_cluster(&self) -> Option<Replies> {
         self.state.pending.as_ref()?.0.questions.info_without_cluster()
     }
 
-    /// Whether it has paused before a command that the node answers only if it knows the users.
+    /// Returns whether the decoder has paused before a command that the node can answer only once
+    /// it knows the users.
     pub(crate) fn asks_node(&self, input: &[u8]) -> bool {
         self.state.is_paused
             && match Spec::of(self.parser.command(input).words()).and_then(|it| it.verb) {
@@ -243,91 +250,93 @@ impl RedisDecoder {
             }
     }
 
-    /// Whether decoding the next command reads a file, which the port's thread must not wait for.
+    /// Returns whether decoding the next command reads a file, and so must not run on the port's
+    /// thread.
     #[inline]
     pub(crate) fn reads_file(&self) -> bool {
         self.state.is_paused && self.state.reads_file
     }
 
-    /// Makes it pause before all commands but those for data, or ends that.
+    /// Sets whether the decoder pauses before every command that is not a data command.
     pub(crate) fn set_only_data(&mut self, takes_only_data: bool) {
         self.state.takes_only_data = takes_only_data;
     }
 
-    /// Whether the client wants no replies to this batch.
+    /// Returns whether `CLIENT REPLY` suppresses the replies to the current batch.
     #[inline]
     pub(crate) fn is_muted(&self) -> bool {
         self.state.replying != Replying::On
     }
 
-    /// Notes that such a batch is answered.
+    /// Advances the `CLIENT REPLY` mode after a batch with suppressed replies has been answered.
     pub(crate) fn end_muted_batch(&mut self) {
         self.state.replying = self.state.replying.next();
     }
 
-    /// Whether its node has a monitor.
+    /// Returns whether any client of this node is running `MONITOR`.
     #[inline]
     pub(crate) fn is_monitored(&self) -> bool {
         self.state.is_monitored.load(Ordering::Relaxed)
     }
 
-    /// Whether the client gets the commands of the others.
+    /// Returns whether this client is running `MONITOR`.
     #[inline]
     pub(crate) fn is_monitor(&self) -> bool {
         self.state.is_monitor
     }
 
-    /// Set if the client's last request asks for an RDB file.
+    /// Returns the RDB request if the client's last command asked for an RDB file.
     pub(crate) fn wanted_rdb(&self) -> Option<RdbRequest> {
         self.state.replica_options.wanted()
     }
 
-    /// Whether the client has subscriptions, or has asked to change them.
+    /// Returns whether the client has subscriptions or has asked to change them.
     #[inline]
     pub(crate) fn has_subscriptions(&self) -> bool {
         self.state.subscriptions.is_some()
     }
 
-    /// Whether its user has lost the right to one of them.
+    /// Returns whether the client's user has lost permission for one of its subscriptions.
     pub(crate) fn has_lost_topic(&self) -> bool {
         self.state.has_lost_topic
     }
 
-    /// Notes that the client has lost its subscriptions.
+    /// Records that the client has lost its subscriptions.
     pub(crate) fn forget_subscriptions(&mut self) {
         self.state.subscriptions = None;
         self.state.show();
     }
 
-    /// Set while the client tracks keys. It holds for a whole batch.
+    /// Returns the tracking options if the client tracks keys. They never change within a batch.
     #[inline]
     pub(crate) fn tracking(&self) -> Option<&Arc<TrackingOptions>> {
         self.state.tracking.as_ref().map(|it| &it.options)
     }
 
-    /// Whether the client has begun a transaction that takes several requests.
+    /// Returns whether the client has an open `MULTI` or watched keys.
     pub(crate) fn is_in_transaction(&self) -> bool {
         self.state.queue.is_some() || self.state.held_bytes() > 0
     }
 
-    /// The commands that are decoded, and not counted yet.
+    /// Returns the counts of decoded commands that have not been added to the statistics yet.
     #[inline]
     pub(crate) fn tally(&mut self) -> &mut Tally {
         &mut self.state.tally
     }
 
-    /// Whether the client is between `MULTI` and `EXEC`.
+    /// Returns whether the client is between `MULTI` and `EXEC`.
     pub(crate) fn is_queuing(&self) -> bool {
         self.state.queue.is_some()
     }
 
-    /// Set if the next commands depend on the reply to the last request.
+    /// Returns the pending reply if later commands depend on the reply to the last request.
     #[inline]
     pub fn awaited(&self) -> Option<&Awaited> {
         self.state.pending.as_ref().map(|(awaited, _)| awaited)
     }
 
-    /// What the last requests change in the client's subscriptions. They must be answered.
+    /// Takes the change that recent requests made to the client's subscriptions. Those requests
+    /// must already be answered.
     #[cold]
     pub(crate) fn take_change(&mut self) -> Option<Change> {
         let state = &mut self.state;
@@ -337,8 +346,8 @@ impl RedisDecoder {
         change
     }
 
-    /// The topics that the client subscribes to next: by the change that was not taken yet, and by
-    /// the commands with which its `undecoded` bytes begin.
+    /// Returns the topics that the client is about to subscribe to, both in the change not yet
+    /// taken and in the commands at the start of `undecoded`.
     pub(crate) fn next_topics(&self, undecoded: BytesMut) -> BTreeSet<Topic> {
         let mut next =
             next_topics(undecoded, &self.state.prefix(), self.state.subscribed_bytes(true));
@@ -346,7 +355,7 @@ impl RedisDecoder {
         next
     }
 
-    /// Appends an invalidation, if the client can tell that from a reply.
+    /// Appends an invalidation message, unless the client could not distinguish it from a reply.
     pub(crate) fn put_invalidation(
         &mut self,
         it: &Invalidation,
@@ -378,8 +387,9 @@ impl RedisDecoder {
         }
     }
 
-    /// What another process needs to go on with the same input. All requests must be answered. `None`
-    /// while a command or a reply is skipped, or subscriptions change.
+    /// Saves the state that another process needs to continue with the same input. All requests
+    /// must be answered. Returns `None` while a command or reply is being skipped or subscriptions
+    /// are changing.
     pub(crate) fn save(&mut self) -> Option<SavedCommands> {
         let RedisDecoder { parser, state } = self;
         state.settle();
@@ -403,7 +413,7 @@ impl RedisDecoder {
         })
     }
 
-    /// Goes on with what another process has saved.
+    /// Restores the state that another process saved.
     pub(crate) fn restore(&mut self, saved: SavedCommands) {
         let state = &mut self.state;
         state.profile.form = if saved.is_resp3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
@@ -418,11 +428,12 @@ impl RedisDecoder {
         state.show();
     }
 
-    /// Notes the subscriptions that the client has brought along, after [`RedisDecoder::restore`].
+    /// Restores the subscriptions of an inherited client. Call this after
+    /// [`RedisDecoder::restore`].
     pub(crate) fn restore_subscriptions(&mut self, topics: impl Iterator<Item = Topic>) {
         let own = self.state.subscriptions.get_or_insert_default();
         topics.for_each(|topic| own.set(topic, true));
-        // The port knows them.
+        // Discard the change, because the port already knows these subscriptions.
         self.take_change();
         self.state.show();
     }

@@ -43,11 +43,11 @@ thread_local! {
 /// The only command whose decoding reads a file.
 const ACL_LOAD: &str = "acl|load";
 
-/// The state that a client's commands leave for its later commands.
+/// Converts commands to requests, and holds the connection state that persists between commands.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
     pub(super) profile: Profile,
-    /// `None` until the client is admitted.
+    /// The maximum value size, or `None` until the client is admitted.
     pub(super) max_value_bytes: Option<usize>,
     /// The user's permissions. `None` if nobody has ever logged in.
     pub(super) scope: Option<Scope>,
@@ -55,11 +55,11 @@ pub(super) struct Dispatcher {
     is_restricted: bool,
     /// Whether `scope` no longer allows one of the client's subscriptions.
     pub(super) has_lost_topic: bool,
-    /// What the last login does if it succeeds.
+    /// The action to take if the pending login succeeds.
     pub(super) greeting: Greeting,
-    /// Whether the login under way has `default` as the name of its user.
+    /// Whether the pending login explicitly names the user `default`.
     pub(super) names_default_user: bool,
-    /// The last request, if the next commands depend on its reply.
+    /// Set if later commands depend on the reply to the last request.
     pub(super) pending: Option<(Awaited, Pending)>,
     /// Whether the last request ends the connection.
     pub(super) is_closed: bool,
@@ -68,9 +68,9 @@ pub(super) struct Dispatcher {
     pub(super) queue: Option<Queue>,
     pub(super) node: Option<Arc<Registration>>,
     pub(super) tally: Tally,
-    /// Whether the node may lack the newest [`ClientState`].
+    /// Whether the [`ClientState`] may have changed since it was last reported to the node.
     pub(super) has_changed: bool,
-    /// A command is parsed, and waits for the next batch.
+    /// Whether a command has been parsed and is waiting for the next batch.
     pub(super) is_paused: bool,
     /// Whether the paused command is [`ACL_LOAD`].
     pub(super) reads_file: bool,
@@ -86,7 +86,7 @@ pub(super) struct Dispatcher {
     pub(super) watches: Watches,
 }
 
-/// What a request changes in its connection if it succeeds.
+/// The change that a request makes to the connection if it succeeds.
 #[derive(Debug)]
 pub(super) enum Pending {
     Nothing,
@@ -123,7 +123,7 @@ impl Dispatcher {
         }
     }
 
-    /// The bytes that `MULTI` and `WATCH` hold.
+    /// Returns the memory held for `MULTI` and `WATCH`, in bytes.
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {
         let pending = match &self.pending {
@@ -133,13 +133,13 @@ impl Dispatcher {
         pending + self.queued_bytes() + self.watches.held_bytes()
     }
 
-    /// The memory of the commands since `MULTI`.
+    /// Returns the memory held by the commands queued since `MULTI`, in bytes.
     #[inline]
     pub(super) fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, Queue::held_bytes)
     }
 
-    /// Lets the last request take effect, now that it is answered.
+    /// Applies the last request's pending change, now that the request has been answered.
     pub(super) fn settle(&mut self) {
         let Some((awaited, pending)) = self.pending.take() else { return };
         match (pending, awaited.array()) {
@@ -174,8 +174,8 @@ impl Dispatcher {
         };
         self.has_lost_topic |=
             self.subscriptions.as_ref().is_some_and(|it| !it.are_within(scope, old.is_none()));
-        // A `MULTI` aborts if it has subscriptions or if renames changed. `EXEC` checks the other
-        // commands again.
+        // An open `MULTI` is aborted if it contains subscription commands or if the renames
+        // changed. Its other commands are checked again at `EXEC`.
         let has_other_names = scope.renames() != old.as_ref().and_then(Scope::renames);
         if let Some(queue) =
             self.queue.as_mut().filter(|it| has_other_names || !it.subscribing.is_empty())
@@ -184,7 +184,7 @@ impl Dispatcher {
         }
     }
 
-    /// The request for a command.
+    /// Converts a command to a request.
     #[inline(always)]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
         if self.is_restricted
@@ -195,7 +195,8 @@ impl Dispatcher {
         self.handle_allowed(command)
     }
 
-    /// Handles a command that is denied or renamed. `None` if it is allowed under its own name.
+    /// Handles a command that is denied or renamed. Returns `None` if it is allowed under its own
+    /// name.
     #[inline(never)]
     fn restrict(&mut self, command: Command<'_>) -> Option<Parsed> {
         let Some(name) = self.scope.as_ref()?.resolve(command.name()) else {
@@ -224,7 +225,8 @@ impl Dispatcher {
         if self.takes_only_data {
             return Some(Parsed::Incomplete);
         }
-        // The cluster may have given the user more than this node's file does.
+        // The cluster may grant the user more than this node's file does, so a denial is not final
+        // until the node knows the cluster's users.
         let is_in_doubt =
             scope.rules.is_some() && self.node.as_ref().is_some_and(|it| !it.knows_users());
         let error = if is_in_doubt { refusal(Refusal::NoLeader) } else { scope.refusal(&denial) };
@@ -288,7 +290,7 @@ impl Dispatcher {
         spec.verb
     }
 
-    /// The request that refuses a command over a limit. `command` may be only its start.
+    /// Refuses a command that exceeds a size limit. `command` may be truncated.
     pub(super) fn refuse_large(&mut self, command: Command<'_>) -> Request {
         if self.max_value_bytes.is_none() {
             return self.reply(&NO_AUTH);
@@ -299,12 +301,13 @@ impl Dispatcher {
         self.refuse(command, &self.too_large())
     }
 
-    /// A request that the connection answers with `reply`.
+    /// Creates a request that the connection itself answers with `reply`.
     pub(super) fn reply(&self, reply: &Reply) -> Request {
         replied(reply, self.profile.form)
     }
 
-    /// Refuses a command. That aborts a `MULTI`, and a refused `EXEC` also ends it.
+    /// Refuses a command. This makes an open `MULTI` fail at `EXEC`. If the command is `EXEC`
+    /// itself, the transaction is discarded.
     pub(super) fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
         self.count_failure(command, true);
         if let Some(queue) = &mut self.queue {
@@ -321,7 +324,8 @@ impl Dispatcher {
     /// Runs a command that has a verb, or queues it within `MULTI`.
     ///
     /// # Errors
-    /// The command is refused. Other errors are replies, and do not abort a `MULTI`.
+    /// Fails if the command is refused, which aborts an open `MULTI`. Other errors are returned as
+    /// ordinary replies and do not abort it.
     fn run(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
         let reply = match (verb, self.queue.is_some()) {
             (Verb::Quit, _) => {
@@ -367,7 +371,8 @@ impl Dispatcher {
                 }
                 return self.enqueue(Some(verb), command);
             }
-            // Close the connection: many clients ignore this error and go on in the wrong database.
+            // Close the connection, because many clients ignore this error and continue in the
+            // wrong database.
             (Verb::Select, _) if self.selects_missing_database(command) => {
                 self.is_closed = true;
                 return Err(Reply::fixed_error(
@@ -440,7 +445,7 @@ impl Dispatcher {
         (self.queue, self.watches) = (None, Watches::default());
     }
 
-    /// The transaction of a single command. `bytes` is the command's size on the wire.
+    /// Builds the transaction for a single command. `bytes` is the command's size on the wire.
     pub(super) fn single<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]>,
@@ -471,7 +476,7 @@ impl Dispatcher {
         Ok(transaction)
     }
 
-    /// The size limit of a transaction, in bytes.
+    /// Returns the maximum size of a transaction, in bytes.
     fn most_bytes(&self) -> usize {
         Sizes::of(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
     }
@@ -507,7 +512,8 @@ impl Dispatcher {
                 vec![&b"item.echo"[..], &constant]
             }
             Some(verb @ Verb::Select) => {
-                // The server gives the same reply, and selects for the commands after it.
+                // Send the command to the server too. The server gives the same reply, and switches
+                // the database for the commands that follow.
                 answer(verb, command, &mut queue.profile);
                 command.words().collect()
             }
@@ -560,7 +566,7 @@ impl Dispatcher {
     }
 
     /// Handles `AUTH` and `HELLO`. They are refused within `MULTI`, where they would change the
-    /// user or the form of the replies in the middle of a transaction.
+    /// user or the reply format in the middle of a transaction.
     fn log_in(&mut self, verb: Verb, command: Command<'_>) -> Result<Parsed, Reply> {
         if self.queue.is_some() {
             return Err(NOT_IN_A_TRANSACTION);
@@ -610,7 +616,7 @@ impl Dispatcher {
         Parsed::Login(Login::End)
     }
 
-    /// Whether a command must wait until the earlier ones are answered.
+    /// Returns whether a command must wait until all earlier ones are answered.
     fn must_pause(&self, verb: Verb, name: &str) -> bool {
         let begins_batch = match (verb, &self.queue) {
             (
@@ -647,7 +653,7 @@ impl Dispatcher {
         self.node.as_ref().is_some_and(|node| node.is_cluster_enabled())
     }
 
-    /// A more helpful `error` for some subcommands that the store lacks.
+    /// Replaces `error` with a more helpful one for some unsupported subcommands.
     #[cold]
     fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
         if command.name().eq_ignore_ascii_case(b"psync") && self.max_value_bytes.is_some() {
@@ -659,7 +665,8 @@ impl Dispatcher {
         }
     }
 
-    /// The request for a command that the client's node answers or completes: see `Questions`.
+    /// Builds the request for a command that the client's node answers or completes. See
+    /// `Questions`.
     #[cold]
     fn ask_node(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
         let node = self.node()?;
@@ -679,7 +686,8 @@ impl Dispatcher {
         } else if node.knows_users() {
             self.reply(&Reply::OK)
         } else if command.name().eq_ignore_ascii_case(b"cluster") {
-            // Clients choose their mode by this reply. So it waits for the settings, like any read.
+            // Clients choose between cluster and standalone mode based on this reply. Send a
+            // `PING`, so that the command waits for the settings like any read.
             Request::Transaction(self.single([&b"ping"[..]].into_iter(), command.bytes())?)
         } else {
             return Err(refusal(Refusal::NoLeader));
@@ -688,7 +696,7 @@ impl Dispatcher {
         Ok(request)
     }
 
-    /// The request for a command that changes the settings.
+    /// Builds the request for a command that changes the settings.
     #[cold]
     fn configure(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let node = self.node()?;
@@ -752,7 +760,7 @@ impl Dispatcher {
         }
     }
 
-    /// Shows a checked command to the monitors, without passwords.
+    /// Sends a validated command to the monitors, with passwords redacted.
     #[cold]
     fn show_to_monitors(&self, spec: &Spec, command: Command<'_>) {
         let Some(node) = &self.node else { return };
@@ -772,8 +780,8 @@ impl Dispatcher {
         node.show_command(profile.db, &mut words);
     }
 
-    /// The reply to a command if the subscriptions give it another meaning. In RESP2, a subscriber
-    /// could not tell most replies from messages.
+    /// Returns the reply to a command that is forbidden or behaves differently while the client is
+    /// subscribed. In RESP2, a subscriber could not distinguish most replies from messages.
     #[cold]
     fn subscribers_reply(&mut self, command: Command<'_>) -> Option<Reply> {
         let spec = commands::check(command.words()).ok()?;
@@ -820,7 +828,7 @@ impl Dispatcher {
         }
     }
 
-    /// How many channels, patterns and shard channels the client subscribes to.
+    /// Returns the numbers of channels, patterns and shard channels that the client subscribes to.
     pub(super) fn subscription_counts(&self) -> [usize; 3] {
         self.subscriptions.as_ref().map_or([0; 3], |it| it.counts())
     }
@@ -829,8 +837,8 @@ impl Dispatcher {
         self.scope.as_ref().map(|scope| scope.prefix.clone()).unwrap_or_default()
     }
 
-    /// The bytes that already count towards the subscription limit. Existing subscriptions count
-    /// only for a command that `adds` more.
+    /// Returns the bytes that already count toward the subscription limit. Existing subscriptions
+    /// count only for a command that `adds` more.
     pub(super) fn subscribed_bytes(&self, adds: bool) -> usize {
         let held = self.subscriptions.as_ref().filter(|_| adds).map_or(0, |it| it.bytes());
         held + self.queue.as_ref().map_or(0, |queue| queue.subscribing_bytes)
@@ -848,7 +856,7 @@ fn verb_of(command: Command<'_>) -> Option<Verb> {
     Spec::named(command.name())?.verb
 }
 
-/// The reply to a command that needs only the connection.
+/// Answers a command that needs only the connection's own state.
 fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
     let arguments = command.arguments();
     let result = match (verb, &arguments[..]) {
@@ -861,14 +869,15 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Subscribe(TopicKind::Shard), _) => {
             Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
         }
-        // `UNWATCH` within `MULTI` and `READONLY` change nothing. The others get a placeholder.
+        // `READONLY`, and `UNWATCH` within `MULTI`, have no effect. For the remaining verbs, `OK`
+        // is a placeholder.
         _ => Ok(Reply::OK),
     };
     result.unwrap_or_else(|error| error)
 }
 
-/// Whether a command name shows an HTTP request, which a browser may send for a malicious page. Its
-/// next lines may look like commands.
+/// Returns whether a command name indicates an HTTP request. A malicious page can make a browser
+/// send one whose later lines look like commands.
 pub(super) fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }

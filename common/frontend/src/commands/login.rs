@@ -1,4 +1,4 @@
-//! `AUTH` and `HELLO`. The port checks the password, and only then do they take effect.
+//! Parses `AUTH` and `HELLO`. They take effect only after the port has checked the password.
 
 use bytes::Bytes;
 use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer, quoting};
@@ -22,7 +22,7 @@ pub(super) const NO_PASSWORD: Reply = Reply::fixed_error(
      sure your configuration is correct?",
 );
 
-/// The name and the password of a user.
+/// A user name and a password.
 type Credentials<'a> = (&'a [u8], &'a [u8]);
 
 /// What `AUTH` or `HELLO` does once the login has succeeded.
@@ -30,7 +30,7 @@ type Credentials<'a> = (&'a [u8], &'a [u8]);
 pub(super) enum Greeting {
     #[default]
     Auth,
-    /// `AUTH` without the name of a user.
+    /// `AUTH` without a user name.
     PasswordOnly,
     Hello {
         form: Option<ReplyForm>,
@@ -38,7 +38,7 @@ pub(super) enum Greeting {
     },
 }
 
-/// `AUTH [user] password`
+/// Parses the arguments of `AUTH [user] password`.
 pub(super) fn auth<'a>(
     arguments: &[&'a [u8]],
 ) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
@@ -49,7 +49,7 @@ pub(super) fn auth<'a>(
     }
 }
 
-/// `HELLO [version [AUTH user password] [SETNAME name]]`
+/// Parses the arguments of `HELLO [version [AUTH user password] [SETNAME name]]`.
 pub(super) fn hello<'a>(
     mut arguments: &[&'a [u8]],
 ) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
@@ -82,7 +82,7 @@ impl Greeting {
         !matches!(self, Greeting::PasswordOnly)
     }
 
-    /// Takes effect, and returns the reply.
+    /// Applies the command to `profile` and returns its reply.
     pub(super) fn apply(self, profile: &mut Profile) -> Reply {
         let Greeting::Hello { form, name } = self else { return Reply::OK };
         profile.form = form.unwrap_or(profile.form);

@@ -1,7 +1,7 @@
-//! What a Redis client's commands leave in its handler.
+//! Decodes Redis commands and keeps the per-connection state that they change.
 //!
-//! Each command becomes one request. A command for data becomes a transaction, and the handler
-//! answers the others itself. Servers keep nothing for a handler:
+//! Each command becomes one request. Data commands become transactions, and the handler answers the
+//! others itself. Servers keep no state for a connection:
 //!
 //! ```text
 //! client     request                                          the handler keeps
@@ -11,17 +11,17 @@
 //! EXEC       the transaction "if a is unchanged, INCR a"
 //! ```
 //!
-//! Each file uses only those listed before it.
+//! Each module depends only on the modules listed before it.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
 //! | `profile`, `login` | `SELECT`, `CLIENT`, `AUTH` and `HELLO` |
 //! | `subscriptions`, `tracking`, `replconf`, `shutdown` | `SUBSCRIBE`, `CLIENT TRACKING`, `SYNC` and `SHUTDOWN` |
-//! | `awaited` | replies that the handler reads or completes |
+//! | `awaited` | replies that the handler inspects or completes |
 //! | `multi` | `MULTI` and `WATCH` |
-//! | `dispatch` | a command's words to a request |
-//! | `decoder` | bytes to requests |
-//! | `sentinel` | Sentinel's commands, for a port of their own |
+//! | `dispatch` | converts a parsed command to a request |
+//! | `decoder` | converts bytes to requests |
+//! | `sentinel` | Sentinel's commands, served on a separate port |
 
 mod awaited;
 mod decoder;

@@ -1,7 +1,8 @@
-//! What a connection keeps for `EXEC`: the commands since `MULTI`, and what `WATCH` has seen.
+//! The state that a connection accumulates for `EXEC`: the commands queued since `MULTI`, and the
+//! watched keys.
 //!
-//! Together they stay within the limits of one transaction. No server knows of them before `EXEC`,
-//! so a failover in between changes nothing.
+//! Together they must stay within the limits of one transaction. No server holds this state before
+//! `EXEC`, so a failover in between does not affect it.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,22 @@ use super::awaited::Questions;
 use super::profile::Profile;
 use super::subscriptions::Subscribing;
 
-/// The memory for a watched key, besides its bytes.
+/// The memory overhead of a watched key, in addition to the key's length.
 pub(super) const WATCH_BYTES: usize = 64;
 
-/// The commands since `MULTI`.
+/// The commands queued since `MULTI`.
 #[derive(Debug)]
 pub(super) struct Queue {
     builder: Builder,
     commands: usize,
     words: usize,
-    /// Whether a command was refused, so that `EXEC` must be.
+    /// Whether a command was refused, which makes `EXEC` fail.
     is_aborted: bool,
-    /// The profile as these commands leave it.
+    /// The profile that the connection will have after these commands.
     pub(super) profile: Profile,
     pub(super) questions: Questions,
-    /// The commands that subscribe or unsubscribe, each with its place. They run after the others.
+    /// The commands that subscribe or unsubscribe, each with its index in the transaction. They run
+    /// after the other commands.
     pub(super) subscribing: Vec<(usize, Subscribing)>,
     pub(super) subscribing_bytes: usize,
 }
@@ -59,13 +61,13 @@ impl Queue {
             && self.builder.bytes() + watches.bytes <= most_bytes
     }
 
-    /// Notes that the next command is only a placeholder for this one.
+    /// Records a subscription command. The next command pushed is its placeholder.
     pub(super) fn push_subscribing(&mut self, subscribing: Subscribing) {
         self.subscribing_bytes += size_of::<Subscribing>() + subscribing.bytes;
         self.subscribing.push((self.commands, subscribing));
     }
 
-    /// Makes `EXEC` fail. No command is kept from now on.
+    /// Makes `EXEC` fail. Commands are no longer stored after this.
     pub(super) fn abort(&mut self) {
         (self.builder, self.is_aborted) = (Builder::default(), true);
     }
@@ -82,7 +84,7 @@ impl Queue {
         self.builder.bytes() + self.subscribing_bytes + self.questions.held_bytes()
     }
 
-    /// The body of the transaction, whose commands begin in the database `db`.
+    /// Encodes the transaction, with `watches` as its conditions and `db` as its initial database.
     pub(super) fn body(&mut self, watches: &Watches, db: u8) -> Bytes {
         for ((db, key), test) in &watches.keys {
             self.builder.when(Condition { db: *db, key, test: *test });
@@ -94,10 +96,10 @@ impl Queue {
 /// The watched keys.
 #[derive(Default, Debug)]
 pub(super) struct Watches {
-    /// By database and key.
+    /// The condition for each watched key, indexed by database and key.
     keys: BTreeMap<(u8, Box<[u8]>), Test<'static>>,
     bytes: usize,
-    /// Whether a `WATCH` was refused. Nobody knows then whether its keys have changed.
+    /// Whether a `WATCH` was refused, in which case it is unknown whether its keys have changed.
     has_failed: bool,
 }
 
@@ -106,13 +108,14 @@ impl Watches {
         self.keys.len()
     }
 
-    /// Whether there is room for these keys, too.
+    /// Returns whether `keys` can be added without exceeding the limits of a transaction.
     pub(super) fn have_room(&self, keys: &[&[u8]], most_bytes: usize) -> bool {
         self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= most_bytes
             && self.keys.len() + keys.len() <= MAX_WORDS
     }
 
-    /// Adds keys with the reply of `item.watch` to them. A key keeps its first `WATCH`.
+    /// Adds `keys`, given the `reply` of `item.watch` for them. A key that is already watched keeps
+    /// its original condition.
     pub(super) fn add(&mut self, db: u8, keys: Vec<Box<[u8]>>, reply: &[i64]) {
         let Some((since, existed)) = reply.split_first().filter(|_| reply.len() > keys.len())
         else {
@@ -127,7 +130,7 @@ impl Watches {
         }
     }
 
-    /// The keys for another process. `None` if `EXEC` must fail.
+    /// Returns the watched keys for handover to another process, or `None` if `EXEC` must fail.
     pub(super) fn saved(&self) -> Option<Vec<WatchedKey>> {
         let keys = self.keys.iter().map(|((db, key), test)| {
             let Test::Unchanged { since, existed } = *test else { return None };
@@ -158,7 +161,7 @@ impl Watches {
     }
 }
 
-/// A key as `WATCH` has seen it.
+/// A watched key and its state at the time of the `WATCH`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WatchedKey {
     pub(super) db: u8,

@@ -1,4 +1,5 @@
-//! What a client has chosen for its connection, and `CLIENT`, which tells of it.
+//! The options that a client has chosen for its connection, and the `CLIENT` subcommands that read
+//! and change them.
 
 use bytes::Bytes;
 use model::commands::{SYNTAX_ERROR, database, help, quoting};
@@ -7,32 +8,32 @@ use protocol::resp::parse::Command;
 
 use crate::introspection::ClientState;
 
-/// The longest name of a client or of its library, in bytes.
+/// The maximum length of a client or library name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
 
-/// The user of `AUTH` without a name, and of a port without users.
+/// The user implied by `AUTH` without a name, and the only user of a port without users.
 pub(super) const DEFAULT_USER: &[u8] = model::settings::DEFAULT_USER.as_bytes();
 
 /// The state of a connection, apart from `MULTI` and `WATCH`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Profile {
-    /// The node assigns it.
+    /// The `CLIENT ID`, assigned by the node.
     pub(super) id: u64,
     pub(super) form: ReplyForm,
     pub(super) db: u8,
-    /// `CLIENT NO-TOUCH`.
+    /// Whether `CLIENT NO-TOUCH` is on.
     pub(super) peeks: bool,
-    /// `CLIENT NO-EVICT`. `maxmemory-clients` never disconnects such a client.
+    /// Whether `CLIENT NO-EVICT` is on. `maxmemory-clients` never disconnects such a client.
     pub(super) is_no_evict: bool,
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
-    /// What `HELLO` says of its node.
+    /// The server mode that `HELLO` reports.
     pub(super) mode: Mode,
     pub(super) is_at_replica: bool,
 }
 
-/// The kinds of Redis that a node can appear as.
+/// The kinds of Redis deployment that a node can present itself as.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
     Standalone,
@@ -41,7 +42,6 @@ pub(super) enum Mode {
 }
 
 impl Profile {
-    /// The profile of a new connection.
     pub(super) fn new() -> Self {
         Profile {
             id: 0,
@@ -57,20 +57,20 @@ impl Profile {
         }
     }
 
-    /// `RESET`. The library stays the same.
+    /// Handles `RESET`, which keeps the library name and version.
     pub(super) fn reset(&mut self) {
         self.peeks = false;
         self.is_no_evict = false;
         (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
     }
 
-    /// `SELECT`.
+    /// Handles `SELECT`.
     pub(super) fn select(&mut self, db: &[u8]) -> Result<Reply, Reply> {
         self.db = database(db)?;
         Ok(Reply::OK)
     }
 
-    /// A checked `CLIENT`.
+    /// Handles a `CLIENT` subcommand whose arity has been validated.
     pub(super) fn client(&mut self, arguments: &[&[u8]]) -> Result<Reply, Reply> {
         match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
             (b"id", _) => return Ok(Reply::count(self.id)),
@@ -99,12 +99,12 @@ impl Profile {
         self.form == ReplyForm::Resp3
     }
 
-    /// The number of the protocol's version.
+    /// Returns the RESP version, 2 or 3.
     pub(super) fn version(&self) -> u8 {
         if self.form == ReplyForm::Resp3 { 3 } else { 2 }
     }
 
-    /// What other clients may see of it.
+    /// Returns the part of the profile that other clients can see.
     pub(super) fn shown(&self) -> ClientState {
         let Profile { name, library, library_version, db, .. } = self.clone();
         ClientState {
@@ -120,7 +120,7 @@ impl Profile {
     }
 }
 
-/// Checks the name of a client.
+/// Validates a client name and returns a copy of it.
 pub(super) fn client_name(name: &[u8]) -> Result<Bytes, Reply> {
     valid_name(name, "Client names")
 }
@@ -136,13 +136,13 @@ fn valid_name(name: &[u8], what: &str) -> Result<Bytes, Reply> {
     Err(Reply::error(format!("ERR {what} cannot {flaw}")))
 }
 
-/// The mode of `CLIENT REPLY`. It holds for whole batches, so a change of it begins one.
+/// The mode set by `CLIENT REPLY`. It applies to entire batches, so changing it starts a new batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Replying {
     #[default]
     On,
     Off,
-    /// Neither this command nor the next gets a reply. Each has a batch of its own.
+    /// Neither the current command nor the next gets a reply. Each runs in a batch of its own.
     SkipsTwo,
     SkipsOne,
 }
@@ -153,7 +153,7 @@ impl Replying {
         matches!(self, Replying::SkipsTwo | Replying::SkipsOne)
     }
 
-    /// `CLIENT REPLY ON | OFF | SKIP`
+    /// Handles `CLIENT REPLY ON | OFF | SKIP`.
     #[cold]
     pub(super) fn set(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
         let mode = command.words().last().unwrap_or_default().to_ascii_lowercase();
@@ -166,7 +166,7 @@ impl Replying {
         Ok(Reply::OK)
     }
 
-    /// The mode of the next batch.
+    /// Returns the mode for the next batch.
     pub(super) fn next(self) -> Self {
         match self {
             Replying::On | Replying::SkipsOne => Replying::On,

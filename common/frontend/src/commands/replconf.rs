@@ -1,5 +1,6 @@
-//! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` and its like need them. No writes follow the
-//! file, so a replica is turned away: it would fetch the file again and again.
+//! Implements as much of `REPLCONF` and `SYNC` as tools like `redis-cli --rdb` need. No replication
+//! stream follows the file, so real replicas are rejected. They would otherwise fetch the file over
+//! and over.
 
 use model::commands::{SYNTAX_ERROR, quoting};
 use model::transaction::Reply;
@@ -9,7 +10,7 @@ use protocol::{RdbFraming, RdbRequest};
 const NO_REPLICAS: Reply =
     Reply::fixed_error("ERR this store feeds no replicas: fetch a file with redis-cli --rdb");
 
-/// What a client has said with these commands.
+/// What a client has requested with `REPLCONF` and `SYNC`.
 #[derive(Default, Debug)]
 pub(super) struct ReplicaOptions {
     request: RdbRequest,
@@ -22,7 +23,7 @@ impl ReplicaOptions {
         self.is_asked.then_some(self.request)
     }
 
-    /// `REPLCONF [option value]...`
+    /// Handles `REPLCONF [option value]...`.
     #[cold]
     pub(super) fn replconf(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
         let arguments = command.arguments();
@@ -53,7 +54,7 @@ impl ReplicaOptions {
         Ok(Reply::OK)
     }
 
-    /// `SYNC`. The handler checks the rights, and sends the file.
+    /// Records a `SYNC`. The handler checks the permissions and sends the file.
     pub(super) fn sync(&mut self) -> Result<(), Reply> {
         self.is_asked = !self.is_replica;
         if self.is_replica { Err(NO_REPLICAS) } else { Ok(()) }

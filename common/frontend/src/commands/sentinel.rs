@@ -1,7 +1,8 @@
-//! Redis Sentinel's protocol, as far as clients use it to find their master.
+//! Implements the part of the Redis Sentinel protocol that clients use to find their master.
 //!
-//! Logins, `CLIENT` and subscriptions work as at the client port, by the same code. Source: a running
-//! Sentinel 7.4, and what redis-py, ioredis, go-redis, redis-rb, Jedis, Lettuce and Redisson ask of it.
+//! Logins, `CLIENT` and subscriptions share their code with the client port. The behavior is
+//! modeled on a running Sentinel 7.4 and on the commands that redis-py, ioredis, go-redis,
+//! redis-rb, Jedis, Lettuce and Redisson send to it.
 
 use bytes::BytesMut;
 use model::commands;
@@ -18,33 +19,34 @@ use super::dispatch::{Dispatcher, is_http};
 use super::login::NO_AUTH;
 use super::profile::Mode;
 
-/// The longest command after the login.
+/// The maximum size of a command after the login.
 const MAX_COMMAND_BYTES: usize = 4 * 1024;
 
-/// A connection with so many subscriptions gets no more. Sentinel has about fifty channels.
+/// The number of subscriptions at which a connection may not add more. Sentinel has about fifty
+/// channels.
 const MAX_SUBSCRIPTIONS: usize = 128;
 
-/// What a connection to a sentinel needs next.
+/// What the caller must do next for a sentinel connection.
 pub(crate) enum SentinelStep {
-    /// Nothing: a command was answered.
+    /// A command was answered, and nothing else is needed.
     Answered,
-    /// More bytes from the client.
+    /// Read more bytes from the client.
     Read,
-    /// Check this, and [tell the outcome](Sentinel::handle_login).
+    /// Check this login and [report the outcome](Sentinel::handle_login).
     Login(Login),
-    /// Write the rest of the output, and close.
+    /// Write the remaining output and close the connection.
     Close,
 }
 
 /// The state of one connection to a sentinel.
 pub(crate) struct Sentinel {
     resp: RedisDecoder,
-    /// The bytes for the client.
+    /// The output waiting to be sent to the client.
     pub(crate) out: BytesMut,
 }
 
 impl Sentinel {
-    /// A connection with this `CLIENT ID`, before its login.
+    /// Creates a connection that has not logged in yet. `id` is its `CLIENT ID`.
     pub(crate) fn new(id: u64) -> Self {
         let mut resp = RedisDecoder::before_login();
         resp.state.profile.id = id;
@@ -52,7 +54,8 @@ impl Sentinel {
         Sentinel { resp, out: BytesMut::new() }
     }
 
-    /// Lets the client ask. Every user may ask and hear all, whatever their keys are.
+    /// Admits the client. Every user may run all sentinel commands and subscribe to all events,
+    /// regardless of key permissions.
     pub(crate) fn admit(&mut self, is_user: bool) {
         self.resp.admit(0);
         self.resp.state.scope = is_user.then(Scope::default);
@@ -91,12 +94,12 @@ impl Sentinel {
         self.put(&request);
     }
 
-    /// Whether the client listens to any channel or pattern.
+    /// Returns whether the client is subscribed to any channel or pattern.
     pub(crate) fn is_subscribed(&self) -> bool {
         self.resp.state.subscription_counts().iter().any(|count| *count > 0)
     }
 
-    /// Tells a subscriber what has changed since the view `old`.
+    /// Sends a subscriber the events for the changes from `old` to `view`.
     pub(crate) fn handle_change(&mut self, old: &SentinelView, view: &SentinelView) {
         let Some(subscriptions) = &self.resp.state.subscriptions else { return };
         let [channels, patterns, _] = &subscriptions.names;
@@ -143,7 +146,8 @@ fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> 
         (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
             "ERR too many subscriptions: only +switch-master, +sentinel, +slave and +sdown have messages",
         ),
-        // rueidis turns tracking on at each connection. A sentinel has no keys that could change.
+        // rueidis enables tracking on every connection. That is harmless, because a sentinel has no
+        // keys.
         (
             ..,
             Ok(Some(
@@ -155,7 +159,8 @@ fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> 
             )),
         )
         | (b"auth" | b"hello" | b"ping" | b"quit" | b"reset", ..) => {
-            // All earlier commands are answered, so none has to wait for its own batch.
+            // All earlier commands are already answered. Mark this one as paused so that it does
+            // not wait for a batch of its own.
             state.is_paused = true;
             let parsed = state.handle(command);
             state.tally = Default::default();

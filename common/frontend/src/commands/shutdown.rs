@@ -1,11 +1,12 @@
-//! The options of `SHUTDOWN`.
+//! Parses the options of `SHUTDOWN`.
 
 use base::os::shutdown::{self, FinalSave};
 use model::commands::{MEMORY_ONLY, SYNTAX_ERROR};
 use model::transaction::Reply;
 
-/// `[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. The data are durable already, so a stop waits for no replica,
-/// and no failed save holds it up. That leaves the last three nothing to do.
+/// Parses `[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. The data is already durable, so a shutdown
+/// neither waits for replicas nor is blocked by a failed save. `NOW` and `FORCE` therefore have no
+/// effect, and `ABORT` never finds a shutdown to cancel.
 pub(super) fn parse(options: &[&[u8]]) -> Result<FinalSave, Reply> {
     if !options.is_empty() && options.iter().all(|it| it.eq_ignore_ascii_case(b"abort")) {
         return Err(Reply::fixed_error("ERR No shutdown in progress."));

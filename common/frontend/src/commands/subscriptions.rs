@@ -1,8 +1,9 @@
-//! The commands that subscribe, and what a subscribed connection may do.
+//! The subscribe and unsubscribe commands, and the subscription state of a connection.
 //!
-//! Their replies must come behind all earlier messages, and before all later ones. So these replies
-//! are *deferred*: the request is answered with nothing, and its reply travels with the [`Change`].
-//! A change ends its batch, unless the next command can join it.
+//! The replies to these commands must come after all earlier messages and before all later ones.
+//! They are therefore *deferred*: the request itself gets an empty reply, and the real reply
+//! travels with the [`Change`] to the port's Pub/Sub hub. A change ends its batch unless the next
+//! command can be merged into it.
 
 use std::collections::BTreeSet;
 
@@ -21,33 +22,33 @@ use protocol::{Change, Topic};
 
 const NO_CHANNEL: Reply = Reply::fixed_error("NOPERM No permissions to access a channel");
 
-/// The subscriptions of a connection, as its decoded commands leave them.
+/// The subscriptions of a connection after all commands decoded so far.
 #[derive(Default, Debug)]
 pub(super) struct Subscriptions {
-    /// By their kinds.
+    /// The subscribed names, indexed by `TopicKind`.
     pub(super) names: [BTreeSet<Bytes>; 3],
     bytes: usize,
-    /// What the port does not know yet.
+    /// The change that has not been passed to the port yet.
     change: Option<Change>,
-    /// Whether the next command can join that.
+    /// Whether the next command can be merged into `change`.
     is_continued: bool,
-    /// Whether the port sends messages in RESP3.
+    /// Whether the port currently encodes this client's messages in RESP3.
     is_resp3: bool,
 }
 
-/// A checked command that subscribes or unsubscribes.
+/// A validated subscribe or unsubscribe command.
 #[derive(Debug)]
 pub(super) struct Subscribing {
     kind: TopicKind,
     adds: bool,
     names: Vec<Bytes>,
-    /// What its names count towards the limit.
+    /// The bytes that the names count toward the subscription limit.
     pub(super) bytes: usize,
 }
 
 impl Subscribing {
-    /// Checks a command that subscribes, if it `adds`, or unsubscribes. Its client has a user with this
-    /// `prefix`, and subscriptions of `used_bytes`.
+    /// Validates a command that subscribes (if `adds`) or unsubscribes. `prefix` is the user's key
+    /// prefix, and `used_bytes` is how much of the subscription limit is already used.
     pub(super) fn check(
         (kind, adds): (TopicKind, bool),
         command: Command<'_>,
@@ -75,12 +76,13 @@ impl Subscribing {
 }
 
 impl Subscriptions {
-    /// The numbers of channels, patterns and shard channels.
+    /// Returns the numbers of channels, patterns and shard channels.
     pub(super) fn counts(&self) -> [usize; 3] {
         self.names.each_ref().map(BTreeSet::len)
     }
 
-    /// Whether a user may keep them. If they `are_unchecked`, it needs their commands, too.
+    /// Returns whether `scope` permits all of these subscriptions. If `are_unchecked`, it must also
+    /// permit the commands that created them.
     pub(super) fn are_within(&self, scope: &Scope, are_unchecked: bool) -> bool {
         TopicKind::ALL.into_iter().zip(["subscribe", "psubscribe", "ssubscribe"]).all(
             |(kind, command)| {
@@ -93,12 +95,13 @@ impl Subscriptions {
         )
     }
 
-    /// What they count towards the limit.
+    /// Returns the bytes that the subscriptions count toward the limit.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Runs the commands of a `MULTI`. Their replies replace the parts at their places in that of `EXEC`.
+    /// Runs the subscription commands queued in a `MULTI`. Their replies replace the placeholders
+    /// in `reply`, the reply to `EXEC`.
     pub(super) fn run_after_exec(
         &mut self,
         queued: Vec<(usize, Subscribing)>,
@@ -124,7 +127,8 @@ impl Subscriptions {
         }
     }
 
-    /// Defers the reply of a request if a change is under way, or if it has changed the protocol.
+    /// Defers the reply to `request` if a change is pending or if the request switched the RESP
+    /// version.
     #[cold]
     pub(super) fn defer(&mut self, request: &mut Request, is_resp3: bool) {
         if let Request::Replied(reply) = request
@@ -136,7 +140,8 @@ impl Subscriptions {
         }
     }
 
-    /// If a command publishes to this very client, an empty change brings its message before the next reply.
+    /// If `command` publishes to a topic that this client subscribes to, creates an empty change so
+    /// that the message is delivered before the next reply.
     pub(super) fn await_own_message(&mut self, spec: &Spec, command: Command<'_>) {
         if self.hears(spec, command) {
             self.change.get_or_insert_default();
@@ -148,24 +153,24 @@ impl Subscriptions {
         self.change.take().map(|change| Change { is_resp3, ..change })
     }
 
-    /// The topics that the change under way adds.
+    /// Returns the topics that the pending change adds.
     pub(super) fn added(&self) -> impl Iterator<Item = Topic> {
         let topics = self.change.iter().flat_map(|change| &change.topics);
         topics.filter(|(_, adds)| **adds).map(|(topic, _)| topic.clone())
     }
 
-    /// Whether nothing may be decoded until the port has made the change.
+    /// Returns whether decoding must stop until the port has applied the pending change.
     pub(super) fn ends_batch(&self) -> bool {
         let is_long = |change: &Change| change.replies.len() > MAX_BATCH_BYTES;
         self.change.as_ref().is_some_and(|change| !self.is_continued || is_long(change))
     }
 
-    /// Whether there is something that the port does not know yet.
+    /// Returns whether there is a change that has not been passed to the port yet.
     pub(super) fn is_changing(&self) -> bool {
         self.change.is_some()
     }
 
-    /// Looks whether `input` begins with a command that subscribes or unsubscribes.
+    /// Records whether `input` begins with another subscribe or unsubscribe command.
     pub(super) fn peek(&mut self, input: &[u8]) {
         let start = input[..input.len().min(40)].strip_prefix(b"*").unwrap_or_default();
         let name = start.split(|byte| *byte == b'\n').nth(2).and_then(|it| it.strip_suffix(b"\r"));
@@ -212,12 +217,13 @@ impl Subscriptions {
         &mut self.change.get_or_insert_default().replies
     }
 
-    /// Whether a command publishes to this very connection.
+    /// Returns whether `command` may publish to a topic that this connection subscribes to.
     fn hears(&self, spec: &Spec, command: Command<'_>) -> bool {
         let [channels, patterns, shards] = &self.names;
         let channel = command.words().nth(1).unwrap_or_default();
         let matches = |pattern: &Bytes| glob::matches(pattern, channel);
-        // With many patterns, a needless wait is cheaper than a search.
+        // With many patterns, assume a match, because an unnecessary wait is cheaper than the
+        // search.
         match spec.name {
             "publish" => {
                 channels.contains(channel)
@@ -229,7 +235,8 @@ impl Subscriptions {
     }
 }
 
-/// The topics of the subscribing commands with which `undecoded` begins. See [`Subscribing::check`].
+/// Returns the topics of the subscribe commands at the start of `undecoded`. See
+/// [`Subscribing::check`] for the other parameters.
 pub(super) fn next_topics(
     mut undecoded: BytesMut,
     prefix: &Bytes,

@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and its relatives.
+//! Implements `CLIENT TRACKING`, `CACHING`, `GETREDIR` and `TRACKINGINFO`.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use protocol::{Parsed, TrackingOptions};
 
 use crate::introspection::Registration;
 
-/// Most prefixes of one connection.
+/// The maximum number of prefixes that one connection may track.
 const MOST_PREFIXES: usize = 16 * 1024;
 
-/// What a connection keeps while it tracks keys.
+/// The state of a connection that has tracking enabled.
 #[derive(Debug)]
 pub(super) struct Tracking {
     pub(super) options: Arc<TrackingOptions>,
-    /// Whether `CLIENT CACHING` holds for the next command or transaction.
+    /// Whether a `CLIENT CACHING` applies to the next command or transaction.
     pub(super) is_exception: bool,
     pub(super) has_broken_redirect: bool,
 }
@@ -29,8 +29,8 @@ impl Tracking {
         Tracking { options: Arc::new(options), is_exception, has_broken_redirect: false }
     }
 
-    /// Runs `CLIENT TRACKING ON | OFF [REDIRECT id] [BCAST] [PREFIX prefix ...] [OPTIN] [OPTOUT] [NOLOOP]`
-    /// for a client with the `old` state, and returns its new one.
+    /// Handles `CLIENT TRACKING ON | OFF [REDIRECT id] [BCAST] [PREFIX prefix ...] [OPTIN] [OPTOUT]
+    /// [NOLOOP]`. Takes the client's `old` tracking state and returns the new one.
     #[cold]
     pub(super) fn switch(
         old: Option<&Tracking>,
@@ -65,7 +65,8 @@ impl Tracking {
         }
     }
 
-    /// Asks for the footprint of the transaction that a command has become, if that may matter.
+    /// Marks the transaction parsed from `command` so that its reply reports the keys it used (its
+    /// footprint), if tracking may need them.
     #[inline(never)]
     pub(super) fn track(&mut self, command: Command<'_>, parsed: &mut Parsed) {
         let spec = Spec::of(command.words());
@@ -88,7 +89,7 @@ impl Tracking {
     }
 }
 
-/// The words after `ON` or `OFF`.
+/// The arguments that follow `ON` or `OFF`.
 #[derive(Default)]
 struct TrackingArguments<'a> {
     redirect: Option<u64>,
@@ -100,7 +101,7 @@ struct TrackingArguments<'a> {
 }
 
 impl TrackingArguments<'_> {
-    /// The options of a connection that had the `old` ones.
+    /// Validates the arguments against the connection's `old` options and returns the new options.
     fn after(self, old: Option<&TrackingOptions>) -> Result<TrackingOptions, Reply> {
         let switch = |what| {
             Reply::error(format!(
@@ -185,7 +186,8 @@ fn target(node: Option<&Registration>, id: &[u8]) -> Result<u64, Reply> {
     }
 }
 
-/// `CLIENT CACHING`, `GETREDIR` and `TRACKINGINFO`. `has_queued`: they follow other commands in a `MULTI`.
+/// Handles `CLIENT CACHING`, `GETREDIR` and `TRACKINGINFO`. `has_queued` is true if the command
+/// follows other commands in a `MULTI`.
 #[cold]
 pub(super) fn caching(
     tracking: Option<&mut Tracking>,
@@ -222,7 +224,8 @@ fn make_exception(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bo
         ))
     };
     match (&choice.to_ascii_lowercase()[..], tracking.options.mode) {
-        // A transaction is tracked as a whole, and its earlier reads must be.
+        // Tracking applies to a transaction as a whole, and its earlier reads must be tracked, so
+        // ignore the opt-out.
         (b"no", OptOut) if has_queued => {}
         (b"yes", OptIn) | (b"no", OptOut) => tracking.is_exception = true,
         (b"yes", _) => return only("YES", "OPTIN"),

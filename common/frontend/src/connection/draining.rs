@@ -1,11 +1,12 @@
-//! A connection of a port that drains. It ends where its client has no reason to repeat anything that
-//! was executed.
+//! Draining a connection at shutdown. The goal is to end it at a point where the client has no
+//! reason to repeat a command that was already executed.
 //!
-//! If it can, it moves to the next process between two batches, and the client sees nothing.
+//! If possible, the connection moves to the next process between two batches, and the client
+//! notices nothing.
 //!
-//! Otherwise it must close between two pipelines, as many clients repeat a whole pipeline if one reply
-//! is missing. Nothing marks the end of a pipeline, and a busy client sends the next as soon as it has
-//! its replies. So these are withheld until the client is silent:
+//! Otherwise it must close between two pipelines, because many clients repeat an entire pipeline if
+//! one reply is missing. Nothing marks the end of a pipeline, and a busy client sends the next one
+//! as soon as it has its replies. The replies are therefore withheld until the client goes quiet:
 //!
 //! ```text
 //! client       INCR INCR ... INCR INCR                      INCR (repeated elsewhere)
@@ -17,24 +18,26 @@ use std::time::Duration;
 use super::STOP_WITHIN;
 use crate::config::DRAIN_WITHIN;
 
-/// No network splits a write within its first so many bytes. So a shorter pipeline is known to be
-/// whole.
+/// No network splits a write within this many initial bytes, so a shorter pipeline is known to be
+/// complete.
 pub(crate) const UNSPLIT_BYTES: usize = 512;
 
-/// The time for the rest of a pipeline to arrive. TCP repeats a lost packet after 200 ms.
+/// How long to wait for the rest of a pipeline. TCP retransmits a lost packet after 200 ms.
 pub(crate) const WITHHOLD: Duration = Duration::from_millis(250);
 
-/// A client that trickles requests for so long without any reply does not wait for replies. Such
-/// clients repeat only what is unanswered.
+/// A client that keeps sending small requests for this long without getting a reply evidently does
+/// not wait for replies. Such clients retry only the unanswered requests.
 const TRICKLES_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct Draining {
     pub(super) until: Duration,
-    /// There is a next process, and the socket has no TLS.
+    /// Whether the connection can move, which requires a successor process and a socket without
+    /// TLS.
     pub(crate) may_move: bool,
-    /// Since when all requests are executed, and no byte has come. Silence before the drain does not
-    /// count: a worker that has just popped a job may be about to record it on this connection.
+    /// The time since which all requests have been executed and no input has arrived. Silence
+    /// before the drain does not count, because a worker that has just popped a job may be about to
+    /// record it on this connection.
     silent_since: Option<Duration>,
     has_had_reply: bool,
     first_read_at: Option<Duration>,
@@ -46,8 +49,9 @@ impl Draining {
         Draining { until: now + DRAIN_WITHIN, may_move, ..Draining::default() }
     }
 
-    /// A batch is answered. If a slow script has held up the first one for the whole drain, the rest of its
-    /// pipeline still gets a moment to run. Returns whether that is so.
+    /// Records that a batch was answered. If the first batch took almost the entire drain, for
+    /// example behind a slow script, extends the drain briefly so that the rest of its pipeline can
+    /// run. Returns whether the drain was extended.
     #[cold]
     pub(super) fn handle_answered(&mut self, now: Duration) -> bool {
         let is_first = !std::mem::replace(&mut self.has_had_reply, true);
@@ -58,12 +62,13 @@ impl Draining {
         is_late
     }
 
-    /// Whether the client has sent anything during the drain.
+    /// Returns whether the client has sent anything during the drain.
     pub(super) fn has_read(&self) -> bool {
         self.first_read_at.is_some()
     }
 
-    /// When to close, now that all requests are executed, unless the client sends more.
+    /// Returns when to close if the client sends nothing more. Call this once all requests are
+    /// executed.
     pub(super) fn closes_at(&mut self, now: Duration) -> Duration {
         let trickles = self.last_read_bytes <= UNSPLIT_BYTES
             && self.first_read_at.is_some_and(|at| now >= at + TRICKLES_AFTER);

@@ -1,4 +1,4 @@
-//! The bytes that a client has sent, until they are decoded.
+//! Buffers the bytes received from a client until they are decoded.
 
 use std::collections::VecDeque;
 
@@ -6,11 +6,11 @@ use bytes::BytesMut;
 
 use crate::config::{INITIAL_BYTES, KEEP_BYTES};
 
-/// The decoder's input, and the backlog behind it. The backlog is in chunks, so it is never moved as a
-/// whole, and frees its memory as it is decoded.
+/// The decoder's input buffer, and a backlog of the bytes that follow it. The backlog is stored in
+/// chunks, so it is never moved as a whole and its memory is freed as decoding proceeds.
 pub(crate) struct Inbox {
     pub(crate) input: BytesMut,
-    /// The decoder has found no complete request in `input`.
+    /// Whether the decoder found no complete request in `input`.
     pub(crate) is_exhausted: bool,
     backlog: VecDeque<BytesMut>,
     backlog_bytes: usize,
@@ -21,7 +21,8 @@ impl Inbox {
         Inbox { is_exhausted: input.is_empty(), input, backlog: VecDeque::new(), backlog_bytes: 0 }
     }
 
-    /// Whether no request can be decoded without more bytes. These then go straight to the input.
+    /// Returns whether more bytes are needed before a request can be decoded. In that case new
+    /// bytes go directly to `input`.
     #[inline]
     pub(crate) fn is_starved(&self) -> bool {
         self.is_exhausted && self.backlog_bytes == 0
@@ -37,21 +38,21 @@ impl Inbox {
         self.backlog_bytes
     }
 
-    /// The buffer for the next bytes. A chunk of the backlog has room for some.
+    /// Returns the buffer to read into next. If it is a backlog chunk, it has spare capacity.
     #[inline]
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         if self.is_starved() {
             return &mut self.input;
         }
         if self.backlog.back().is_none_or(|last| last.len() + INITIAL_BYTES > KEEP_BYTES) {
-            // A client that waits mostly sends nothing, so the first chunk begins small.
+            // A waiting client usually sends nothing, so the first chunk starts small.
             let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { KEEP_BYTES };
             self.backlog.push_back(BytesMut::with_capacity(bytes));
         }
         self.backlog.back_mut().expect("there is a chunk")
     }
 
-    /// Notes bytes that were appended to the [buffer](Inbox::buffer).
+    /// Records that `bytes` bytes were appended to the [buffer](Inbox::buffer).
     #[inline]
     pub(crate) fn received(&mut self, bytes: usize) {
         match self.is_starved() {
@@ -60,7 +61,7 @@ impl Inbox {
         }
     }
 
-    /// A copy of the first few kilobytes that are not decoded yet.
+    /// Returns a copy of the first few kilobytes that have not been decoded yet.
     pub(crate) fn peek(&self) -> BytesMut {
         let mut copy = BytesMut::new();
         for chunk in std::iter::once(&self.input).chain(self.backlog.front()) {
@@ -80,7 +81,8 @@ impl Inbox {
         }
     }
 
-    /// Gives up the buffer, if all its requests are decoded. It is freed once they are answered.
+    /// Releases the input buffer if it is fully decoded. Its memory is freed once the requests that
+    /// share it are answered.
     #[inline]
     pub(crate) fn shrink(&mut self) {
         if self.input.is_empty() {

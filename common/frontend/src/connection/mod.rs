@@ -1,16 +1,18 @@
-//! The buffers of one client, and their flow control: when a connection reads, writes and lets requests
-//! run, and how much it may hold. It knows no protocol: a [handler](crate::handler) drives it.
+//! The buffers and flow control of one client: when a connection reads, writes and runs requests,
+//! and how much memory it may hold. This module is protocol-independent and is driven by a
+//! [handler](crate::handler).
 //!
-//! While a client reads its replies, its further requests wait in the socket. Once it does not, the
-//! connection reads on, because the client may be stuck in a write. It then runs requests as long as
-//! the unread replies are no longer than what the client has sent:
+//! While a client is consuming its replies, its further requests wait in the socket. If it stops
+//! reading, the connection reads ahead, because the client may be blocked in a write. Requests then
+//! run only while the unread replies are no larger than what the client has sent:
 //!
 //! | a client that does not read sends | the connection |
 //! | --- | --- |
-//! | `SET`s of 10 kB | runs all of them, and keeps their `+OK`s |
-//! | `GET`s of 10 kB | keeps most of them, and runs them as the client reads |
+//! | `SET`s of 10 kB | runs all of them, and buffers their `+OK`s |
+//! | `GET`s of 10 kB | buffers most of them, and runs them as the client reads |
 //!
-//! So a client can make the node hold at most twice what it has sent, and the replies of one batch.
+//! A client can therefore make the node hold at most twice what it has sent, plus the replies of
+//! one batch.
 
 mod draining;
 mod inbox;
@@ -35,61 +37,64 @@ pub(crate) use draining::{UNSPLIT_BYTES, WITHHOLD};
 pub(crate) use inbox::Inbox;
 pub use outbox::Written;
 
-/// When a port stops, a pipeline that has begun may go on for this long. Many clients would repeat
-/// all of it if its connection closed in the middle.
+/// How long a pipeline that has already started may continue when the port stops. Many clients
+/// would repeat the entire pipeline if the connection closed partway through.
 const STOP_WITHIN: Duration = Duration::from_millis(500);
 
-/// What a handler needs next. A poll returns the same step until it is done.
+/// The next action that a handler needs from its caller. Polling returns the same step until it has
+/// been performed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Wait for IO, its batch, new access rules, or its [timeout](Connection::timeout).
+    /// Wait for IO, the return of the batch, new access rules, or the
+    /// [timeout](Connection::timeout).
     Wait,
-    /// [Take](crate::handler::Handler::take_batch) a batch of so many bytes to the service.
+    /// [Take](crate::handler::Handler::take_batch) the next batch, of this size in bytes, and pass
+    /// it to the service.
     Call(usize),
-    /// Answer a step of a watch.
+    /// Run and answer one step of a watch.
     Watch,
-    /// [Take](crate::handler::Handler::take_call) the request of a waiter to the service.
+    /// [Take](crate::handler::Handler::take_call) a waiter's request and pass it to the service.
     Ask,
-    /// Run the [check of a password](crate::handler::Handler::password_check).
+    /// Run the pending [password check](crate::handler::Handler::password_check).
     Hash,
-    /// [Decode](crate::handler::Handler::decode) on a thread that has time for it.
+    /// [Decode](crate::handler::Handler::decode) on a thread that is allowed to block.
     Decode,
     /// Close the socket.
     Close(Ending),
 }
 
-/// How a connection ends.
+/// Why and how a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// The client has left, has quit or was idle, or the port stops.
+    /// The client disconnected, quit or timed out, or the port is stopping.
     Orderly,
-    /// The client may still be sending, and must get its last reply all the same.
+    /// The client may still be sending, but must receive its last reply regardless.
     Lingering,
-    /// The rules no longer admit the client.
+    /// The access rules no longer admit the client.
     Revoked,
-    /// The client does not read, and has reached the bound for one connection.
+    /// The client is not reading and has exceeded the per-connection buffer limit.
     OverItsBound,
-    /// The client is slow, and all slow ones together have reached the bound for the port.
+    /// The client is slow, and the slow clients together have exceeded the port's buffer limit.
     OverPortsBound,
     /// The client has exceeded a limit that the user has set.
     OverLimit(Limit),
-    /// The client has subscriptions, and would miss a message.
+    /// The client is a subscriber and would otherwise miss a message.
     Dismissed(Dismissal),
 }
 
-/// A limit that the user can set for the memory of clients.
+/// A user-configurable limit on client memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// For the buffers of all clients together.
+    /// The limit on the buffers of all clients together.
     Total,
-    /// For the unsent replies of one client.
+    /// The limit on the unsent replies of one client.
     Output,
-    /// For the requests of one client that cannot run yet.
+    /// The limit on the requests of one client that cannot run yet.
     Query,
 }
 
 impl Limit {
-    /// The directive that sets this limit.
+    /// Returns the name of the directive that sets this limit.
     pub fn directive(self) -> &'static str {
         match self {
             Limit::Total => "maxmemory-clients",
@@ -99,39 +104,43 @@ impl Limit {
     }
 }
 
-/// One client's connection, without a socket or a clock. Times count from any fixed moment.
+/// The state of one client's connection, without a socket or a clock. Times are measured from an
+/// arbitrary fixed instant.
 pub struct Connection {
     pub(crate) config: PortConfig,
     pub(crate) client: ClientAddress,
-    /// Wakes the task when messages or invalidations have come.
+    /// Wakes the connection's task when messages or invalidations arrive.
     pub(crate) waker: Waker,
     pub(crate) inbox: Inbox,
     pub(crate) outbox: Outbox,
     held: HeldBytes,
-    /// The client has logged in, or need not. Until then it gets little memory.
+    /// Whether the client has logged in or does not need to. An untrusted client may use only a
+    /// little memory.
     pub(crate) is_trusted: bool,
-    /// A watch, a blocking command or a subscription waits. The connection reads on meanwhile.
+    /// Whether a watch, blocking command or subscription is waiting. The connection keeps reading
+    /// meanwhile.
     pub(crate) is_parked: bool,
-    /// The socket has bytes that were not read yet.
+    /// Whether the socket has unread bytes.
     pub(crate) is_readable: bool,
-    /// The client will send no more.
+    /// Whether the client has finished sending.
     pub(crate) has_input_ended: bool,
-    /// Set while a large request holds a permit to be read: whether others wait for one.
+    /// `Some` while the connection holds a permit to read a large request. The value is true if
+    /// other connections are waiting for a permit.
     permit_contended: Option<bool>,
-    /// Since when the requests in the input wait.
+    /// When the requests in the input started waiting. Their deadline is measured from this time.
     pub(crate) read_at: Duration,
     /// When the client last sent something or got a reply.
     pub(crate) active_at: Duration,
     pub(crate) draining: Option<Box<Draining>>,
     pub(crate) stops_at: Option<Duration>,
     pub(crate) killed_at: Option<Duration>,
-    /// Set once no more requests run.
+    /// Set once the connection is ending and runs no more requests.
     pub(crate) ending: Option<Ending>,
     timeout: Option<Duration>,
 }
 
 impl Connection {
-    /// The connection of a client that has sent `input`, at the time zero.
+    /// Creates the connection of a client that has already sent `input`. Its clock starts at zero.
     pub(crate) fn new(client: ClientAddress, input: BytesMut, config: PortConfig) -> Self {
         Connection {
             client,
@@ -155,19 +164,19 @@ impl Connection {
         }
     }
 
-    /// When to poll again at the latest.
+    /// Returns the latest time at which the handler must be polled again.
     #[inline]
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout
     }
 
-    /// The buffer to which the next bytes are appended.
+    /// Returns the buffer to which received bytes must be appended.
     #[inline]
     pub fn input_buffer(&mut self) -> &mut BytesMut {
         self.inbox.buffer()
     }
 
-    /// So many bytes were appended to the buffer. 0 says that the client will send no more.
+    /// Records that `bytes` bytes were appended to the input buffer. 0 means end of input.
     #[inline]
     pub(crate) fn handle_input(&mut self, now: Duration, bytes: usize) {
         if let Some(draining) = &mut self.draining {
@@ -181,17 +190,17 @@ impl Connection {
         self.active_at = now;
     }
 
-    /// The socket has bytes, while the service has a batch.
+    /// Records that the socket became readable while the service has a batch.
     #[inline]
     pub fn handle_readable(&mut self) {
         self.is_readable = !self.has_input_ended;
     }
 
-    /// A turn of writing the output has ended. After [`Written::Blocked`], the
-    /// next turn comes only when the socket has room again.
+    /// Records the result of one round of writing. After [`Written::Blocked`], the caller writes
+    /// again only once the socket is writable.
     pub fn handle_written(&mut self, now: Duration, how: Written) {
         self.active_at = now;
-        // That time was the client's, and does not count towards the deadline of a request.
+        // The client caused this delay, so it must not count toward the deadline of its requests.
         if self.outbox.is_blocked {
             self.read_at = now;
         }
@@ -202,62 +211,67 @@ impl Connection {
         }
     }
 
-    /// Whether the last turn of writing has ended with [`Written::Blocked`].
+    /// Returns whether the last round of writing ended with [`Written::Blocked`].
     pub fn is_blocked(&self) -> bool {
         self.outbox.is_blocked
     }
 
-    /// The memory that counted for this client at the last poll.
+    /// Returns the memory attributed to this client at the last poll, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.held.bytes()
     }
 
-    /// The next request holds a permit to be read, for which others may wait.
+    /// Records that the connection holds a permit to read a large request, and whether others are
+    /// waiting for one.
     pub(crate) fn handle_permit(&mut self, is_contended: bool) {
         if self.permit_contended.replace(is_contended).is_none() {
             self.held.half_sent = None;
         }
     }
 
-    /// Whether replies or messages wait for the invalidations of earlier writes.
+    /// Returns whether replies or messages are waiting for the invalidations of earlier writes.
     #[inline]
     pub fn is_fenced(&self) -> bool {
         self.outbox.fences() > 0
     }
 
-    /// The port stops.
+    /// Tells the connection that its port is stopping.
     pub fn handle_stop(&mut self, now: Duration) {
         self.stops_at.get_or_insert(now + STOP_WITHIN);
     }
 
-    /// `CLIENT KILL`. It ends as if its port stopped, but begins no further batch.
+    /// Handles `CLIENT KILL`. The connection ends as if its port were stopping, but starts no
+    /// further batch.
     pub(crate) fn handle_kill(&mut self, now: Duration) {
         self.stops_at = Some(*self.killed_at.get_or_insert(now));
     }
 
-    /// The port drains. After [`DRAIN_WITHIN`](crate::DRAIN_WITHIN), the connection begins no further batch.
+    /// Tells the connection that its port is draining. After [`DRAIN_WITHIN`](crate::DRAIN_WITHIN),
+    /// it starts no further batch.
     pub fn handle_drain(&mut self, now: Duration, may_move: bool) {
         self.draining.get_or_insert_with(|| Box::new(Draining::new(now, may_move)));
     }
 
-    /// Whether it was closed by a drain while its client may still send, and lack replies.
+    /// Returns whether a drain closed the connection while its client may still be sending or
+    /// missing replies.
     pub(crate) fn was_busy_in_drain(&self) -> bool {
         let was_busy = |it: &Draining| it.has_read() || self.stops_at.is_some();
         self.draining.as_deref().is_some_and(was_busy)
     }
 
-    /// Whether the port drains, and the next process would take this connection.
+    /// Returns whether the port is draining and the next process can take over this connection.
     pub(crate) fn has_successor(&self) -> bool {
         self.draining.as_ref().is_some_and(|it| it.may_move)
     }
 
-    /// Whether the port stops or drains.
+    /// Returns whether the port is stopping or draining.
     #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
         self.stops_at.is_some() || self.draining.is_some()
     }
 
-    /// Whether replies wait for the end of their pipeline, because the connection closes after that.
+    /// Returns whether replies are being held until the end of their pipeline, after which the
+    /// connection will close.
     #[inline]
     pub(crate) fn withholds_for_drain(&self) -> bool {
         self.draining
@@ -265,7 +279,7 @@ impl Connection {
             .is_some_and(|it| !it.may_move && self.ending.is_none() && self.has_room())
     }
 
-    /// Forgets what the last poll has waited for.
+    /// Starts a poll by clearing the timeout and parked state of the previous one.
     #[inline]
     pub(crate) fn begin_poll(&mut self, now: Duration) {
         self.timeout = None;
@@ -277,7 +291,8 @@ impl Connection {
         }
     }
 
-    /// Waits for more requests, once all complete ones are executed. `may_be_idle`: no timeout applies.
+    /// Waits for more input once all complete requests have run, or ends the connection if it is
+    /// time to. If `may_be_idle` is true, the idle timeout does not apply.
     #[inline]
     pub(crate) fn await_input(&mut self, now: Duration, may_be_idle: bool) -> Option<Step> {
         let closes_at = match &mut self.draining {
@@ -293,7 +308,8 @@ impl Connection {
         }
     }
 
-    /// A batch is answered. Its decoder still holds `held_bytes` of later requests.
+    /// Records that a batch was answered. `held_bytes` returns how much the decoder still holds for
+    /// later requests.
     #[inline]
     pub(crate) fn handle_answered(&mut self, now: Duration, held_bytes: impl FnOnce() -> usize) {
         self.active_at = now;
@@ -301,17 +317,18 @@ impl Connection {
             self.stops_at = self.killed_at;
         }
         self.permit_contended = None;
-        // The time of a long `MULTI` goes on.
+        // Keep the slow-client timer running during a large `MULTI`.
         self.held.half_sent.take_if(|_| held_bytes() <= INITIAL_BYTES);
     }
 
-    /// Adds bytes that no request has asked for to the output.
+    /// Appends unsolicited output, such as Pub/Sub messages.
     pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail) {
         self.outbox.push_mail(now, mail, self.config.counters.replaced_bytes());
     }
 
-    /// Whether further requests may run, although replies may be unread. `runs_on`: however long their
-    /// replies are.
+    /// Returns whether further requests may run even though replies may still be unread. If
+    /// `runs_on` is true, they may run even if the unread replies are larger than the client's
+    /// input.
     #[inline]
     pub(crate) fn may_run(&self, runs_on: bool) -> bool {
         if self.outbox.is_empty() {
@@ -321,7 +338,8 @@ impl Connection {
         (is_cheaper || runs_on) && self.has_room()
     }
 
-    /// A connection may always read a little, to notice that its client has left.
+    /// Returns whether the connection may read ahead. A trusted connection may always read a
+    /// little, to detect a disconnect.
     pub(crate) fn may_read_ahead(&self) -> bool {
         self.has_room() || (self.inbox.backlog_bytes() == 0 && self.is_trusted)
     }
@@ -334,8 +352,8 @@ impl Connection {
         self.inbox.backlog_bytes() + self.outbox.earlier_bytes() > self.config.max_pipeline_bytes
     }
 
-    /// Counts no memory for the client, if all that it holds are a few `undecoded` bytes. Returns whether
-    /// that is so.
+    /// If the client holds nothing but a few `undecoded` bytes, sets its memory count to zero and
+    /// returns true.
     #[inline]
     pub(crate) fn count_if_little(&mut self, undecoded: usize) -> bool {
         let is_little = !self.has_large_request(undecoded)
@@ -352,15 +370,16 @@ impl Connection {
         undecoded > INITIAL_BYTES || self.permit_contended.is_some()
     }
 
-    /// Counts what is held for the client. Returns the reason to cut it off, if there is one. `missing`
-    /// is set while the connection waits for the rest of a request: the bytes that its value lacks.
+    /// Updates the client's memory count, and returns the reason to disconnect it, if any. While
+    /// the connection is waiting for the rest of a request, `missing` is the number of bytes that
+    /// its value still lacks.
     pub(crate) fn check_slow_client(
         &mut self,
         now: Duration,
         undecoded: usize,
         missing: Option<usize>,
     ) -> Option<Ending> {
-        // A request that waits for its permit is not the client's delay.
+        // Time spent waiting for a read permit is not the client's fault.
         let lacks_permit = missing > Some(KEEP_BYTES) && self.permit_contended.is_none();
         let is_half_sent = self.has_large_request(undecoded) && missing.is_some() && !lacks_permit;
         let is_slow = is_half_sent || self.outbox.is_blocked;
@@ -374,7 +393,8 @@ impl Connection {
             true => self.outbox.since,
             false => self.held.progress(now, undecoded),
         };
-        // Other clients change whether memory is short.
+        // Check again later, because other clients can make memory scarce without waking this
+        // connection.
         self.wake_at(now + GRACE_PERIOD);
         if self.is_over_its_bound() && self.is_due(now, self.outbox.written_at + GRACE_PERIOD) {
             return Some(Ending::OverItsBound);
@@ -384,13 +404,14 @@ impl Connection {
         (is_over_budget && self.is_due(now, since + GRACE_PERIOD)).then_some(Ending::OverPortsBound)
     }
 
-    /// Whether its [load](Connection::load) may differ from the default.
+    /// Returns whether the connection's [load](Connection::load) may differ from the default.
     #[inline]
     pub(crate) fn has_load(&self) -> bool {
         self.is_parked || self.held.bytes() > 0
     }
 
-    /// What the list of clients shows. `is_blocked`: a command waits for an element or an event.
+    /// Returns the figures for the client list. `is_blocked` is true if a command is waiting for an
+    /// element or an event.
     pub(crate) fn load(&self, is_blocked: bool) -> Load {
         let has_buffers = self.held.bytes() > 0;
         let input_bytes = self.inbox.input.len() + self.inbox.backlog_bytes();
@@ -402,7 +423,7 @@ impl Connection {
         }
     }
 
-    /// Ends the connection without its remaining replies.
+    /// Ends the connection and discards its remaining replies.
     pub(crate) fn abort(&mut self, ending: Ending) {
         self.inbox = Inbox::new(BytesMut::new());
         self.outbox = Outbox::default();
@@ -411,13 +432,15 @@ impl Connection {
         self.ending = Some(ending);
     }
 
-    /// Lets no more requests run. It returns `None`, as a transition that another one follows.
+    /// Stops running requests. Always returns `None`, which tells the handler to evaluate its next
+    /// transition.
     pub(crate) fn end(&mut self, ending: Ending) -> Option<Step> {
         self.ending = Some(ending);
         None
     }
 
-    /// Waits until the last replies have left. A killed or revoked client has only a moment for them.
+    /// Returns `Step::Close` once the last replies have been written. A killed or revoked client
+    /// gets only a short grace period to read them.
     #[cold]
     pub(crate) fn close(&mut self, now: Duration, ending: Ending, is_withheld: bool) -> Step {
         let is_done = (self.outbox.is_empty() && !is_withheld)
@@ -426,7 +449,7 @@ impl Connection {
         if is_done { Step::Close(ending) } else { Step::Wait }
     }
 
-    /// Whether the time `at` has come. If not, the connection is polled again then.
+    /// Returns whether the time `at` has been reached. If not, schedules a poll for that time.
     pub(crate) fn is_due(&mut self, now: Duration, at: Duration) -> bool {
         if now < at {
             self.wake_at(at);

@@ -1,4 +1,4 @@
-//! The bytes for a client that its socket has not taken yet.
+//! The queue of output that has not been written to a client's socket yet.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,47 +11,47 @@ use crate::polls::Unacked;
 use crate::polls::channels::Mail;
 use crate::polls::tracking::Fence;
 
-/// Shorter pieces of mail are copied.
+/// Messages of at least this size are shared. Shorter ones are copied.
 const SHARED_FROM: usize = 1024;
 
-/// The time for a round trip to the client: see [`Outbox::probe`].
+/// The time allowed for a round trip to the client. See [`Outbox::probe`].
 const PROBE_FOR: Duration = Duration::from_millis(100);
 
-/// How a turn of writing has ended.
+/// The result of one round of writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Written {
-    /// All of the given replies have left.
+    /// All of the given replies were written.
     All,
-    /// There is more, but other clients come first.
+    /// Some output remains, but the connection must yield to other clients.
     Part,
-    /// The socket takes no more for now.
+    /// The socket's buffer is full.
     Blocked,
 }
 
-/// A queue of whole replies. It knows nothing of requests, so a message that no request has asked
-/// for can be added between two batches.
+/// A queue of complete replies. It is independent of requests, so unsolicited messages can be
+/// inserted between two batches.
 #[derive(Default)]
 pub(crate) struct Outbox {
     chunks: VecDeque<Chunk>,
     total: Size,
-    /// The length of the replies that were added last.
+    /// The size of the most recently added replies.
     newest_bytes: usize,
-    /// The socket has refused the last bytes.
+    /// Whether the last write found the socket full.
     pub(crate) is_blocked: bool,
-    /// Since when the first chunk is the first.
+    /// When the first chunk reached the front of the queue.
     pub(crate) since: Duration,
-    /// When the socket last took something.
+    /// When the socket last accepted data.
     pub(crate) written_at: Duration,
     probe: Probe,
     /// The number of chunks that are fences.
     fences: usize,
-    /// So many of these hold back the last reply.
+    /// The number of fences that precede the last reply.
     pub(crate) fences_before_reply: usize,
     /// The number of chunks that have the only copy of popped elements.
     only_copies: usize,
 }
 
-/// How far [`Outbox::probe`] has come.
+/// The progress of [`Outbox::probe`].
 #[derive(Clone, Copy, Default)]
 enum Probe {
     #[default]
@@ -65,14 +65,15 @@ enum Probe {
 struct Chunk {
     replies: Replies,
     size: Size,
-    /// The node's count of replaced bytes before these replies were made.
+    /// The node's counter of replaced bytes before these replies were produced.
     replaced: u64,
-    /// The pop whose reply is the last of these. Nothing is added behind that, so its client cannot
-    /// have it before the whole chunk has left.
+    /// The blocking pop whose reply ends this chunk. Nothing is appended after that reply, so the
+    /// client cannot have received it until the entire chunk is written.
     unacked: Option<Unacked>,
-    /// Set if this is only a place for invalidations. Nothing behind it leaves before they are known.
+    /// Set if this chunk is a placeholder for invalidations. Nothing after it is written until they
+    /// are known.
     fence: Option<Fence>,
-    /// Whether these replies have popped elements that cannot be requeued.
+    /// Whether these replies contain popped elements that cannot be requeued.
     has_only_copy: bool,
 }
 
@@ -82,13 +83,13 @@ impl Chunk {
     }
 }
 
-/// Sizes in bytes. A chunk counts in full until all of it has left.
+/// Sizes in bytes. A chunk counts in full until all of it has been written.
 #[derive(Clone, Copy, Default)]
 struct Size {
     replies: usize,
-    /// The memory without the values that the keystore holds anyway.
+    /// The memory used, excluding values that are shared with the keystore.
     own: usize,
-    /// The requests that these replies answer.
+    /// The size of the requests that these replies answer.
     requests: usize,
 }
 
@@ -106,7 +107,7 @@ impl Outbox {
         self.chunks.is_empty()
     }
 
-    /// Adds the replies to so many bytes of `requests`.
+    /// Appends `replies`, which answer `requests` bytes of requests.
     pub(crate) fn push(&mut self, now: Duration, replies: Replies, requests: usize, replaced: u64) {
         if self.is_empty() {
             self.since = now;
@@ -115,7 +116,7 @@ impl Outbox {
         let size = Size { replies: replies.len(), own: replies.own_bytes(), requests };
         self.total.add(size);
         self.newest_bytes = size.replies;
-        // Otherwise each short reply would keep a whole buffer.
+        // Merge short replies into the last chunk, so that each does not pin an entire buffer.
         let is_joined = self.chunks.len() > 1 && size.replies < INITIAL_BYTES;
         match self.chunks.back_mut().filter(|last| is_joined && last.takes_more(KEEP_BYTES)) {
             Some(last) => {
@@ -126,9 +127,10 @@ impl Outbox {
         }
     }
 
-    /// For a client that has ended its input, and so may have closed: sends one byte ahead of the reply to
-    /// a pop. If it has closed, its system refuses that byte, the next write fails, and the element goes
-    /// back. Returns the time until which the rest waits.
+    /// Tests whether a client that has ended its input is still connected, by sending the first
+    /// byte of a pop's reply on its own. If the client has closed its socket, its OS rejects that
+    /// byte, the next write fails, and the element is requeued. Returns the time until which the
+    /// rest of the reply is held back.
     #[cold]
     pub(crate) fn probe(&mut self, now: Duration) -> Option<Duration> {
         let pop = self.chunks.front_mut().filter(|first| first.unacked.is_some())?;
@@ -146,7 +148,7 @@ impl Outbox {
         if let Probe::WaitsUntil(until) = self.probe { Some(until) } else { None }
     }
 
-    /// Holds back all that is added from now on.
+    /// Appends a fence, which holds back all output added after it.
     pub(crate) fn push_fence(&mut self, now: Duration, fence: Fence, replaced: u64) {
         if self.is_empty() {
             self.since = now;
@@ -161,13 +163,13 @@ impl Outbox {
         self.fences
     }
 
-    /// The first fence, with its position.
+    /// Returns the index and value of the first fence.
     pub(crate) fn first_fence(&self) -> Option<(usize, Fence)> {
         let fences = self.chunks.iter().enumerate().filter_map(|(at, it)| Some((at, it.fence?)));
         fences.rev().nth(self.fences.checked_sub(1)?)
     }
 
-    /// Replaces the fence at this position by its invalidations.
+    /// Replaces the fence at index `at` with its invalidations.
     pub(crate) fn open_fence(&mut self, at: usize, invalidations: BytesMut) {
         self.fences -= 1;
         self.fences_before_reply = self.fences_before_reply.saturating_sub(1);
@@ -183,14 +185,14 @@ impl Outbox {
         self.total.add(chunk.size);
     }
 
-    /// Notes that the last reply is that of a pop.
+    /// Marks the last reply as that of a blocking pop, to be acknowledged once it is written.
     pub(crate) fn ack_when_written(&mut self, unacked: Unacked) {
         if let Some(last) = self.chunks.back_mut() {
             last.unacked = Some(unacked);
         }
     }
 
-    /// Notes that the last replies have popped elements that cannot be requeued.
+    /// Marks the last replies as containing popped elements that cannot be requeued.
     pub(crate) fn mark_only_copy(&mut self) {
         if let Some(last) = self.chunks.back_mut().filter(|last| !last.has_only_copy) {
             last.has_only_copy = true;
@@ -198,13 +200,14 @@ impl Outbox {
         }
     }
 
-    /// Whether dropping the replies would lose popped elements.
+    /// Returns whether dropping the queued replies would lose popped elements.
     pub(crate) fn has_only_copy(&self) -> bool {
         self.only_copies > 0
     }
 
-    /// Adds messages. They join the last chunk, so that one write takes many. They count as their own
-    /// requests, because no flood of them may keep a client from unsubscribing.
+    /// Appends messages to the last chunk, so that one write sends many. They are counted as their
+    /// own requests, so that a flood of messages cannot keep the client's `UNSUBSCRIBE` from
+    /// running.
     pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
         for piece in mail.pieces {
             if self.chunks.back().is_none_or(|last| !last.takes_more(QUANTUM_BYTES)) {
@@ -232,12 +235,13 @@ impl Outbox {
         self.chunks.len()
     }
 
-    /// The length of all replies.
+    /// Returns the total size of the queued replies.
     pub(crate) fn bytes(&self) -> usize {
         self.total.replies
     }
 
-    /// The length of all replies, without the part of the first chunk that the socket has taken.
+    /// Returns the size of the queued replies, minus the part of the first chunk that has already
+    /// been written.
     pub(crate) fn unsent_bytes(&self) -> usize {
         let Some(first) = self.chunks.front() else { return 0 };
         self.total.replies - first.size.replies + first.replies.len()
@@ -250,7 +254,8 @@ impl Outbox {
         (!waits).then_some(&mut first.replies)
     }
 
-    /// Notes a turn of writing. Returns the length of the first chunk and its time, once it has left.
+    /// Records one round of writing. If that completed the first chunk, returns the chunk's size
+    /// and how long it was at the front of the queue.
     pub(crate) fn written(&mut self, now: Duration, how: Written) -> Option<(usize, Duration)> {
         self.is_blocked = how == Written::Blocked;
         self.written_at = now;
@@ -271,17 +276,19 @@ impl Outbox {
         Some((size.replies, now - std::mem::replace(&mut self.since, now)))
     }
 
-    /// By how many bytes the replies are longer than their requests.
+    /// Returns by how many bytes the queued replies exceed their requests.
     pub(crate) fn growth(&self) -> usize {
         self.total.replies.saturating_sub(self.total.requests)
     }
 
-    /// The length without the newest replies, which the limits for one reply bound.
+    /// Returns the queued size excluding the newest replies, which are bounded by the limits on a
+    /// single reply.
     pub(crate) fn earlier_bytes(&self) -> usize {
         self.total.replies.saturating_sub(self.newest_bytes)
     }
 
-    /// An upper bound for the memory. Values count once the keystore may have `replaced` them.
+    /// Returns an upper bound on the memory held. Shared values count only to the extent that the
+    /// keystore may have replaced them, judging by its current `replaced` counter.
     pub(crate) fn held_bytes(&self, replaced: u64) -> usize {
         let Some(first) = self.chunks.front() else { return 0 };
         let dropped = replaced.wrapping_sub(first.replaced) as usize;

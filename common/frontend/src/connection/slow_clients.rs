@@ -1,7 +1,7 @@
-//! Clients that make this process hold bytes for them: they do not read their replies, or have sent
-//! half a request.
+//! Accounting for slow clients, which tie up memory by not reading their replies or by sending only
+//! part of a request.
 //!
-//! They may take their time, as long as there is memory for all of them.
+//! They may take as long as they like while there is enough memory for all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use std::time::Duration;
 use crate::config::KEEP_BYTES;
 use crate::introspection::Counters;
 
-/// While memory is short, a client may take this long for the rest of a request, or for reading its
-/// replies.
+/// How long a client may take to send more of a request or to read its replies while memory is
+/// scarce.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The bytes that are held for one client. They count for its port until this is dropped.
+/// The bytes held for one client. They count toward the port's total until this is dropped.
 pub(super) struct HeldBytes {
     counters: Arc<Counters>,
     bytes: usize,
-    /// When half a request had taken so much memory.
+    /// When the incomplete request last made progress, and its size at that time.
     pub(super) half_sent: Option<(Duration, usize)>,
 }
 
@@ -40,8 +40,9 @@ impl HeldBytes {
         }
     }
 
-    /// When the client last sent another [`KEEP_BYTES`] of a request that has so many `bytes` now.
-    /// The time for all of it also depends on how busy this process is.
+    /// Returns when the client last added another [`KEEP_BYTES`] to its incomplete request, whose
+    /// size is now `bytes`. The total time for the request would be an unfair measure, because it
+    /// also depends on how busy this process is.
     pub(super) fn progress(&mut self, now: Duration, bytes: usize) -> Duration {
         match self.half_sent {
             Some((since, before)) if bytes < before + KEEP_BYTES => since,

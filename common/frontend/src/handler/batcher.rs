@@ -1,4 +1,4 @@
-//! Collects the next batch: decodes requests, and lets them pass the gate.
+//! Builds the next batch by decoding requests and checking them against the client's permissions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,24 +20,24 @@ use crate::introspection::{Registration, describe};
 pub(super) struct Batcher<D> {
     pub(super) decoder: D,
     pub(super) gate: Gate,
-    /// The names under which the requests were decoded.
+    /// The command renames that were in effect when the requests were decoded.
     renames: Option<Renames>,
     client: ClientAddress,
     pub(super) registration: Option<Arc<Registration>>,
     pub(super) requests: Vec<Request>,
-    /// Their size.
+    /// The size of `requests`, in bytes.
     pub(super) bytes: usize,
-    /// Their ids, if the client has assigned them; session 0 if not.
+    /// The write ids that the client assigned to `requests`, or session 0 if there are none.
     pub(super) ids: WriteIds,
-    /// A login behind the requests. The batch is complete once that is answered.
+    /// A login that follows `requests`. The batch is complete once the login is answered.
     pub(super) login: Option<Login>,
-    /// How the connection ends after these requests, if it does.
+    /// Set if the connection ends after these requests.
     pub(super) ending: Option<Ending>,
-    /// Batches that were decoded as follow-ups, and come next.
+    /// Batches that were already decoded as follow-ups and must run next.
     postponed: VecDeque<Postponed>,
-    /// A request that was decoded already, and begins the batch after those.
+    /// An already decoded request that starts the first batch after `postponed`.
     deferred: Option<Deferred>,
-    /// The client has sent a `shutdown`, and may do that.
+    /// Whether the client has sent a `shutdown` that it is permitted to run.
     ends_process: bool,
 }
 
@@ -48,7 +48,7 @@ struct Postponed {
     ending: Option<Ending>,
 }
 
-/// A request that does not belong to the batch before it.
+/// A decoded request that could not be added to the preceding batch.
 struct Deferred {
     request: Request,
     ids: Option<WriteIds>,
@@ -76,7 +76,7 @@ impl<D: Decoder> Batcher<D> {
         batcher
     }
 
-    /// Whether a request is decoded, and not answered yet.
+    /// Returns whether any decoded request is still unanswered.
     #[inline]
     pub(super) fn has_requests(&self) -> bool {
         !self.requests.is_empty()
@@ -85,7 +85,7 @@ impl<D: Decoder> Batcher<D> {
             || !self.postponed.is_empty()
     }
 
-    /// Keeps the decoded batch for later.
+    /// Moves the decoded batch to the end of the postponed queue.
     pub(super) fn postpone_decoded(&mut self, inbox: &mut Inbox) {
         let requests = std::mem::take(&mut self.requests);
         if !requests.is_empty() || self.ending.is_some() {
@@ -95,7 +95,8 @@ impl<D: Decoder> Batcher<D> {
         }
     }
 
-    /// Keeps requests that have come back, behind so many other batches.
+    /// Inserts requests that the service gave back into the postponed queue, after the first
+    /// `behind` batches.
     pub(super) fn postpone(&mut self, behind: usize, requests: Vec<Request>, inbox: &mut Inbox) {
         let bytes = requests.iter().map(made_bytes).sum();
         self.postponed.insert(behind, Postponed { requests, bytes, ending: None });
@@ -152,7 +153,7 @@ impl<D: Decoder> Batcher<D> {
         }
     }
 
-    /// Answers the login. Returns whether its password was refused.
+    /// Answers the pending login. Returns whether its password was rejected.
     pub(super) fn log_in(&mut self, config: &PortConfig) -> bool {
         let Some(login) = self.login.take() else { return false };
         let notice = self.gate.log_in(&login, D::FAILED_LOGIN_LOGS_OUT);
@@ -173,7 +174,7 @@ impl<D: Decoder> Batcher<D> {
         notice == Notice::LoginFailed
     }
 
-    /// Checks the decoded requests again, after a change of the rules.
+    /// Checks the decoded requests again after the access rules have changed.
     pub(super) fn check_again(&mut self, config: &PortConfig) {
         let old_names = self.renames.clone();
         self.publish_user(config);
@@ -196,11 +197,11 @@ impl<D: Decoder> Batcher<D> {
         self.ends_process &= self.may_manage("shutdown");
     }
 
-    /// Returns the request if it may pass, or else an answer that takes its place. What ends the
-    /// connection always passes.
+    /// Returns the request if it is permitted, and otherwise a pre-answered request to replace it.
+    /// Requests that end the connection are always permitted.
     ///
     /// # Errors
-    /// The request is a login.
+    /// Returns the login if the request is one.
     #[inline(never)]
     fn pass(&mut self, mut request: Request) -> Result<Request, Login> {
         match self.gate.scope().map(|scope| request.confine(scope)) {
@@ -215,7 +216,8 @@ impl<D: Decoder> Batcher<D> {
         }
     }
 
-    /// Whether a memcached client may do to the node what this command of Redis does.
+    /// Returns whether a memcached client may perform the node operation that corresponds to the
+    /// Redis `command`.
     fn may_manage(&self, command: &'static str) -> bool {
         self.gate
             .scope()
@@ -227,12 +229,13 @@ impl<D: Decoder> Batcher<D> {
         self.registration = Some(registration);
     }
 
-    /// The prefix of the keys and channels that the client may use. `None` if it must log in first.
+    /// Returns the prefix of the keys and channels that the client may use, or `None` if it must
+    /// log in first.
     pub(super) fn prefix(&self) -> Option<Bytes> {
         self.gate.scope().map(|it| it.prefix.clone())
     }
 
-    /// Whether the client has ended its connection in order to end this process.
+    /// Returns whether the client has asked to shut down this process when its connection ends.
     pub(super) fn ends_process(&self) -> bool {
         self.ends_process
     }
@@ -250,8 +253,8 @@ impl<D: Decoder> Batcher<D> {
         self.decoder.admit(config.value_limit());
     }
 
-    /// Handles a `shutdown`. It takes effect at the end of the connection, after the requests before
-    /// it were answered.
+    /// Handles `shutdown`. It takes effect when the connection ends, after the preceding requests
+    /// have been answered.
     fn shut_down(&mut self, understood: bool, config: &PortConfig) -> Result<Request, Login> {
         let refusal = match understood {
             _ if !config.allow_shutdown => Notice::NoShutdown,
@@ -266,8 +269,8 @@ impl<D: Decoder> Batcher<D> {
         self.pass(request)
     }
 
-    /// Whether a request with these ids may follow the others. Either all requests of a batch are
-    /// writes with consecutive ids, or none has an id.
+    /// Returns whether a request with `ids` may join the current batch. Either all requests of a
+    /// batch are writes with consecutive ids, or none has an id.
     #[inline]
     fn continues_ids(&self, ids: Option<&WriteIds>) -> bool {
         let Some(ids) = ids else { return self.ids.session == 0 };
@@ -275,8 +278,8 @@ impl<D: Decoder> Batcher<D> {
         (ids.session, ids.first_sequence, ids.again) == (self.ids.session, sequence, self.ids.again)
     }
 
-    /// Adds a request to this batch, or defers it to the next. Returns whether more may follow. A
-    /// long request has a batch of its own.
+    /// Adds a request to the current batch, or defers it to the next. Returns whether more requests
+    /// may follow. A long-running request gets a batch of its own.
     #[inline(always)]
     fn add(&mut self, request: Request, ids: Option<WriteIds>, bytes: usize) -> bool {
         let is_long = request.is_long();
@@ -309,7 +312,7 @@ impl<D: Decoder> Batcher<D> {
     }
 }
 
-/// Logs that a request is denied, and returns the answer that takes its place.
+/// Logs a denied request and returns the pre-answered request that replaces it.
 #[cold]
 fn deny(
     decoder: &mut impl Decoder,
@@ -323,7 +326,8 @@ fn deny(
     decoder.deny(denial, request.noreply())
 }
 
-/// The bytes that a decoder has made for a request. For `EXEC`, they are many more than were read.
+/// Returns the size of the data that the decoder produced for `request`. For `EXEC`, this is far
+/// more than was read.
 #[inline]
 fn made_bytes(request: &Request) -> usize {
     if let Request::Replied(reply) = request {
@@ -332,7 +336,7 @@ fn made_bytes(request: &Request) -> usize {
     request.transaction().map_or(0, |transaction| transaction.body().len())
 }
 
-/// Whether only a server can answer the request.
+/// Returns whether only a server can answer `request`.
 pub(super) fn needs_data(request: &Request) -> bool {
     matches!(request.kind(), Kind::Read | Kind::Write)
 }

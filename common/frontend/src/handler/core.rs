@@ -1,5 +1,5 @@
-//! What the handlers of both protocols do alike: they decode a batch, send it to the service, and take
-//! it back. The service may answer it in several parts.
+//! The logic shared by the Redis and memcached handlers: decoding a batch, sending it to the
+//! service, and receiving it back. The service may answer a batch in several parts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,66 +20,69 @@ use crate::config::{INITIAL_BYTES, KEEP_BYTES, USUAL_REPLY_BYTES};
 use crate::connection::{Connection, Ending, Limit, Step};
 use crate::polls::watch;
 
-/// With a request of more bytes than this, a step of decoding may take many milliseconds.
+/// Above this request size, one decoding step can take many milliseconds.
 const LONG_DECODING_BYTES: usize = 2 * 1024 * 1024;
 
-/// What the origin of a batch has done with its replies.
+/// What the origin of a batch has already done with its replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Delivery {
-    /// It has written all of them, which it may do if none is a refusal.
+    /// All replies were written to the socket, which is allowed only if none is a refusal.
     Written,
-    /// It leaves some or all to the connection.
+    /// The connection must write some or all of the replies.
     Pending,
-    /// It leaves them and their requests as they are, because there is a refusal among them.
+    /// The replies include a refusal, so they and their requests were left untouched.
     HasRefusals,
 }
 
 /// The state of the current batch.
 #[derive(Default)]
 pub(super) struct Exchange {
-    /// The service has it.
+    /// Whether the service currently has the batch.
     pub(super) is_out: bool,
-    /// The service has later batches, too.
+    /// Whether the service also has later batches of this connection.
     pub(super) has_follow_ups: bool,
-    /// It begins with the second half of a request.
+    /// Whether the batch starts with the second half of a split request.
     pub(super) is_second_half: bool,
-    /// It is what the service has left of an earlier one.
+    /// Whether the batch consists of requests that the service left over from an earlier one.
     pub(super) is_rest: bool,
-    /// Its last request has no reply, so a failure may not show.
+    /// Whether the last request has no reply, so that a failure may go unnoticed.
     is_silent: bool,
-    /// The requests that earlier parts have answered.
+    /// The number of requests answered by earlier parts of the batch.
     pub(super) earlier: usize,
-    /// The requests of this part.
+    /// The number of requests in this part.
     pub(super) count: usize,
-    /// When the service got it.
+    /// When the batch was passed to the service.
     pub(super) began: Duration,
-    /// The node's count of replaced bytes at that time.
+    /// The node's counter of replaced bytes when the batch was passed to the service.
     replaced: u64,
 }
 
-/// How a handler departs from the usual flow control.
+/// A handler's exceptions to the normal flow control.
 #[derive(Clone, Copy)]
 pub(super) struct Flow {
-    /// It reads although its requests wait, to notice that its client leaves.
+    /// Keep reading while requests are waiting, to detect a disconnect.
     pub(super) reads_on: bool,
-    /// Its requests run although their replies cannot leave yet.
+    /// Keep running requests even though their replies cannot be written yet.
     pub(super) runs_on: bool,
-    /// It reads for a follow-up.
+    /// Read while a batch is in flight, to build a follow-up batch.
     pub(super) follows_up: bool,
 }
 
-/// A connection, its next batch, and the batch that the service has.
+/// The protocol-independent part of a handler: its connection, its next batch, and the batch in
+/// flight.
 pub(super) struct Core<D> {
     pub(super) connection: Connection,
     pub(super) batcher: Batcher<D>,
     pub(super) exchange: Exchange,
-    /// The cluster's settings are known to admit this client.
+    /// Whether the cluster's settings are known to admit this client.
     pub(super) is_confirmed: bool,
-    /// `CLIENT PAUSE` holds the next batch.
+    /// Whether `CLIENT PAUSE` is holding the next batch.
     pub(super) is_held: bool,
-    /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
+    /// The number of the port's newest pending subscription when the batch was decoded, or 0 once
+    /// the batch no longer needs to wait for it.
     pub(super) behind_subscription: u64,
-    /// Set once the handler moves to the next process, with the command that it was blocked in.
+    /// Set once the connection is moving to the next process. Holds the saved state and the command
+    /// that the client was blocked in.
     pub(super) moved: Option<Box<(Resumed, BytesMut)>>,
     limiter: Limiter,
 }
@@ -101,21 +104,23 @@ impl<D: Decoder> Core<D> {
         core
     }
 
-    /// Tells the connection whether its client is logged in, after that may have changed.
+    /// Updates the connection's record of whether its client is logged in.
     #[inline]
     pub(super) fn update_trust(&mut self) {
         self.connection.is_trusted = !self.batcher.decoder.awaits_login();
     }
 
-    /// Whether the port has new access rules, which must be applied before anything else.
+    /// Returns whether the port has new access rules, which must be applied before anything else.
     #[inline]
     pub(super) fn has_new_rules(&mut self) -> bool {
-        // In this order: settings are in force before they count as confirmed.
+        // Read the confirmation first. Settings are applied before they are marked as confirmed, so
+        // this order cannot miss their rules.
         self.is_confirmed = self.connection.config.access.is_confirmed();
         self.batcher.gate.is_outdated()
     }
 
-    /// Whether the port stops, and the client's pipeline is answered or has had its time.
+    /// Returns whether the port is stopping and the client's pipeline is either fully answered or
+    /// out of time.
     #[inline]
     pub(super) fn must_stop(&mut self, now: Duration) -> bool {
         self.connection
@@ -123,12 +128,12 @@ impl<D: Decoder> Core<D> {
             .is_some_and(|at| !self.has_more() || self.connection.is_due(now, at))
     }
 
-    /// Whether the requests in the input have waited for as long as a request may take.
+    /// Returns whether the requests in the input have reached their deadline.
     pub(super) fn is_overdue(&mut self, now: Duration) -> bool {
         self.connection.is_due(now, self.connection.read_at + self.connection.config.answer_within)
     }
 
-    /// Gives the decoder the next bytes of the backlog, if it needs them.
+    /// Moves the next chunk of the backlog to the decoder if the decoder needs more input.
     #[inline]
     pub(super) fn refill(&mut self, now: Duration) {
         if self.connection.inbox.is_exhausted {
@@ -137,7 +142,7 @@ impl<D: Decoder> Core<D> {
         }
     }
 
-    /// Whether decoding needs a [step](Step::Decode) of its own.
+    /// Returns whether decoding is slow enough to need a [step](Step::Decode) of its own.
     #[inline]
     pub(super) fn is_long_to_decode(&self) -> bool {
         self.undecoded_bytes() > LONG_DECODING_BYTES
@@ -151,13 +156,13 @@ impl<D: Decoder> Core<D> {
         self.update_trust();
     }
 
-    /// Whether the batch waits for the cluster's settings.
+    /// Returns whether the batch must wait for the cluster's settings.
     #[inline]
     pub(super) fn awaits_settings(&mut self, now: Duration) -> bool {
         !self.is_confirmed && self.batcher.requests.iter().any(needs_data) && !self.is_overdue(now)
     }
 
-    /// Whether nothing is decoded, because it would be judged by rules that may be outdated.
+    /// Returns whether decoding must wait because the access rules may be outdated.
     #[inline]
     pub(super) fn awaits_rules(&mut self, now: Duration) -> bool {
         let has_rules = |scope: &Scope| scope.rules.is_some() && !scope.has_all_rights();
@@ -168,7 +173,8 @@ impl<D: Decoder> Core<D> {
             && !self.is_overdue(now)
     }
 
-    /// The step of a batch that `CLIENT PAUSE` holds.
+    /// Returns the handler's next transition if `CLIENT PAUSE` holds the batch, and `None`
+    /// otherwise.
     #[inline]
     pub(super) fn hold_if_paused(&mut self, now: Duration) -> Option<Option<Step>> {
         (self.is_held || self.connection.config.counters.client_pause.may_be_on())
@@ -178,7 +184,7 @@ impl<D: Decoder> Core<D> {
     #[cold]
     fn hold(&mut self, now: Duration) -> Option<Option<Step>> {
         let writes = |request: &Request| match request.transaction() {
-            // Redis's `PFCOUNT` may write.
+            // Redis treats `PFCOUNT` as a possible write.
             Some(it) if it.name() == "pfcount" => true,
             Some(it) => {
                 it.writes()
@@ -193,7 +199,8 @@ impl<D: Decoder> Core<D> {
             .counters
             .client_pause
             .left(self.batcher.requests.iter().any(writes));
-        // Health checks and the command `store` ask for no data, and speak memcached's protocol.
+        // Do not hold health checks or the `store` command. They use memcached's protocol and
+        // request no data.
         let is_concerned = |it: &Request| needs_data(it) || matches!(it, Request::Replied(_));
         let left = left.filter(|_| {
             self.batcher.requests.iter().any(is_concerned) && !self.batcher.gate.is_by_key()
@@ -207,8 +214,9 @@ impl<D: Decoder> Core<D> {
         Some(if ends { self.connection.end(Ending::Orderly) } else { Some(Step::Wait) })
     }
 
-    /// Whether the batch waits for another client's subscription with a number up to `newest`. A batch
-    /// that may publish waits until `is_late`, and is then refused. Any other runs once it is overdue.
+    /// Returns whether the batch must wait for another client's pending subscription numbered up to
+    /// `newest`. A batch that may publish waits until `is_late` returns true and is then refused.
+    /// Any other batch runs once its deadline passes.
     #[cold]
     pub(super) fn awaits_subscription(
         &mut self,
@@ -230,18 +238,18 @@ impl<D: Decoder> Core<D> {
         waits
     }
 
-    /// The step of a watch, if that is the next batch.
+    /// Returns the next batch's transaction if it is a step of a watch.
     #[inline]
     pub(super) fn watch(&self) -> Option<&Transaction> {
         let [only] = &self.batcher.requests[..] else { return None };
         only.transaction().filter(|it| it.is_standalone())
     }
 
-    /// Decides about a step of a watch. While that waits for events, the connection reads on, to notice
-    /// that its client leaves.
+    /// Chooses the transition for a step of a watch. While the step waits for events, the
+    /// connection keeps reading to detect a disconnect.
     ///
     /// # Errors
-    /// The reply to the step, if the connection cannot read on.
+    /// Returns the refusal to send if the connection has no capacity to keep reading.
     #[cold]
     pub(super) fn offer_watch(&mut self) -> Result<Option<Step>, Replies> {
         let Some(waiting) = self.watch().filter(|it| watch::may_wait(it)) else {
@@ -257,7 +265,7 @@ impl<D: Decoder> Core<D> {
         Ok(Some(Step::Watch))
     }
 
-    /// Takes the requests of a watch or a blocking command, which have just got their answer.
+    /// Takes the requests of a watch or blocking command that has just been answered.
     pub(super) fn take_polled(&mut self, now: Duration) -> Vec<Request> {
         self.exchange.began = now;
         self.exchange.replaced = self.connection.config.counters.replaced_bytes();
@@ -265,7 +273,8 @@ impl<D: Decoder> Core<D> {
         std::mem::take(&mut self.batcher.requests)
     }
 
-    /// The batch for the service. If it `is_refused`, its requests for data are answered at once.
+    /// Builds the batch for the service. If `is_refused`, its data requests are replaced by
+    /// refusals.
     #[inline]
     pub(super) fn take_batch(
         &mut self,
@@ -296,7 +305,7 @@ impl<D: Decoder> Core<D> {
         batch
     }
 
-    /// Notes what the service has left of a batch. That becomes the next one.
+    /// Records the requests that the service left unanswered, which become the next batch.
     #[inline]
     pub(super) fn handle_rest(&mut self, now: Duration, rest: Rest, delivery: Delivery) {
         self.exchange.is_rest = !rest.requests.is_empty();
@@ -307,14 +316,16 @@ impl<D: Decoder> Core<D> {
             self.batcher.requests = rest.requests;
             self.exchange.earlier += answered;
         }
-        // Each part has the whole time of a request, and so has a batch in a queue that moves.
+        // Restart the deadline for each part of a batch, and for queued batches as long as the
+        // pipeline is making progress.
         if self.exchange.is_rest || (delivery != Delivery::HasRefusals && !self.exchange.is_silent)
         {
             self.connection.read_at = now;
         }
     }
 
-    /// Notes that requests are answered. Returns their replies, unless these are written already.
+    /// Records that requests were answered. Returns their replies unless they have already been
+    /// written.
     #[inline]
     pub(super) fn handle_replies(
         &mut self,
@@ -328,21 +339,21 @@ impl<D: Decoder> Core<D> {
 
     /// Adds replies to the output.
     pub(super) fn queue(&mut self, now: Duration, out: Replies) {
-        // The requests of a batch count once, with its last part.
+        // Count the size of a batch's requests only once, with its last part.
         let requests = if self.exchange.is_rest { 0 } else { self.batcher.bytes };
         self.connection.outbox.push(now, out, requests, self.exchange.replaced);
     }
 
-    /// Exempts the client from the user's limits if the replies that were just queued for `requests`
-    /// have popped elements.
+    /// Exempts the client from the user's memory limits if the replies just queued for `requests`
+    /// may contain popped elements.
     pub(super) fn protect_pops(&mut self, requests: &[Request]) {
         if has_final_pop(requests) {
             self.connection.outbox.mark_only_copy();
         }
     }
 
-    /// Whether the handler has something to do when its batch returns with its replies written.
-    /// If not, that may wait until the client sends more.
+    /// Returns whether the handler must be woken when its batch returns with the replies already
+    /// written. If not, it can sleep until the client sends more.
     #[inline]
     pub(super) fn awaits_batch(&self) -> bool {
         !self.connection.inbox.is_starved()
@@ -356,7 +367,7 @@ impl<D: Decoder> Core<D> {
             || self.exchange.has_follow_ups
     }
 
-    /// Whether the client has sent something that is not answered yet, besides the service's batch.
+    /// Returns whether the client has unanswered input other than the batch in flight.
     #[inline]
     pub(super) fn has_more(&self) -> bool {
         !self.connection.inbox.is_empty()
@@ -365,12 +376,12 @@ impl<D: Decoder> Core<D> {
             || self.exchange.has_follow_ups
     }
 
-    /// Whether this process must end now, because the client wants it.
+    /// Returns whether this process must now shut down at the client's request.
     pub(super) fn ends_process(&self) -> bool {
         self.batcher.ends_process() && self.connection.ending != Some(Ending::Revoked)
     }
 
-    /// Whether to read from the socket.
+    /// Returns whether the connection should read from its socket.
     #[inline]
     pub(super) fn wants_input(&self, flow: Flow) -> bool {
         if self.connection.has_input_ended {
@@ -394,8 +405,8 @@ impl<D: Decoder> Core<D> {
             && self.connection.may_read_ahead()
     }
 
-    /// How many bytes of a value are missing, for which the buffer has room. `None` if the next bytes
-    /// go to the backlog.
+    /// Returns how many bytes of the current value are missing. The input buffer already has
+    /// capacity for them. Returns `None` if new bytes go to the backlog.
     #[inline]
     pub(super) fn missing_bytes(&self) -> Option<usize> {
         self.connection
@@ -404,13 +415,13 @@ impl<D: Decoder> Core<D> {
             .then(|| self.batcher.decoder.missing_bytes(&self.connection.inbox.input))
     }
 
-    /// The memory for the input and for requests that are still incomplete.
+    /// Returns the memory used by the input buffer and by incomplete requests.
     #[inline]
     pub(super) fn undecoded_bytes(&self) -> usize {
         self.connection.inbox.input.len() + self.batcher.decoder.held_bytes()
     }
 
-    /// Counts what is held for the client. Returns the reason to cut it off, if there is one.
+    /// Updates the client's memory count, and returns the reason to disconnect it, if any.
     #[inline]
     pub(super) fn account_memory(&mut self, now: Duration, flow: Flow) -> Option<Ending>
     where
@@ -437,7 +448,7 @@ impl<D: Decoder> Core<D> {
         Some(ending)
     }
 
-    /// Whether all that is left to do is in the input.
+    /// Returns whether all remaining work is still undecoded in the input.
     pub(super) fn is_between_batches(&self) -> bool {
         !self.batcher.has_requests()
             && !self.batcher.decoder.is_paused()
@@ -445,7 +456,8 @@ impl<D: Decoder> Core<D> {
             && !self.connection.has_input_ended
     }
 
-    /// What the next process needs, with the input, if the connection has ended in order to move.
+    /// If the connection ended in order to move to the next process, takes its saved state and
+    /// remaining input.
     pub(super) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
         let is_wanted = !self.connection.has_input_ended && self.connection.killed_at.is_none();
         let (resumed, mut input) = *self.moved.take().filter(|_| is_wanted)?;
@@ -457,7 +469,7 @@ impl<D: Decoder> Core<D> {
     }
 }
 
-/// Answers the requests for data as if no leader had taken them.
+/// Replaces the batch's data requests with the refusal that they would get without a leader.
 fn refuse_data(decoder: &mut impl Decoder, batch: &mut Batch) {
     let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
     for request in &mut batch.requests {
@@ -465,7 +477,7 @@ fn refuse_data(decoder: &mut impl Decoder, batch: &mut Batch) {
             *request = decoder.answer(Notice::Refused(why), request.noreply());
         }
     }
-    // The refusal of a first half answers the whole request.
+    // The refusal of the first half answers the entire request.
     if batch.rest.is_halved {
         batch.rest.drop_second_half();
     }

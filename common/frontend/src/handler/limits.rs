@@ -1,10 +1,10 @@
-//! Enforces the limits that the user has set for the memory of clients: `maxmemory-clients`,
-//! `client-output-buffer-limit` and `client-query-buffer-limit`.
+//! Enforces the user's limits on client memory: `maxmemory-clients`, `client-output-buffer-limit`
+//! and `client-query-buffer-limit`.
 //!
 //! **Invariant.** These limits never lose a popped element. The element of a blocking pop is
-//! requeued when its reply is dropped. No other pop can be undone, so a client is exempt until the
-//! socket has taken such a reply. For the same reason, no client is disconnected while the service
-//! has a batch of it, which may contain a pop. The port's own limits apply all the time.
+//! requeued when its reply is dropped. No other pop can be undone, so a client is exempt until such
+//! a reply has been written to the socket. For the same reason, a client is not disconnected while
+//! it has a batch in flight, which may contain a pop. The port's own limits always apply.
 
 use std::time::Duration;
 
@@ -23,15 +23,17 @@ use crate::eviction::Account;
 /// size, which its output limits do not count either.
 const FREE_BYTES: u64 = 16 * 1024;
 
-/// What a decoder knows about its client that matters for the limits.
+/// The properties of a client that determine which limits apply to it.
 #[derive(Default)]
 pub(super) struct ClientKind {
     is_subscriber: bool,
     is_monitor: bool,
     is_no_evict: bool,
-    /// An RDB file is produced only as fast as the client reads it, so it needs no limit.
+    /// Whether the client is fetching an RDB file. The file is produced only as fast as the client
+    /// reads it, so it needs no limit.
     wants_rdb: bool,
-    /// The size of its incomplete request. `None` if `client-query-buffer-limit` does not apply.
+    /// The size of the client's incomplete request, or `None` if `client-query-buffer-limit` does
+    /// not apply.
     query_bytes: Option<usize>,
 }
 
@@ -66,7 +68,7 @@ pub(super) struct Limiter(Option<Box<LimitState>>);
 #[derive(Default)]
 struct LimitState {
     account: Option<Account>,
-    /// Since when the output has been at or above the soft limit.
+    /// When the output reached the soft limit, if it has stayed at or above it since.
     over_soft_since: Option<Duration>,
     /// Whether the socket has been full since the output was last empty.
     is_behind: bool,
@@ -91,7 +93,7 @@ impl LimitState {
 }
 
 impl Limiter {
-    /// Notes that the client has no buffers worth counting.
+    /// Clears the state once the client has no significant buffers.
     #[inline]
     pub(super) fn reset(&mut self) {
         self.0 = None;
@@ -127,7 +129,7 @@ impl Limiter {
         limits: &ClientLimits,
     ) -> Option<Limit> {
         let kind = batcher.decoder.client_kind();
-        // The commands of `store` log in with the cluster key, and must work under any limit.
+        // The `store` commands authenticate with the cluster key, and must work under any limit.
         let is_exempt = kind.wants_rdb
             || batcher.gate.is_by_key()
             || connection.outbox.has_only_copy()
@@ -142,15 +144,16 @@ impl Limiter {
             connection.inbox.input.len() + batcher.decoder.held_bytes() + backlog_bytes;
 
         // Redis runs the requests of a client that does not read, whereas here they wait in the
-        // backlog. So the backlog counts only behind a blocking command, where it does in Redis.
+        // backlog. To match Redis, count the backlog only when it is queued behind a blocking
+        // command.
         let waiting_bytes = if connection.is_parked { backlog_bytes } else { 0 };
         let query = kind.query_bytes.zip(limits.query_bytes);
         if query.is_some_and(|(bytes, limit)| (bytes + waiting_bytes) as u64 > limit) {
             return Some(Limit::Query);
         }
 
-        // Messages arrive in bursts of up to several megabytes, however small each of them is. They
-        // count only once the socket has shown that the client does not keep up.
+        // Even small messages arrive in bursts of up to several megabytes. Count them only after a
+        // full socket has shown that the client is not keeping up.
         let outbox = &connection.outbox;
         state.is_behind = outbox.is_blocked || (state.is_behind && !outbox.is_empty());
         let is_counted = state.is_behind || !(kind.is_subscriber || kind.is_monitor);
@@ -176,7 +179,8 @@ impl Limiter {
     }
 }
 
-/// Whether any of `requests` is a pop that cannot be undone, as a blocking pop can.
+/// Returns whether any of `requests` is a non-blocking pop, which, unlike a blocking pop, cannot be
+/// undone.
 pub(super) fn has_final_pop(requests: &[Request]) -> bool {
     requests.iter().filter_map(Request::transaction).any(|it| !it.may_block() && it.pops())
 }

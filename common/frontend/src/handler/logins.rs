@@ -1,7 +1,8 @@
-//! Answers logins, and applies new access rules to a handler.
+//! Answers logins and applies new access rules to a handler.
 //!
-//! When logins are turned on, a client without a password is closed. But its login may be in the
-//! input or in the socket, so the handler looks there first.
+//! When the port starts to require logins, clients that have not sent a password are disconnected.
+//! A client's login may already be in the input buffer or the socket, however, so the handler first
+//! gives it a brief chance to arrive (the *last call*).
 
 use std::time::Duration;
 
@@ -12,18 +13,19 @@ use super::core::Core;
 use crate::access::Review;
 use crate::connection::{Connection, Ending, Step};
 
-/// The pause before the answer to a wrong password. It keeps clients from trying many over one
-/// connection, and hides whether there was a hash to check.
+/// The delay before the reply to a wrong password. It keeps a client from trying many passwords
+/// over one connection, and hides whether a hash had to be checked.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a client has for its login when logins are turned on. Bytes in the socket need less.
+/// How long a connected client has to send its login when the port starts to require one. This is
+/// ample for bytes that are already in the socket.
 pub(crate) const LAST_CALL: Duration = Duration::from_millis(100);
 
-/// The wait for a login, after logins were turned on.
+/// The state of the wait for a login after the port has started to require one.
 #[derive(Clone, Copy)]
 enum LastCall {
     Until(Duration),
-    /// The socket is read once more, as this process may have stood still.
+    /// The time is up. The socket is read once more, in case this process was stalled.
     Over,
 }
 
@@ -33,12 +35,12 @@ pub(super) struct Logins {
     /// When the current login was decoded.
     began: Option<Duration>,
     last_call: Option<LastCall>,
-    /// The answer to a wrong password waits until then.
+    /// The time until which the reply to a wrong password is delayed.
     paused_until: Option<Duration>,
 }
 
 impl Logins {
-    /// When the current login was decoded, which may be `now`.
+    /// Returns when the current login was decoded, recording `now` on the first call.
     pub(super) fn began(&mut self, now: Duration) -> Duration {
         *self.began.get_or_insert(now)
     }
@@ -58,14 +60,14 @@ impl Logins {
         None
     }
 
-    /// Whether the next batch waits, because it answers a wrong password.
+    /// Returns whether the next batch must wait because it contains the reply to a wrong password.
     #[inline]
     pub(super) fn is_paused(&self, now: Duration, connection: &mut Connection) -> bool {
         self.paused_until.is_some_and(|until| !connection.is_due(now, until))
     }
 
-    /// Applies new rules to a client that has no command under way. A client that `is_subscribed` gets no
-    /// last call, as it must not get messages meanwhile.
+    /// Applies new rules to a client that has no batch in flight. A subscriber (`is_subscribed`)
+    /// gets no extra time to log in, because it must not receive messages in the meantime.
     #[cold]
     pub(super) fn review_between_batches<D: Decoder>(
         &mut self,
@@ -98,14 +100,14 @@ impl Logins {
         }
         core.connection.inbox.is_exhausted = false;
         core.decode();
-        // In the middle of a transaction or a value, the same bytes are no login.
+        // Bytes that look like a login are not one if they appear inside a transaction or a value.
         match core.batcher.login.is_some() && core.batcher.requests.is_empty() {
             true => None,
             false => core.connection.end(Ending::Revoked),
         }
     }
 
-    /// Whether a login may still arrive.
+    /// Returns whether to keep waiting for a login to arrive.
     fn awaits_last_call<D>(&mut self, now: Duration, core: &mut Core<D>) -> bool {
         if core.connection.has_input_ended || core.batcher.gate.has_password() {
             return false;
@@ -123,7 +125,7 @@ impl Logins {
     }
 }
 
-/// Applies new rules to the client, and to its requests that have not run yet.
+/// Applies new rules to the client and to its requests that have not run yet.
 #[cold]
 pub(super) fn review<D: Decoder>(core: &mut Core<D>) -> Option<Step> {
     match core.batcher.gate.review(core.batcher.login.is_some()) {
@@ -132,7 +134,8 @@ pub(super) fn review<D: Decoder>(core: &mut Core<D>) -> Option<Step> {
         Review::Admitted => core.batcher.check_again(&core.connection.config),
     }
     core.update_trust();
-    // An error would look like a value behind the first ones, and has no place among write ids.
+    // Close the connection where a denial cannot be reported. In the second half of a split request
+    // it would look like a value, and it cannot take the place of a write with an id.
     let needs_all = core.exchange.is_second_half || core.batcher.ids.session != 0;
     if needs_all && !core.batcher.requests.iter().all(needs_data) {
         return core.connection.end(Ending::Revoked);

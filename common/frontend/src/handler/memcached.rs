@@ -1,4 +1,4 @@
-//! The handler of a memcached client. It keeps nothing between two requests but its login.
+//! The handler for memcached clients. Its only state between requests is the login.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use super::resumed::{Resumed, SavedDecoder};
 use crate::batch::{Batch, Finish, Finished};
 use crate::connection::{Ending, Step};
 
-/// The origin of a batch in the binary protocol, whose replies get their frames before they leave.
+/// Wraps the origin of a binary-protocol batch, and frames the replies before they are sent.
 struct Framing {
     origin: Arc<dyn Finish>,
     heads: Arc<Vec<RequestHead>>,
-    /// The requests that earlier parts of the batch have answered.
+    /// The number of requests answered by earlier parts of the batch.
     earlier: usize,
 }
 
@@ -31,11 +31,11 @@ impl Finish for Framing {
     }
 }
 
-/// A client that speaks one of memcached's protocols.
+/// The handler of a client that speaks one of memcached's protocols.
 pub struct MemcachedHandler {
     pub(super) core: Core<Memcached>,
     logins: Logins,
-    /// The heads of the current batch's frames, in the binary protocol.
+    /// The frame headers of the current batch's requests, if the client uses the binary protocol.
     heads: Option<Arc<Vec<RequestHead>>>,
 }
 
@@ -70,7 +70,8 @@ impl MemcachedHandler {
         }
     }
 
-    /// Makes one transition while the service has no batch. `None` if another may follow.
+    /// Makes one transition while no batch is in flight. Returns `None` if the caller should try
+    /// another.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
         let core = &mut self.core;
@@ -110,7 +111,8 @@ impl MemcachedHandler {
         if core.awaits_rules(now) {
             return Some(Step::Wait);
         }
-        // The cluster's limit for values may differ from this node's own.
+        // Wait for the settings, because the cluster's maximum value size may differ from this
+        // node's.
         if !core.is_confirmed
             && core.connection.is_trusted
             && core.batcher.decoder.needs_limit(core.connection.inbox.peek())
@@ -154,7 +156,7 @@ impl MemcachedHandler {
             self.heads = batcher.decoder.take_framing().map(Arc::new);
             exchange.earlier = 0;
         }
-        // An error behind the first values would look like a value.
+        // An error that follows the first values would be mistaken for a value.
         let breaks = exchange.is_second_half
             || Memcached::hides_errors(self.heads.as_deref(), exchange.earlier, &batcher.requests);
         if let Some(heads) = self.heads.clone() {
@@ -179,7 +181,8 @@ impl MemcachedHandler {
             core.connection.config.counters.failed(Protocol::Memcached.count_refusals(&out));
         }
         if !complete || core.connection.ending.is_some() {
-            // Unread requests would cause a reset, which libmemcached takes for a miss.
+            // Linger, because closing with unread requests causes a reset, which libmemcached
+            // treats as a cache miss.
             core.connection.ending.get_or_insert(Ending::Lingering);
             return;
         }

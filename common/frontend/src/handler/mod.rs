@@ -1,4 +1,4 @@
-//! One client's handler, as a state machine without a socket or a clock.
+//! The handler of one client: a state machine without a socket or a clock.
 //!
 //! ```text
 //! handle_input --> Connection --> Batcher --> take_batch --> the service
@@ -6,23 +6,23 @@
 //! output <-------- Connection <-------------- handle_finished ---+
 //! ```
 //!
-//! Its owner calls [`Handler::poll`] after each input, and does the [`Step`] that it returns.
-//! Whatever the step is, the owner also writes while there is [output](Handler::output), and
+//! The owner calls [`Handler::poll`] after each input and performs the [`Step`] that it returns.
+//! Regardless of the step, the owner also writes while there is [output](Handler::output), and
 //! reads while the handler [wants input](Handler::wants_input).
 //!
-//! | module | job |
+//! | module | responsibility |
 //! | --- | --- |
-//! | `batcher`, `core`, `limits`, `logins`, `resumed` | the parts that both protocols have |
+//! | `batcher`, `core`, `limits`, `logins`, `resumed` | the parts that both protocols share |
 //! | `memcached`, `redis` | the handler of each protocol |
 //!
-//! Invariants, which the simulator checks:
+//! The simulator checks these invariants:
 //!
-//! - Requests run and are answered in their order. For that, the service has one batch at a time, or
-//!   follow-ups that depend on it (`redis/follow_ups.rs`).
-//! - A client that writes a pipeline before it reads gets all replies. Past a bound it is cut off,
-//!   but it never hangs.
-//! - A limit that the user has set never loses a popped element (`limits.rs`).
-//! - A batch leaves only with the rights that its user has at that moment.
+//! - Requests run and are answered in order. To ensure this, the service has only one batch at a
+//!   time, apart from follow-ups that depend on it (`redis/follow_ups.rs`).
+//! - A client that writes an entire pipeline before reading gets all replies. It is disconnected if
+//!   it exceeds a limit, but it never hangs.
+//! - A user-configured limit never loses a popped element (`limits.rs`).
+//! - A batch is sent only with the permissions that its user has at that moment.
 
 mod batcher;
 mod core;
@@ -55,11 +55,11 @@ pub use memcached::MemcachedHandler;
 pub use redis::RedisHandler;
 pub(crate) use resumed::Resumed;
 
-/// The handler of a client, in the protocol that it speaks.
+/// The handler of one client, specialized for its protocol.
 pub enum Handler {
-    /// One of memcached's protocols.
+    /// A client that speaks one of memcached's protocols.
     Memcached(Box<MemcachedHandler>),
-    /// RESP.
+    /// A client that speaks RESP.
     Redis(Box<RedisHandler>),
 }
 
@@ -74,13 +74,15 @@ macro_rules! either {
 }
 
 impl Handler {
-    /// A handler that the rules of `config` admit, and whose client has sent nothing yet.
+    /// Creates a handler under the access rules of `config`, for a client that has sent nothing
+    /// yet.
     pub fn new(protocol: Protocol, client: ClientAddress, config: PortConfig) -> Self {
         config.publish_limits();
         Handler::admitted(protocol, client, config.access.gate(), BytesMut::new(), config)
     }
 
-    /// A handler whose client has sent `input`, at the time zero.
+    /// Creates a handler for an admitted client that has already sent `input`. Its clock starts at
+    /// zero.
     pub(crate) fn admitted(
         protocol: Protocol,
         client: ClientAddress,
@@ -97,13 +99,13 @@ impl Handler {
         }
     }
 
-    /// Its buffers and timers.
+    /// Returns the handler's buffers and timers.
     #[inline]
     pub fn connection(&self) -> &Connection {
         either!(self, it => &it.core.connection)
     }
 
-    /// The same, for the inputs that concern no protocol.
+    /// Returns the connection mutably, for inputs that are independent of the protocol.
     #[inline]
     pub fn connection_mut(&mut self) -> &mut Connection {
         either!(self, it => &mut it.core.connection)
@@ -119,7 +121,8 @@ impl Handler {
         if let Handler::Redis(it) = self { Some(it) } else { None }
     }
 
-    /// From now on, it tells the list of clients who it is.
+    /// Attaches the client's entry in the port's client list, which the handler keeps up to date
+    /// from then on.
     pub(crate) fn register(&mut self, registration: Arc<Registration>) {
         if let Handler::Redis(it) = self {
             it.core.batcher.decoder.set_node(registration.clone());
@@ -127,7 +130,7 @@ impl Handler {
         either!(self, it => it.core.batcher.register(registration));
     }
 
-    /// Goes on where the process before this one has stopped.
+    /// Restores the state that the previous process saved for this connection.
     pub(crate) fn resume(&mut self, mut resumed: Resumed) {
         if let Some(credentials) = resumed.credentials.take() {
             either!(self, it => it.core.batcher.gate.resume(credentials));
@@ -137,7 +140,7 @@ impl Handler {
         }
     }
 
-    /// `waker` is woken when messages have come, so that the connection is polled.
+    /// Sets the waker that is woken when messages arrive and the handler must be polled.
     pub fn set_waker(&mut self, waker: Waker) {
         if let Handler::Redis(it) = self {
             it.set_waker(&waker);
@@ -145,26 +148,26 @@ impl Handler {
         self.connection_mut().waker = waker;
     }
 
-    /// Goes on as far as possible, and returns what is needed then.
+    /// Advances the handler as far as possible and returns the next step for the caller.
     #[inline]
     pub fn poll(&mut self, now: Duration) -> Step {
         either!(self, it => it.poll(now))
     }
 
-    /// Whether to read from the socket.
+    /// Returns whether the caller should read from the socket.
     #[inline]
     pub fn wants_input(&self) -> bool {
         either!(self, it => it.core.wants_input(it.flow()))
     }
 
-    /// How many bytes of a value are missing, for which the buffer has room. `None` if the next bytes
-    /// go to the backlog.
+    /// Returns how many bytes of the current value are missing. The input buffer already has
+    /// capacity for them. Returns `None` if new bytes go to the backlog.
     #[inline]
     pub(crate) fn missing_bytes(&self) -> Option<usize> {
         either!(self, it => it.core.missing_bytes())
     }
 
-    /// So many bytes were appended to the buffer. 0 says that the client will send no more.
+    /// Records that `bytes` bytes were appended to the input buffer. 0 means end of input.
     #[inline]
     pub fn handle_input(&mut self, now: Duration, bytes: usize) {
         if let Handler::Redis(it) = self {
@@ -173,7 +176,7 @@ impl Handler {
         self.connection_mut().handle_input(now, bytes);
     }
 
-    /// The socket has failed.
+    /// Aborts the connection after a socket error.
     pub fn handle_broken(&mut self) {
         match self {
             Handler::Memcached(it) => it.core.connection.abort(Ending::Orderly),
@@ -181,22 +184,24 @@ impl Handler {
         }
     }
 
-    /// The next replies for the socket. Advance them by what it takes.
+    /// Returns the next replies to write. The caller must advance them by the number of bytes
+    /// written.
     #[inline]
     pub fn output(&mut self) -> Option<&mut Replies> {
         let is_withheld = either!(self, it => it.withholds_replies());
         self.connection_mut().outbox.first().filter(|_| !is_withheld)
     }
 
-    /// Whether the replies of the next batch may go straight to the socket: they are wanted, and no
-    /// others wait. Those for a client with a cache leave together with their invalidations.
+    /// Returns whether the replies of the next batch may be written directly to the socket. That
+    /// requires that the client wants them and that no other output is queued. Replies to a client
+    /// with a cache must be sent together with their invalidations instead.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
         either!(self, it => it.core.connection.outbox.is_empty() && !it.withholds_replies())
             && !self.redis().is_some_and(RedisHandler::filters_replies)
     }
 
-    /// Decodes the next batch, after [`Step::Decode`].
+    /// Decodes the next batch. Call this after [`Step::Decode`].
     #[inline]
     pub fn decode(&mut self) {
         match self {
@@ -205,33 +210,35 @@ impl Handler {
         }
     }
 
-    /// What [`Step::Hash`] waits for. `None` if another connection has done it meanwhile.
+    /// Returns the check that [`Step::Hash`] is waiting for, or `None` if another connection has
+    /// completed it in the meantime.
     pub fn password_check(&self) -> Option<PasswordCheck> {
         either!(self, it => it.core.batcher.gate.password_check(it.core.batcher.login.as_ref()))
     }
 
-    /// The batch for the service, right after [`Step::Call`]. It returns to `origin`, and from there
-    /// to [`Handler::handle_finished`]. If another one [is out](Handler::is_batch_out), it is a follow-up.
+    /// Takes the batch for the service. Call this right after [`Step::Call`]. The batch returns to
+    /// `origin`, which must pass it to [`Handler::handle_finished`]. If another batch [is in
+    /// flight](Handler::is_batch_out), this one is a follow-up.
     #[inline]
     pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn Finish>) -> Batch {
         either!(self, it => it.take_batch(now, origin))
     }
 
-    /// Whether the service has a batch.
+    /// Returns whether the service currently has a batch of this handler.
     #[inline]
     pub fn is_batch_out(&self) -> bool {
         either!(self, it => it.core.exchange.is_out)
     }
 
-    /// Whether the connection has something to do when its batch returns with its replies written.
-    /// If not, that may wait until the client sends more.
+    /// Returns whether the handler must be woken when its batch returns with the replies already
+    /// written. If not, it can sleep until the client sends more.
     #[inline]
     pub(crate) fn awaits_batch(&self) -> bool {
         either!(self, it => it.core.awaits_batch())
             || self.redis().is_some_and(RedisHandler::gets_mail)
     }
 
-    /// The leader has logged the newest batch here. Call it before that batch is back.
+    /// Records where the leader has logged the newest batch. Call this before that batch returns.
     #[inline]
     pub fn handle_place(&mut self, place: LogPlace) {
         if let Handler::Redis(it) = self {
@@ -239,53 +246,54 @@ impl Handler {
         }
     }
 
-    /// The oldest batch is back.
+    /// Handles the return of the oldest batch in flight.
     #[inline]
     pub fn handle_finished(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
         either!(self, it => it.handle_finished(now, finished, delivery));
     }
 
-    /// The step of a watch, if that is the next batch.
+    /// Returns the next batch's transaction if it is a step of a watch.
     #[inline]
     pub fn watch(&self) -> Option<&Transaction> {
         either!(self, it => it.core.watch())
     }
 
-    /// The answer to a [`Step::Watch`].
+    /// Handles the reply to a [`Step::Watch`].
     pub fn handle_watched(&mut self, now: Duration, out: Replies) {
         either!(self, it => it.handle_watched(now, out));
     }
 
-    /// The request for the service, right after [`Step::Ask`].
+    /// Takes a waiter's request for the service. Call this right after [`Step::Ask`].
     pub fn take_call(&mut self) -> Option<Call> {
         self.redis_mut()?.take_call()
     }
 
-    /// The answer to the last call that [wants one](Call::wants_answer).
+    /// Handles the reply to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         if let Handler::Redis(it) = self {
             it.tell_waiter(|waiter| waiter.handle_answer(now, finished));
         }
     }
 
-    /// The receipt for that call, before its answer.
+    /// Handles the receipt for the last call, which arrives before its reply.
     pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
         if let Handler::Redis(it) = self {
             it.tell_waiter(|waiter| waiter.handle_receipt(receipt));
         }
     }
 
-    /// Whether a blocking command waits for an element, or an `XREAD` for a change.
+    /// Returns whether a blocking command is waiting for an element, or an `XREAD` for a change.
     pub fn is_waiting(&self) -> bool {
         self.redis().is_some_and(RedisHandler::is_waiting)
     }
 
-    /// Whether this process must end now, because the client wants it.
+    /// Returns whether this process must now shut down at the client's request.
     pub(crate) fn ends_process(&self) -> bool {
         either!(self, it => it.core.ends_process())
     }
 
-    /// What the next process needs, with the input, if the connection has ended in order to move.
+    /// If the connection ended in order to move to the next process, takes its saved state and
+    /// remaining input.
     pub(crate) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
         either!(self, it => it.core.take_moved())
     }

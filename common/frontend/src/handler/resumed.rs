@@ -1,4 +1,4 @@
-//! What a handler takes along to the next process of its node.
+//! The handler state that is handed over to the node's next process.
 
 use std::time::Duration;
 
@@ -9,37 +9,38 @@ use crate::access::Gate;
 use crate::commands::SavedCommands;
 use crate::polls::channels::{Channels, Departure, Subscriber};
 
-/// What the requests of a client have left in its connection. The next process reads it as JSON.
+/// The saved state of a client's connection. The next process reads it as JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Resumed {
     #[serde(rename = "codec")]
     pub(super) decoder: SavedDecoder,
-    /// Its name and its password. The next process checks them by its own rules.
+    /// The client's name and password, which the next process checks against its own rules.
     pub(super) credentials: Option<(Vec<u8>, Vec<u8>)>,
-    /// The input begins with a blocking command, which has so much time left.
+    /// Set if the input begins with a blocking command. Holds that command's remaining timeout.
     pub(super) wait_left: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) subscriptions: Option<Departure>,
-    /// It gets the invalidations of others, whose keys the next process does not know.
+    /// Whether the client receives redirected invalidations, for keys that the next process does
+    /// not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_target: bool,
-    /// It gathers the messages for these until the connection runs.
+    /// Collects the messages for `subscriptions` until the connection starts running.
     #[serde(skip)]
     pub(super) subscriber: Option<Subscriber>,
 }
 
-/// A decoder between two requests.
+/// The state of a decoder between two requests.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum SavedDecoder {
-    /// memcached's protocols keep nothing.
+    /// memcached's protocols have no state to save.
     Memcached,
     Resp(SavedCommands),
 }
 
 impl Resumed {
-    /// A handler that only has a decoder and a login.
+    /// Creates a saved state that contains only the decoder and the login.
     pub(super) fn new(decoder: SavedDecoder, gate: &Gate) -> Self {
         Resumed {
             decoder,
@@ -58,7 +59,7 @@ impl Resumed {
         }
     }
 
-    /// Gives its subscriptions to the hub of this process: see [`Channels::adopt`].
+    /// Registers the saved subscriptions with this process's hub. See [`Channels::adopt`].
     pub(crate) fn subscribe(&mut self, channels: &Channels) {
         self.subscriber = self.subscriptions.as_mut().map(|it| channels.adopt(it));
     }

@@ -1,4 +1,4 @@
-//! The subcommands of `ACL` that a node answers from the users in force at its port.
+//! The `ACL` subcommands that a node answers from its port's current users.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -113,14 +113,15 @@ fn save(access: &Access) -> Answer {
     access.save_everywhere(change).map(|()| Reply::OK).map_err(failed)
 }
 
-/// After `ACL LOAD`, the cluster must learn what the files say now, to tell a later edit. It blocks.
+/// Tells the cluster what the ACL files contain after `ACL LOAD`, so that it can detect a later
+/// edit. Blocks.
 pub(super) fn note_load(access: &Access) {
     if let Err(why) = access.save_everywhere(|| Ok(FileChange::Acl { text: None })) {
         tracing::warn!("the users are loaded, but not every host has read its ACL file: {why}");
     }
 }
 
-/// The text of this node's ACL file.
+/// Reads this node's ACL file.
 pub(super) fn read_file(access: &Access) -> Result<Vec<u8>, Reply> {
     text_file::read_decoded(&path(access)?)
         .map_err(|error| Reply::error(format!("ERR Error loading ACLs, opening file {error}")))

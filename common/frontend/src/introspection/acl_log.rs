@@ -1,4 +1,4 @@
-//! `ACL LOG`: the newest denied commands and failed logins of a port.
+//! Implements `ACL LOG`, which lists a port's most recent denied commands and failed logins.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -11,14 +11,15 @@ use model::transaction::Reply;
 
 use super::slow_requests::MOST_LOG_ENTRIES;
 
-/// As in Redis, an event joins an equal one among so many entries, if that was this recently.
+/// As in Redis, a new event is merged into an identical one that is among the newest
+/// `COMPARED_ENTRIES` entries and no older than `JOINS_WITHIN_MS`.
 const COMPARED_ENTRIES: usize = 10;
 const JOINS_WITHIN_MS: u64 = 60_000;
 
-/// An entry keeps so many bytes of a name or a key.
+/// The length in bytes to which names and keys are truncated.
 const KEPT_BYTES: usize = 1024;
 
-/// What has happened.
+/// A denied command or a failed login.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Event {
     /// `command`, `key`, `channel` or `auth`.
@@ -61,7 +62,8 @@ struct Entries {
 }
 
 impl AclLog {
-    /// Notes an event of the `client` with this line of `CLIENT LIST`. `most` is `acllog-max-len`.
+    /// Records an event. `client` is the client's line in `CLIENT LIST`, and `most` is the value of
+    /// `acllog-max-len`.
     pub(super) fn add(&self, event: Event, client: String, most: Option<i64>) {
         let Entries { newest_first, next_id, by_reason } = &mut *locked(&self.0);
         let now_ms = unix_ms();
@@ -87,12 +89,12 @@ impl AclLog {
         newest_first.truncate(most.unwrap_or(128).clamp(0, MOST_LOG_ENTRIES) as usize);
     }
 
-    /// How many events have had this reason.
+    /// Returns the total number of events with this `reason`.
     pub(super) fn total(&self, reason: &str) -> u64 {
         locked(&self.0).by_reason.get(reason).copied().unwrap_or(0)
     }
 
-    /// `ACL LOG [count | RESET]`
+    /// Handles `ACL LOG [count | RESET]`.
     pub(super) fn answer(&self, argument: Option<&[u8]>) -> Answer {
         let entries = &mut locked(&self.0).newest_first;
         if argument.is_some_and(|it| it.eq_ignore_ascii_case(b"reset")) {

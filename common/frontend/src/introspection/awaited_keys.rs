@@ -1,4 +1,4 @@
-//! What the blocked clients of a port wait for, as far as `INFO clients` counts it.
+//! Counts the keys that a port's blocked clients are waiting for, for `INFO clients`.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -8,15 +8,16 @@ use model::request::waiter::Blocking;
 
 #[derive(Default, Debug)]
 pub(crate) struct AwaitedKeys {
-    /// By the hash of a database and a key: its waiters, and those of them that end with the key.
+    /// Maps the hash of a database and key to the number of its waiters, and the number of those
+    /// whose wait would end if the key were removed.
     waiters: HashMap<u64, [i64; 2]>,
     with_timeout: i64,
 }
 
 impl AwaitedKeys {
-    /// `change` is 1 when the command begins to wait, and -1 when it ends.
+    /// Updates the counts. `change` is 1 when `command` starts waiting, and -1 when it stops.
     pub(crate) fn count(&mut self, command: &Blocking, change: i64) {
-        // A wait without a limit has the longest duration, less its delay.
+        // An unlimited wait is represented as `Duration::MAX` minus any delay.
         self.with_timeout += change * i64::from(command.timeout < Duration::MAX / 2);
         let db = command.transaction.parts().db;
         for key in command.awaited_keys() {
@@ -38,7 +39,7 @@ impl AwaitedKeys {
         self.waiters.len() as u64
     }
 
-    /// The keys whose removal would end a wait.
+    /// Returns the number of keys whose removal would end a wait.
     pub(super) fn needed_keys(&self) -> u64 {
         self.waiters.values().filter(|[_, needing]| *needing > 0).count() as u64
     }

@@ -1,5 +1,5 @@
-//! One connection, as the others see it. The connection writes here when something changes, which a
-//! command for data does not do.
+//! The view of one connection that is shared with the other connections. A connection updates it
+//! only when its state changes, which data commands never cause.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,41 +18,41 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::ClientAddress;
 
-/// What a client has chosen for its connection.
+/// The options and state of a connection, as shown by `CLIENT LIST`.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ClientState {
-    /// Its name.
+    /// The name set by `CLIENT SETNAME`.
     pub(crate) name: Bytes,
-    /// The name of its library.
+    /// The name of the client's library.
     pub(crate) library: Bytes,
-    /// The version of that.
+    /// The version of the client's library.
     pub(crate) library_version: Bytes,
-    /// The version of RESP. 0 if the client has not spoken it.
+    /// The RESP version, or 0 if the client has not used RESP.
     pub(crate) resp: u8,
     /// The selected database.
     pub(crate) db: u8,
-    /// Whether it has chosen `CLIENT NO-TOUCH`.
+    /// Whether `CLIENT NO-TOUCH` is on.
     pub(crate) peeks: bool,
-    /// Whether it has chosen `CLIENT NO-EVICT`.
+    /// Whether `CLIENT NO-EVICT` is on.
     pub(crate) is_no_evict: bool,
-    /// The number of keys that it watches.
+    /// The number of watched keys.
     pub(crate) watched: usize,
-    /// The number of commands since `MULTI`.
+    /// The number of queued commands, or `None` outside `MULTI`.
     pub(crate) queued: Option<usize>,
-    /// The memory for `MULTI` and `WATCH`.
+    /// The memory held for `MULTI` and `WATCH`, in bytes.
     pub(crate) queued_bytes: usize,
-    /// Whether it has sent `MONITOR`.
+    /// Whether the client is running `MONITOR`.
     pub(crate) is_monitor: bool,
-    /// The numbers of its channels, patterns and shard channels.
+    /// The numbers of subscribed channels, patterns and shard channels.
     pub(crate) subscriptions: [usize; 3],
-    /// Set while it tracks keys.
+    /// The tracking options, if the client tracks keys.
     pub(crate) tracking: Option<Arc<TrackingOptions>>,
-    /// Whether the connection to which it redirects invalidations is gone.
+    /// Whether the client's `REDIRECT` target has disconnected.
     pub(crate) has_broken_redirect: bool,
 }
 
 impl ClientState {
-    /// Whether it has any subscription.
+    /// Returns whether the client has any subscription.
     pub(crate) fn is_subscribed(&self) -> bool {
         self.subscriptions != [0; 3]
     }
@@ -60,27 +60,28 @@ impl ClientState {
 
 /// Reports a connection's last activity, from state that each batch updates anyway.
 pub(crate) trait Active: Send + Sync {
-    /// The time since the last request, and the last command of Redis.
+    /// Returns the time since the last request, and the name of the last Redis command.
     fn activity(&self) -> (Duration, Option<&'static str>);
 }
 
-/// A connection.
+/// An entry in a port's list of connections.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: u64,
     origin: ClientAddress,
-    /// Both ends, as Redis prints them.
+    /// The remote address, formatted as Redis prints it. `local_address` has the same format.
     pub(super) address: String,
     pub(super) local_address: String,
     descriptor: RawFd,
     connected: Instant,
     stop: CancellationToken,
     is_killed: AtomicBool,
-    /// Set once its protocol is known.
+    /// The connection's task, set once its protocol is known.
     task: OnceLock<(Weak<dyn Active>, Waker)>,
     details: Mutex<Details>,
     pub(crate) redirected: Redirected,
-    /// Set by its `SHUTDOWN`, which takes effect once its earlier replies have left.
+    /// Set when the client sends `SHUTDOWN`, which takes effect once its earlier replies have been
+    /// written.
     pub(crate) shutdown: OnceLock<FinalSave>,
 }
 
@@ -89,11 +90,13 @@ pub(super) struct Details {
     pub(super) state: ClientState,
     pub(super) user: User,
     pub(super) load: Load,
-    /// A `CLIENT UNBLOCK` that the connection has not seen yet, and whether it wants an error.
+    /// A `CLIENT UNBLOCK` that the connection has not processed yet. The value is true for `ERROR`
+    /// mode.
     unblock: Option<bool>,
 }
 
-/// What a connection waits for, and holds meanwhile. For most, it is the default.
+/// Whether a connection is blocked, and what it has buffered. For most connections this is the
+/// default value.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Load {
     pub(crate) is_blocked: bool,
@@ -102,7 +105,7 @@ pub(crate) struct Load {
     pub(crate) output_chunks: usize,
 }
 
-/// Who has logged in. A client that needs no login has no name, and all rights.
+/// The user of a connection. A client of a port without users has no name and full permissions.
 #[derive(Clone, Default, Debug)]
 pub(super) struct User {
     name: Option<Bytes>,
@@ -128,7 +131,8 @@ impl User {
         self.scope.is_confined()
     }
 
-    /// Client names and slow requests reveal keys, so seeing other users' needs access to all keys.
+    /// Returns whether this user may see the clients and requests of `other`. Client names and slow
+    /// requests reveal keys, so seeing those of other users requires access to all keys.
     pub(super) fn sees(&self, other: &User) -> bool {
         self.scope.prefix.is_empty() || self.name == other.name
     }
@@ -178,7 +182,7 @@ impl Client {
         self.task.get_or_init(|| (active, waker));
     }
 
-    /// Has its connection polled.
+    /// Wakes the connection's task.
     pub(super) fn wake(&self) {
         self.task.get().into_iter().for_each(|(_, waker)| waker.wake_by_ref());
     }
@@ -189,15 +193,16 @@ impl Client {
         self.details().user = User { name, scope: scope.unwrap_or_default() };
     }
 
-    /// An order to unblock lapses with the wait that it was meant for. Until the connection takes
-    /// that order, it counts as unblocked.
+    /// Updates the load. A pending unblock request is dropped when the wait that it targeted ends.
+    /// Until the connection takes the request, the client is shown as unblocked.
     pub(crate) fn set_load(&self, load: Load) {
         let mut details = self.details();
         details.unblock.take_if(|_| !load.is_blocked);
         details.load = Load { is_blocked: load.is_blocked && details.unblock.is_none(), ..load };
     }
 
-    /// The order to end a wait, if there is one: whether with an error.
+    /// Takes the pending unblock request, if any. The value is true if the wait should end with an
+    /// error.
     pub(crate) fn take_unblock(&self) -> Option<bool> {
         self.details().unblock.take()
     }
@@ -212,7 +217,7 @@ impl Client {
         self.stop.cancel();
     }
 
-    /// Returns whether it was blocked.
+    /// Asks the connection to end its wait. Returns whether it was blocked.
     pub(super) fn unblock(&self, as_error: bool) -> bool {
         let mut details = self.details();
         let was_blocked = std::mem::take(&mut details.load.is_blocked);
@@ -235,14 +240,15 @@ impl Client {
         locked(&self.details)
     }
 
-    /// Its line in `CLIENT LIST`. Libraries need the fields of buffers that do not exist here.
+    /// Formats the client's line in `CLIENT LIST`. It includes fields for buffers that do not exist
+    /// here, because client libraries expect them.
     pub(super) fn line(&self) -> String {
         let active = self.task.get().and_then(|(active, _)| active.upgrade());
         let (idle, command) = active.map_or((self.age(), None), |active| active.activity());
         self.line_with(idle, command)
     }
 
-    /// The same with this last activity.
+    /// Formats the client's line in `CLIENT LIST` with the given idle time and last command.
     pub(super) fn line_with(&self, idle: Duration, command: Option<&str>) -> String {
         let Client { id, address, local_address, descriptor, .. } = self;
         let Details { state, user, load, .. } = self.details().clone();
@@ -287,17 +293,17 @@ impl Client {
     }
 }
 
-/// A text as the value of a field.
+/// Formats `text` as a field value, replacing whitespace and control characters with `_`.
 fn word(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(|it: char| it.is_whitespace() || it.is_control(), "_")
 }
 
-// The invalidations that other connections have redirected to one.
+// Invalidations that other connections have redirected to a client.
 
 #[derive(Default, Debug)]
 pub(crate) struct Redirected {
     unread: Mutex<Vec<Invalidation>>,
-    /// Their size. Every connection reads this often, so it is outside of the lock.
+    /// The size of `unread`. Every connection checks this often, so it is kept outside the lock.
     bytes: AtomicUsize,
     is_used: AtomicBool,
 }
@@ -308,7 +314,7 @@ impl Redirected {
         self.bytes.load(Ordering::Acquire) == 0
     }
 
-    /// Whether a connection has ever named this one as its target.
+    /// Returns whether any connection has ever named this one as its `REDIRECT` target.
     #[inline]
     pub(crate) fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Acquire)

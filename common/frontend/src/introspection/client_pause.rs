@@ -1,4 +1,4 @@
-//! `CLIENT PAUSE`: the clients of a port wait with their writes, or with all commands.
+//! Implements `CLIENT PAUSE`, which suspends the writes or all commands of a port's clients.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,19 +10,19 @@ use model::commands::{integer, wrong_arity};
 use model::transaction::Reply;
 use tokio::time::Instant;
 
-/// A longer pause counts as this one, which no timer exceeds.
+/// The cap on the length of a pause, which keeps it within the range of timers.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 #[derive(Default, Debug)]
 pub(crate) struct ClientPause {
-    /// It is all that a batch reads while there is no pause.
+    /// A fast check, so that batches need not take the lock while there is no pause.
     may_be_on: AtomicBool,
-    /// When it ends, and whether it holds reads, too.
+    /// When the pause ends, and whether it also applies to reads.
     state: Mutex<Option<(Instant, bool)>>,
 }
 
 impl ClientPause {
-    /// `CLIENT PAUSE milliseconds [WRITE | ALL]`. It never shortens a pause.
+    /// Handles `CLIENT PAUSE milliseconds [WRITE | ALL]`. An existing pause is never shortened.
     pub(super) fn begin(&self, arguments: &[&[u8]]) -> Answer {
         let holds_all = match arguments {
             [_] => true,
@@ -52,7 +52,7 @@ impl ClientPause {
         self.may_be_on.load(Ordering::Acquire)
     }
 
-    /// How long a batch that `writes` or not must still wait.
+    /// Returns how long a batch must still wait, depending on whether it `writes`.
     pub(crate) fn left(&self, writes: bool) -> Option<Duration> {
         let now = Instant::now();
         let mut state = locked(&self.state);

@@ -13,11 +13,12 @@ use model::transaction::Reply;
 
 use super::client::{Client, User};
 
-/// Ids begin at a random number below this. A client behind a proxy may send an id to another node
-/// than it has it from, and must not hit a stranger there. Lua still prints such a number exactly.
+/// Client ids start at a random number below this bound. A client behind a proxy may send an id to
+/// a different node than the one that issued it, and the id must not match an unrelated client
+/// there. The bound is low enough for Lua to print ids exactly.
 const FIRST_IDS: u64 = 1 << 46;
 
-/// The connections by their ids.
+/// The open connections of a port, indexed by id.
 #[derive(Debug)]
 pub(crate) struct Clients {
     next_id: AtomicU64,
@@ -38,7 +39,7 @@ impl Clients {
         client
     }
 
-    /// Returns whether it was still listed.
+    /// Removes `client` and returns whether it was still listed.
     pub(super) fn remove(&self, client: &Client) -> bool {
         locked(&self.open).remove(&client.id).is_some()
     }
@@ -47,7 +48,7 @@ impl Clients {
         locked(&self.open).values().cloned().collect()
     }
 
-    /// `CLIENT LIST [TYPE type | ID id ...]`
+    /// Handles `CLIENT LIST [TYPE type | ID id ...]`.
     pub(super) fn list(&self, user: &User, arguments: &[&[u8]]) -> Answer {
         let mut filter = Filter::default();
         match arguments {
@@ -66,7 +67,7 @@ impl Clients {
         Ok(Reply::Text(seen.map(|client| client.line()).collect::<String>().into()))
     }
 
-    /// `CLIENT KILL address`, or `CLIENT KILL filter value ...`
+    /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`.
     pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> Answer {
         let filter = match arguments {
             [address] => Filter { address: Some(address), ..Filter::default() },
@@ -91,7 +92,7 @@ impl Clients {
         }
     }
 
-    /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+    /// Handles `CLIENT UNBLOCK id [TIMEOUT | ERROR]`.
     pub(super) fn unblock(&self, user: &User, arguments: &[&[u8]]) -> Answer {
         let (id, as_error) = match arguments {
             [id] => (id, false),
@@ -111,7 +112,7 @@ impl Clients {
         Ok(Reply::count(client.is_some_and(|client| client.unblock(as_error))))
     }
 
-    /// The client with this id, if `user` may interrupt it.
+    /// Returns the client with this `id` if `user` may interrupt it.
     pub(super) fn within_reach(&self, user: &User, id: u64) -> Option<Arc<Client>> {
         let client = locked(&self.open).get(&id).cloned();
         client.filter(|client| user.may_interrupt(&client.user()))
@@ -131,7 +132,7 @@ impl Clients {
 enum Kind {
     Normal,
     Subscriber,
-    /// No connection is one: servers replicate over links of their own.
+    /// Matches no connection, because servers replicate over separate links.
     Replication,
 }
 
@@ -146,7 +147,7 @@ impl Kind {
     }
 }
 
-/// Conditions that must all hold.
+/// The conditions of `CLIENT LIST` or `CLIENT KILL`. A client must match all of them.
 #[derive(Default)]
 struct Filter<'a> {
     ids: Option<BTreeSet<u64>>,
@@ -184,7 +185,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    /// Checks all but `ids`.
+    /// Returns whether `client` matches every condition except `ids`.
     fn admits(&self, client: &Client) -> bool {
         let details = client.details();
         let kind = if details.state.is_subscribed() { Kind::Subscriber } else { Kind::Normal };

@@ -26,7 +26,8 @@ use super::slow_log::SlowLog;
 use super::slow_requests::SlowRequests;
 use crate::access::{Access, ClientAddress};
 
-/// The password of the last `CONFIG SET requirepass` at a port. The cluster has only its hash.
+/// The password from the last `CONFIG SET requirepass` at this port. The cluster stores only its
+/// hash.
 #[derive(Default)]
 pub(super) struct LastPassword(pub(super) Mutex<Vec<u8>>);
 
@@ -36,7 +37,7 @@ impl std::fmt::Debug for LastPassword {
     }
 }
 
-/// A number that threads share. It orders nothing else.
+/// An atomic counter with relaxed ordering, so it cannot be used for synchronization.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -62,7 +63,7 @@ impl Counter {
     }
 }
 
-/// When the counters were made.
+/// The time at which the counters were created.
 #[derive(Debug)]
 pub(super) struct Started(pub(super) Instant);
 
@@ -72,11 +73,12 @@ impl Default for Started {
     }
 }
 
-/// Defines the counters, with a function that reads each of these numbers.
+/// Defines `Counters`, with a field and a getter for each listed name.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident)*) => {
-        /// Totals since the start, and the current connections. They are only for display: reads
-        /// are relaxed, so several values may not fit together exactly.
+        /// A port's totals since startup, and its current connections. The values are meant for
+        /// display. Reads are relaxed, so several values may be slightly inconsistent with each
+        /// other.
         #[derive(Debug, Default)]
         pub struct Counters {
             $(pub(crate) $name: Counter,)*
@@ -86,23 +88,23 @@ macro_rules! counters {
             sync_times: Histogram,
             pub(super) user_us: Counter,
             pub(super) system_us: Counter,
-            /// Only its fields about checkpoints are set.
+            /// Checkpoint statistics. The log fields of this value are unused.
             checkpoints: Mutex<WrittenToDisk>,
             is_checkpointing: Counter,
             pub(crate) needs_login: Counter,
             pub(crate) allows_shutdown: Counter,
             pub(crate) open_to_all: Counter,
             pub(crate) closed_because: Mutex<Option<String>>,
-            /// The address and the time of the last `PSYNC`.
+            /// The source address and time of the last `PSYNC`.
             pub(crate) last_replica: Mutex<Option<(IpAddr, Instant)>>,
-            /// The memory that the cgroup uses, and its limit.
+            /// The cgroup's memory use and limit, in bytes.
             pub(super) cgroup: Mutex<Option<(u64, u64)>>,
             pub(crate) access: Mutex<Weak<Access>>,
             pub(super) disk_free_bytes: Mutex<Option<u64>>,
             slow: SlowLog,
             pub(crate) slow_requests: SlowRequests,
             pub(crate) commands: CommandStats,
-            /// The calls that `CONFIG RESETSTAT` has taken out of `commands`.
+            /// The number of calls that `CONFIG RESETSTAT` has removed from `commands`.
             pub(super) forgotten_calls: Counter,
             pub(crate) error_stats: ErrorStats,
             pub(super) connections: Clients,
@@ -129,99 +131,103 @@ macro_rules! counters {
 }
 
 counters! {
-    /// How many connections are open now.
+    /// Returns the number of open connections.
     current_connections
-    /// How many clients wait in a blocking command now.
+    /// Returns the number of clients currently waiting in a blocking command.
     waiters
-    /// How many clients have subscriptions to channels now.
+    /// Returns the number of clients that currently have subscriptions.
     subscribers
-    /// How many keys are tracked for the caches of clients now.
+    /// Returns the number of keys currently tracked for client-side caching.
     tracked_keys
-    /// The same, with each key once for each of its clients.
+    /// Returns the number of tracked keys, counting each key once for every client that tracks it.
     tracked_items
-    /// How many prefixes are tracked now.
+    /// Returns the number of prefixes currently tracked.
     tracked_prefixes
-    /// How many connections were served, including the open ones.
+    /// Returns the number of connections served, including the open ones.
     total_connections
-    /// How many connections were turned away above the limit.
+    /// Returns the number of connections rejected because of the connection limit.
     rejected_connections
-    /// The limit for the number of connections.
+    /// Returns the connection limit.
     max_connections
-    /// The threads that serve connections.
+    /// Returns the number of threads that serve connections.
     threads
-    /// Bytes read from clients.
+    /// Returns the number of bytes read from clients.
     bytes_read
-    /// Bytes written to clients.
+    /// Returns the number of bytes written to clients.
     bytes_written
-    /// How many logins were tried, including the failed ones.
+    /// Returns the number of login attempts, including failed ones.
     logins
-    /// How many logins had a wrong name or password.
+    /// Returns the number of logins with a wrong name or password.
     failed_logins
-    /// How many requests were answered with `SERVER_ERROR`, or the same in another protocol.
+    /// Returns the number of requests answered with `SERVER_ERROR` or its equivalent in another
+    /// protocol.
     errors
-    /// The memory of the process in bytes; 0 before the first measurement.
+    /// Returns the resident memory of the process in bytes, or 0 before the first measurement.
     resident_bytes
-    /// The memory of the machine or the limit of the cgroup, in bytes; 0 if that is unknown.
+    /// Returns the machine's memory or the cgroup's limit in bytes, or 0 if unknown.
     usable_bytes
-    /// The disk space of its files in bytes; 0 before the first measurement.
+    /// Returns the disk space used by the node's files in bytes, or 0 before the first measurement.
     disk_bytes
-    /// Bytes of entries that were written to the log.
+    /// Returns the total size of the entries written to the log, in bytes.
     log_written_bytes
-    /// The disk space of the log in bytes.
+    /// Returns the disk space used by the log, in bytes.
     log_bytes
-    /// How many segments the log has.
+    /// Returns the number of log segments.
     log_segments
-    /// The memory that slow clients take: unread replies and half-sent requests, in bytes.
+    /// Returns the memory used by the unread replies and partial requests of slow clients, in
+    /// bytes.
     buffer_bytes
-    /// The limit for that memory, in bytes.
+    /// Returns the limit on `buffer_bytes`.
     max_buffer_bytes
-    /// Bytes of stored values that were replaced or deleted while something else, such as an unread
-    /// reply, still referred to them. It only grows, except at a start from other data.
+    /// Returns the total size of stored values that were replaced or deleted while something else,
+    /// such as an unread reply, still referred to them. It only grows, except when the server
+    /// starts from different data.
     replaced_bytes
-    /// How many slow clients were cut off because of the limit for their memory.
+    /// Returns the number of slow clients that were disconnected for exceeding a memory limit.
     cut_off_connections
-    /// The longest accepted value in bytes.
+    /// Returns the maximum value size, in bytes.
     max_value_bytes
-    /// Seconds after which an idle connection is closed; 0: never.
+    /// Returns the idle timeout in seconds, or 0 if there is none.
     idle_timeout_s
-    /// The number of the TCP port.
+    /// Returns the TCP port number.
     tcp_port
-    /// How many requests came in memcached's protocols.
+    /// Returns the number of requests received in memcached's protocols.
     memcached_requests
-    /// The recent rate of all requests.
+    /// Returns the recent rate of requests in all protocols.
     requests_per_second
-    /// The recent rate of bytes from clients.
+    /// Returns the recent rate of bytes read from clients.
     read_per_second
-    /// The recent rate of bytes to clients.
+    /// Returns the recent rate of bytes written to clients.
     written_per_second
-    /// How often clients' sockets were read.
+    /// Returns the number of reads from client sockets.
     socket_reads
-    /// How often they were written to.
+    /// Returns the number of writes to client sockets.
     socket_writes
-    /// Those of the clients that were cut off because all together took too much memory.
+    /// Returns how many of the `cut_off_connections` were closed because all clients together used
+    /// too much memory.
     evicted_connections
-    /// How many clients were disconnected because of `client-query-buffer-limit`.
+    /// Returns the number of clients disconnected because of `client-query-buffer-limit`.
     query_limit_disconnections
-    /// How many RDB files were begun for `SYNC`.
+    /// Returns the number of RDB transfers started for `SYNC`.
     rdb_files
-    /// Their bytes.
+    /// Returns the number of bytes sent in RDB transfers.
     rdb_bytes
-    /// The recent rate of those.
+    /// Returns the recent rate of bytes sent in RDB transfers.
     rdb_bytes_per_second
 }
 
-/// The newest batch has a weight of one in this many in the moving average.
+/// The newest batch has a weight of `1 / BATCHES` in the moving average of request latency.
 const BATCHES: u64 = 256;
-/// The same for syncs of the log.
+/// The newest log sync has a weight of `1 / SYNCS` in the moving average of sync latency.
 const SYNCS: u64 = 16;
 
 impl Counters {
-    /// The entries of `SLOWLOG GET`, of all users. They have keys and values.
+    /// Returns the `SLOWLOG GET` entries of all users. They contain keys and values.
     pub fn all_slow_requests(&self) -> Vec<Reply> {
         self.slow_requests.of_all_users()
     }
 
-    /// Has all connections of the port polled.
+    /// Wakes the tasks of all connections of the port.
     pub(crate) fn wake_connections(&self) {
         self.connections.all().iter().for_each(|client| client.wake());
     }
@@ -231,30 +237,31 @@ impl Counters {
         self.failed_logins.add(u64::from(!succeeded));
     }
 
-    /// How many requests came, in all protocols.
+    /// Returns the number of requests received in all protocols.
     pub(super) fn requests(&self) -> u64 {
         self.commands.all().iter().map(|calls| calls.count()).sum::<u64>()
             + self.forgotten_calls.get()
             + self.memcached_requests()
     }
 
-    /// Microseconds from the reading of a request to its answer, as a moving average.
+    /// Returns the moving average of the time from reading a request to answering it, in
+    /// microseconds.
     pub fn request_us(&self) -> u64 {
         self.request_ns.get() / 1000
     }
 
-    /// Microseconds for a write to the log with its sync, as a moving average.
+    /// Returns the moving average of the time for a log write and its sync, in microseconds.
     pub fn sync_us(&self) -> u64 {
         self.sync_ns.get() / 1000
     }
 
-    /// How long the requests took, from reading them to their answers. All requests of a batch take
-    /// the same time.
+    /// Returns the histogram of the times from reading a request to answering it. All requests of a
+    /// batch are recorded with the same time.
     pub fn request_times(&self) -> &Histogram {
         &self.request_times
     }
 
-    /// How long the writes to the log took, with their syncs.
+    /// Returns the histogram of the times for log writes, including their syncs.
     pub fn sync_times(&self) -> &Histogram {
         &self.sync_times
     }
@@ -265,25 +272,25 @@ impl Counters {
         self.sync_times.add(after, 1);
     }
 
-    /// Records how much was written to the log so far, the disk space that it takes, and the number
-    /// of its segments.
+    /// Records the total bytes written to the log, its current size on disk, and its number of
+    /// segments.
     pub fn set_log(&self, written_bytes: u64, bytes: u64, segments: u64) {
         self.log_written_bytes.set(written_bytes);
         self.log_bytes.set(bytes);
         self.log_segments.set(segments);
     }
 
-    /// Whether a checkpoint is being written.
+    /// Returns whether a checkpoint is being written.
     pub fn is_checkpointing(&self) -> bool {
         self.is_checkpointing.get() != 0
     }
 
-    /// Records that the writing of a checkpoint begins or ends.
+    /// Records whether a checkpoint is being written.
     pub fn set_checkpointing(&self, is_checkpointing: bool) {
         self.is_checkpointing.set(is_checkpointing.into());
     }
 
-    /// Records a checkpoint of so many bytes that has just become complete.
+    /// Records the size and duration of a checkpoint that has just completed.
     pub fn checkpointed(&self, bytes: u64, took: Duration) {
         let mut written = locked(&self.checkpoints);
         written.checkpoints += 1;
@@ -292,12 +299,13 @@ impl Counters {
         written.checkpoint_bytes = bytes;
     }
 
-    /// The Unix time of the last checkpoint of this process; 0 if there was none.
+    /// Returns the Unix time of this process's last checkpoint in milliseconds, or 0 if there was
+    /// none.
     pub fn checkpoint_at_ms(&self) -> u64 {
         locked(&self.checkpoints).checkpoint_at_ms
     }
 
-    /// What the server has written to its log and its checkpoints.
+    /// Returns statistics about the server's log and checkpoint writes.
     pub fn written_to_disk(&self) -> WrittenToDisk {
         WrittenToDisk {
             log_written_bytes: self.log_written_bytes(),
@@ -308,7 +316,7 @@ impl Counters {
         }
     }
 
-    /// The limits and expiry dates of this process.
+    /// Returns this process's resource usage, limits and certificate expiry times.
     pub fn vitals(&self) -> Vitals {
         let cgroup = *locked(&self.cgroup);
         let access = locked(&self.access).upgrade();
@@ -324,7 +332,7 @@ impl Counters {
         }
     }
 
-    /// Whether slow clients take more memory than they may.
+    /// Returns whether slow clients together exceed their memory limit.
     pub(crate) fn is_over_budget(&self) -> bool {
         self.buffer_bytes() > self.max_buffer_bytes()
     }
@@ -334,40 +342,43 @@ impl Counters {
         self.replaced_bytes.set(bytes);
     }
 
-    /// Whether clients must log in.
+    /// Returns whether clients must log in.
     pub fn needs_login(&self) -> bool {
         self.needs_login.get() != 0
     }
 
-    /// Whether everybody on other hosts who reaches the port can read and write everything.
+    /// Returns whether any client on another host that can reach the port may read and write
+    /// everything.
     pub fn open_to_all(&self) -> bool {
         self.open_to_all.get() != 0
     }
 
-    /// The free room on the disk of the node's files, once that is measured.
+    /// Returns the free space on the disk that holds the node's files, once it has been measured.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         *locked(&self.disk_free_bytes)
     }
 
-    /// A replica of Redis tries each second.
+    /// Returns the address of a Redis replica that was refused within the last minute. A running
+    /// replica retries every second.
     pub(crate) fn refused_replica(&self) -> Option<IpAddr> {
         locked(&self.last_replica)
             .filter(|(_, at)| at.elapsed().as_secs() < 60)
             .map(|(from, _)| from)
     }
 
-    /// The directives of the port's host that clients have overridden.
+    /// Returns the directives of the port's host that clients have overridden.
     pub fn overridden(&self) -> Vec<Conflict> {
         let access = locked(&self.access).upgrade();
         access.map(|it| it.overridden(&it.settings())).unwrap_or_default()
     }
 
-    /// Why the port serves no clients, if its node cannot honour the cluster's settings.
+    /// Returns why the port rejects all clients, if its node cannot comply with the cluster's
+    /// settings.
     pub fn closed_because(&self) -> Option<String> {
         locked(&self.closed_because).clone()
     }
 
-    /// The log of slow requests.
+    /// Returns the logger for slow requests.
     pub fn slow(&self) -> &SlowLog {
         &self.slow
     }
@@ -378,7 +389,7 @@ impl Counters {
         self.total_connections.add(1);
     }
 
-    /// Notes that the connection from `peer` is that of `client`, as a proxy says.
+    /// Reassigns the connection from `peer` to the address `client` that a proxy has reported.
     pub(crate) fn renamed(&self, peer: ClientAddress, client: ClientAddress) {
         if peer != client {
             self.forget(peer);
@@ -411,8 +422,8 @@ impl Counters {
     }
 }
 
-/// Adds a value to a moving average in nanoseconds, with a weight of one in `many`. The first value
-/// is the average so far.
+/// Adds a sample to a moving average in nanoseconds, with a weight of `1 / many`. The first sample
+/// initializes the average.
 fn average(of: &Counter, newest: Duration, many: u64) {
     let (average, newest) = (of.get(), newest.as_nanos() as u64);
     let sum = average * (many - 1) + newest;

@@ -1,5 +1,5 @@
-//! The fields of `INFO` that are about the client's own node. They are added to a server's answer,
-//! and replace what that says of itself.
+//! The `INFO` fields that describe the client's own node. They are merged into a server's reply,
+//! replacing the server's fields of the same name.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -14,7 +14,7 @@ use protocol::resp::Shard;
 use super::counters::Counters;
 use super::statistics::named;
 
-/// Forty digits that differ with each start of the process.
+/// Forty random hex digits that identify this run of the process.
 static RUN_ID: LazyLock<String> = LazyLock::new(|| {
     let random = RandomState::new();
     (0..5).map(|part| format!("{:08x}", random.hash_one(part) as u32)).collect()
@@ -22,12 +22,13 @@ static RUN_ID: LazyLock<String> = LazyLock::new(|| {
 
 static CONFIG_FILE: OnceLock<PathBuf> = OnceLock::new();
 
-/// Names the `redis.conf` with which this process was started, for `INFO`.
+/// Records the path of the `redis.conf` that this process was started with, for `INFO`.
 pub fn set_config_file(path: &Path) {
     CONFIG_FILE.get_or_init(|| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
 }
 
-/// A title, whether a server has more to tell, and the lines of this node.
+/// A section's title, whether a server contributes to it, and a function that returns this node's
+/// lines.
 type Section = (&'static str, bool, fn(&Counters) -> Vec<String>);
 
 const SECTIONS: [Section; 8] = [
@@ -47,7 +48,7 @@ pub(super) fn needs_server(names: &[&[u8]]) -> bool {
     names.is_empty() || !names.iter().all(is_own)
 }
 
-/// The whole answer to `INFO` with these names of sections.
+/// Builds the complete `INFO` reply for the sections `names` from the server's reply `of_server`.
 pub(super) fn complete_info(
     counters: &Counters,
     shard: &Shard,
@@ -87,14 +88,14 @@ fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
             && (names.is_empty() || is_named("default"))
 }
 
-/// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
+/// Performs the node's part of `CONFIG RESETSTAT`. The values exported as metrics are not reset.
 pub(super) fn reset_statistics(counters: &Counters) {
     counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
     counters.forgotten_calls.add(counters.commands.reset());
     counters.error_stats.reset();
 }
 
-/// The lines that the table of statistics has for a section.
+/// Returns the lines that the statistics table defines for `section`.
 fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
     let fields = named(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
     counters

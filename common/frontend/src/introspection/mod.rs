@@ -1,13 +1,13 @@
-//! What a port tells about itself. None of it needs a leader.
+//! Statistics and administrative commands of a port. None of them needs a leader.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | `counters`, `usage` | the numbers, and the thread that measures the process |
+//! | `counters`, `usage` | the counters, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
-//! | `slow_log`, `slow_requests` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
+//! | `slow_log`, `slow_requests` | slow requests, for the log and for `SLOWLOG` and `LATENCY` |
 //! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
-//! | `acl`, `acl_log`, `parameters` | the node's part in `ACL` and `CONFIG` |
-//! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
+//! | `acl`, `acl_log`, `parameters` | the node's part of `ACL` and `CONFIG` |
+//! | `statistics` | the table of statistics for `INFO`, `stats` and the metrics |
 //! | `info`, `awaited_keys` | the node's fields of `INFO`, and its count of blocked keys |
 //! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
 

@@ -1,6 +1,7 @@
-//! The clients that have sent `MONITOR`, each with the lines that it has not taken yet.
+//! The clients that are running `MONITOR`, each with its queue of unsent lines.
 //!
-//! A line is made once, and shared. Nobody waits for a monitor: one that falls behind is closed.
+//! Each line is formatted once and shared. Commands never wait for a monitor. A monitor that falls
+//! behind is disconnected instead.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -17,20 +18,21 @@ use model::transaction::{Reply, ScriptCalls};
 use super::client::{Client, User};
 use crate::access::ClientAddress;
 
-/// Each monitor adds work to every command.
+/// The maximum number of monitors per port. Each one adds work to every command.
 const MAX_MONITORS: usize = 16;
 
-/// A longer word is cut, and no word is added to a longer line.
+/// Longer arguments are truncated. Once a line reaches `MAX_LINE_BYTES`, its remaining arguments
+/// are omitted.
 const MAX_WORD_BYTES: usize = 4 * 1024;
 const MAX_LINE_BYTES: usize = 32 * 1024;
 
-/// The memory of a waiting line, besides its text.
+/// The memory overhead of a queued line, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 96;
 
 /// The monitors of a port.
 #[derive(Default, Debug)]
 pub(super) struct Monitors {
-    /// Whether there is any. It is all that a command reads while there is none.
+    /// Whether there are any monitors. Commands check this to avoid the lock in the common case.
     pub(super) exist: Arc<AtomicBool>,
     by_id: Mutex<BTreeMap<u64, Monitor>>,
 }
@@ -38,7 +40,7 @@ pub(super) struct Monitors {
 #[derive(Debug)]
 struct Monitor {
     client: Arc<Client>,
-    /// The rights by which its lines are chosen.
+    /// The user whose permissions determine which lines the monitor receives.
     user: User,
     lines: Vec<Bytes>,
     bytes: usize,
@@ -70,7 +72,7 @@ impl Monitors {
         }
     }
 
-    /// Gives a command to the monitors that may see its sender.
+    /// Sends a command to the monitors that may see its sender.
     pub(super) fn show(
         &self,
         sender: &Client,
@@ -86,7 +88,7 @@ impl Monitors {
         self.show_from(sender, &source, words);
     }
 
-    /// The same for the encoded calls of its scripts.
+    /// Sends the encoded `calls` of a script to the monitors that may see its sender.
     pub(super) fn show_calls(&self, sender: &Client, calls: &[u8]) {
         for (db, words) in ScriptCalls::decode(calls) {
             self.show_from(sender, &format!("{db} lua"), &mut words.into_iter());
@@ -106,7 +108,8 @@ impl Monitors {
         }
     }
 
-    /// The waiting lines of a monitor. `None` if they were chosen by other rights than it has now.
+    /// Takes a monitor's queued lines. Returns `None` if its permissions have changed since it
+    /// started monitoring.
     pub(super) fn take(&self, client: &Client) -> Option<Vec<Bytes>> {
         let user = client.user();
         let mut all = locked(&self.by_id);
@@ -115,12 +118,13 @@ impl Monitors {
         Some(std::mem::take(&mut monitor.lines))
     }
 
-    /// The memory of the lines that wait for `client`.
+    /// Returns the memory used by the lines queued for `client`.
     pub(super) fn waiting_bytes(&self, client: &Client) -> usize {
         locked(&self.by_id).get(&client.id).map_or(0, |monitor| monitor.bytes)
     }
 
-    /// Whether `client` is a monitor, with the user that it had then.
+    /// Returns whether `client` is a monitor and still has the user that it started monitoring
+    /// with.
     pub(super) fn has_same_user(&self, client: &Client) -> bool {
         let user = client.user();
         locked(&self.by_id).get(&client.id).is_some_and(|monitor| monitor.user == user)
@@ -145,7 +149,7 @@ impl Monitor {
     }
 }
 
-/// Like `+1767225600.000042 [0 10.0.0.7:51234] "get" "color"`.
+/// Formats a line such as `+1767225600.000042 [0 10.0.0.7:51234] "get" "color"`.
 fn line(time: Duration, source: &str, words: &mut dyn ExactSizeIterator<Item = &[u8]>) -> Bytes {
     let mut line =
         format!("+{}.{:06} [{source}]", time.as_secs(), time.subsec_micros()).into_bytes();

@@ -1,4 +1,4 @@
-//! Answers the commands by which Redis's tools inspect a node.
+//! Answers the commands that Redis tools use to inspect a node.
 
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,13 +30,14 @@ use super::parameters::Parameters;
 use super::slow_requests::histograms;
 use crate::access::{Access, ClientAddress, Parameter};
 
-/// Knows the other nodes at which a port's clients can go on.
+/// Provides the other nodes that a port's clients can fail over to.
 pub trait ShardSource: Debug + Send + Sync {
-    /// What `CLUSTER`, `ROLE` and `INFO` tell now.
+    /// Returns the current topology, as reported by `CLUSTER`, `ROLE` and `INFO`.
     fn shard(&self) -> Shard;
 }
 
-/// The port as one handler sees it. The client is listed until it is dropped.
+/// A handler's access to its port. The client stays in the port's client list until this is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) client: Arc<Client>,
@@ -46,7 +47,8 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Lists the client of `socket`. Killing it cancels `stop`. It may have an `id` from another process.
+    /// Adds the client of `socket` to the client list. Killing the client cancels `stop`. An
+    /// inherited client keeps its `id` from the previous process.
     pub(crate) fn new(
         socket: &TcpStream,
         (address, id): (ClientAddress, Option<u64>),
@@ -60,7 +62,8 @@ impl Registration {
         Arc::new(Registration { client, counters, access, shard_source })
     }
 
-    /// A node without a source names itself, by the address that its client has reached.
+    /// Returns the topology to report. Without a `ShardSource`, the node lists only itself, under
+    /// the address that the client connected to.
     pub(crate) fn shard(&self) -> Shard {
         if let Some(source) = &self.shard_source {
             return source.shard();
@@ -70,7 +73,8 @@ impl Registration {
         Shard::alone(SocketAddr::new(own.ip().to_canonical(), own.port()))
     }
 
-    /// Passes invalidations to the connection with this id. Returns false if that is gone.
+    /// Sends invalidations to the connection `id`. Returns false if it no longer exists or this
+    /// user may not reach it.
     pub(crate) fn redirect(&self, id: u64, invalidations: Vec<Invalidation>) -> bool {
         let target = self.counters.connections.within_reach(&self.client.user(), id);
         let Some(target) = target else { return false };
@@ -79,17 +83,18 @@ impl Registration {
         true
     }
 
-    /// Whether the cluster's users are known. Until then, anybody may seem to have all rights.
+    /// Returns whether the cluster's users are known. Until then, any client may appear to have
+    /// full permissions.
     pub(crate) fn knows_users(&self) -> bool {
         self.access.is_confirmed()
     }
 
-    /// Whether it answers `CLUSTER`.
+    /// Returns whether the port supports the `CLUSTER` command.
     pub(crate) fn is_cluster_enabled(&self) -> bool {
         self.access.is_cluster_enabled()
     }
 
-    /// Takes what other clients may see of the connection.
+    /// Publishes the connection's state for other clients to see.
     pub(crate) fn show(&self, state: ClientState) {
         self.client.details().state = state;
     }
@@ -98,7 +103,7 @@ impl Registration {
     pub(crate) fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
         let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
         let user = self.client.user();
-        // The rights may have changed since the command was queued.
+        // The permissions may have changed since the command was queued.
         if let Err(denial) = user.scope.decide_as(spec.name, Keyspace::Unnamed) {
             return user.scope.refusal(&denial);
         }
@@ -115,7 +120,7 @@ impl Registration {
             "latency|latest" => Ok(slow.latest_spike()),
             "latency|history" => Ok(slow.spikes(arguments)),
             "latency|histogram" => Ok(histograms(commands, arguments)),
-            // A server has checked the rights.
+            // A server has already checked the permissions.
             "config|resetstat" => {
                 reset_statistics(&self.counters);
                 Ok(Reply::OK)
@@ -141,15 +146,15 @@ impl Registration {
         answer.unwrap_or_else(|error| error)
     }
 
-    /// The parameters of `CONFIG`.
+    /// Returns this client's view of the `CONFIG` parameters.
     pub(crate) fn parameters(&self) -> Parameters<'_> {
         Parameters { access: &self.access, counters: &self.counters, user: self.client.user() }
     }
 
-    /// The text of the node's ACL file.
+    /// Reads the node's ACL file.
     ///
     /// # Errors
-    /// It has none, or the client may not load it.
+    /// Fails if the node has no readable ACL file, or if the client may not load it.
     pub(crate) fn read_acl_file(&self) -> Result<Vec<u8>, Reply> {
         if self.client.user().is_confined() {
             Err(NO_PERMISSION)
@@ -163,13 +168,14 @@ impl Registration {
         acl::note_load(&self.access);
     }
 
-    /// Whether the host's `databases` promises this one, which the store lacks.
+    /// Returns whether the host's `databases` directive declares the database `number` although the
+    /// store does not support it.
     pub(crate) fn lacks_declared_database(&self, number: i64) -> bool {
         let declared = || self.access.directives.own("databases")?.parse::<i64>().ok();
         number >= DATABASES.into() && Some(number) < declared()
     }
 
-    /// Notes that this client is a replica of Redis, which gets no writes here.
+    /// Records that this client is a Redis replica, which the store does not replicate to.
     pub(crate) fn note_replica(&self) {
         let from = self.client.origin().ip();
         if self.counters.refused_replica().is_none() {
@@ -178,7 +184,8 @@ impl Registration {
         *locked(&self.counters.last_replica) = Some((from, Instant::now()));
     }
 
-    /// Whether only this node's files have a user, so that the leader would take it for a new one.
+    /// Returns whether the user `name` exists only in this node's files, so that the leader would
+    /// treat it as a new user.
     pub(crate) fn is_only_own_user(&self, name: &[u8]) -> bool {
         let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
         self.knows_users()
@@ -192,18 +199,18 @@ impl Registration {
         self.access.await_settings(version);
     }
 
-    /// Whether there are users, and `default` is known to need no password.
+    /// Returns whether the port has users and `default` is known to need no password.
     pub(crate) fn has_open_default(&self) -> bool {
         self.knows_users() && self.access.accounts().is_some() && !self.access.needs_login()
     }
 
-    /// Notes in `ACL LOG` that a `command` was denied in this `context`.
+    /// Records in `ACL LOG` that `command` was denied in `context`.
     #[cold]
     pub(crate) fn log_denial(&self, denial: &Denial, context: &'static str, command: &str) {
         self.log(Event::new(denial.parts(), context, self.client.user().name()), command);
     }
 
-    /// The same for a wrong password.
+    /// Records a failed login in `ACL LOG`.
     pub(crate) fn log_failed_login(&self, user: &[u8]) {
         self.log(Event::new(("auth", b"AUTH"), "toplevel", user), "auth");
     }
@@ -217,15 +224,17 @@ impl Registration {
         );
     }
 
-    /// Whether the node can tell who this client is: it knows the users, or has checked a password.
+    /// Returns whether the client's identity is reliable, because the node knows the cluster's
+    /// users or has checked a password.
     pub(crate) fn knows_client(&self) -> bool {
         self.knows_users() || self.client.user().has_logged_in() && self.access.needs_login()
     }
 
-    /// Lets the process end with this connection.
+    /// Arranges for the process to shut down when this connection ends.
     ///
     /// # Errors
-    /// The node does not allow that, or not to this client.
+    /// Fails if shutdown is disabled, if the client lacks permission, or if its identity cannot be
+    /// confirmed yet.
     pub(crate) fn shut_down(&self, save: FinalSave) -> Result<(), Reply> {
         if self.counters.allows_shutdown.get() == 0 {
             return Err(Reply::fixed_error(
@@ -236,7 +245,7 @@ impl Registration {
         if !self.knows_client() {
             return Err(refusal(Refusal::NoLeader));
         }
-        // The users may have become known since the client was let in.
+        // The users may have become known since the client was admitted.
         if user.is_confined() || !user.has_logged_in() && self.access.is_restricted() {
             return Err(NO_PERMISSION);
         }
@@ -244,23 +253,23 @@ impl Registration {
         Ok(())
     }
 
-    /// Counts an error that the connection itself gives to a command.
+    /// Counts an error reply that the connection itself produced for a command.
     #[cold]
     pub(crate) fn count_failure(&self, spec: &Spec, is_rejected: bool) {
         self.counters.error_stats.add_failure(spec, is_rejected);
     }
 
-    /// A flag that is set while the node has monitors.
+    /// Returns a shared flag that is set while the node has monitors.
     pub(crate) fn is_monitored(&self) -> Arc<AtomicBool> {
         self.counters.monitors.exist.clone()
     }
 
-    /// Shows a command of this connection to them.
+    /// Sends a command of this connection to the monitors.
     pub(crate) fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
         self.counters.monitors.show(&self.client, db, words);
     }
 
-    /// Shows them what its scripts have called.
+    /// Sends the calls made by this connection's scripts to the monitors.
     pub(crate) fn show_calls(&self, calls: &[u8]) {
         self.counters.monitors.show_calls(&self.client, calls);
     }
@@ -268,42 +277,42 @@ impl Registration {
     /// Makes this connection a monitor.
     ///
     /// # Errors
-    /// The node has too many.
+    /// Fails if the node already has the maximum number of monitors.
     pub(crate) fn start_monitoring(&self) -> Result<(), Reply> {
         self.counters.monitors.add(&self.client)
     }
 
-    /// Makes it an ordinary connection again.
+    /// Turns a monitor back into an ordinary connection.
     pub(crate) fn stop_monitoring(&self) {
         self.counters.monitors.remove(&self.client);
     }
 
-    /// Whether there is a connection with this id, and this one may send it invalidations.
+    /// Returns whether the connection `id` exists and this client may send invalidations to it.
     pub(crate) fn may_redirect_to(&self, id: u64) -> bool {
         self.counters.connections.within_reach(&self.client.user(), id).is_some()
     }
 
-    /// Whether these sections of `INFO` have any field that only a server knows.
+    /// Returns whether any of these `INFO` sections has fields that only a server knows.
     pub(crate) fn needs_server(&self, sections: &[&[u8]]) -> bool {
         needs_server(sections)
     }
 
-    /// Puts the node's own fields into what a server has answered to `INFO`.
+    /// Merges the node's own fields into a server's reply to `INFO`.
     pub(crate) fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
         complete_info(&self.counters, &self.shard(), sections, of_server)
     }
 
-    /// Whether this monitor still has the user and the rights with which it began.
+    /// Returns whether this monitor still has the user and permissions that it started with.
     pub(crate) fn is_same_monitor(&self) -> bool {
         self.counters.monitors.has_same_user(&self.client)
     }
 
-    /// The memory of the lines that wait for this monitor.
+    /// Returns the memory used by the lines queued for this monitor.
     pub(crate) fn monitored_bytes(&self) -> usize {
         self.counters.monitors.waiting_bytes(&self.client)
     }
 
-    /// The lines that wait for this monitor.
+    /// Takes the lines queued for this monitor.
     pub(crate) fn take_monitored(&self) -> Vec<Bytes> {
         self.counters.monitors.take(&self.client).unwrap_or_default()
     }

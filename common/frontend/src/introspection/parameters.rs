@@ -1,4 +1,5 @@
-//! A node's part in `CONFIG GET` and `CONFIG SET`: the parameters that only its host knows.
+//! The node's part of `CONFIG GET` and `CONFIG SET`, covering the parameters that only its host
+//! knows.
 
 use base::os::sync::locked;
 use model::commands::acl::Password;
@@ -13,28 +14,31 @@ use super::client::User;
 use super::counters::Counters;
 use crate::access::Access;
 
-/// A server tells what the store does for these. A file's value is shown instead, as it asks for no more.
+/// Parameters for which the value in the host's file is shown instead of the server's. The server
+/// reports what the store actually does, which already satisfies anything that the file asks for.
 const AS_IN_THE_FILE: [&str; 5] =
     ["appendfsync", "appendonly", "databases", "save", "slowlog-max-len"];
 
-/// The open files that `maxclients` leaves for the log, for links, and for a second port.
+/// The number of file descriptors that `maxclients` must leave for the log, for links and for a
+/// second port.
 const OWN_FILES: u64 = 512;
 
-/// The parameters as one client sees them.
+/// One client's view of the `CONFIG` parameters.
 pub(crate) struct Parameters<'a> {
     pub(super) access: &'a Access,
     pub(super) counters: &'a Counters,
     pub(super) user: User,
 }
 
-/// The most that `maxclients` can be in this process.
+/// Returns the highest `maxclients` that this process's file descriptor limit allows.
 pub(crate) fn most_clients() -> usize {
     getrlimit(Resource::RLIMIT_NOFILE)
         .map_or(0, |(soft, _)| soft.saturating_sub(OWN_FILES) as usize)
 }
 
 impl Parameters<'_> {
-    /// The whole reply to `CONFIG GET`, of which a server has given these names and values.
+    /// Builds the complete reply to `CONFIG GET`. `of_server` holds the names and values that a
+    /// server returned.
     pub(crate) fn get(&self, patterns: &[&[u8]], of_server: &[[&[u8]; 2]]) -> Reply {
         let mut left = Vec::from_iter(
             directives::parameters().flat_map(|row| row.names().map(move |it| (it, row))),
@@ -61,8 +65,8 @@ impl Parameters<'_> {
         Reply::Map(found)
     }
 
-    /// The limits of all classes of clients: the defaults, overridden by this host's directives, and
-    /// then by what clients have set.
+    /// Returns the output limits of all client classes: the defaults, overridden by this host's
+    /// directives and then by what clients have set.
     fn output_limits(&self, row: &Directive, by_clients: Option<&[u8]>) -> Vec<u8> {
         let own = self.access.directives.own(row.name);
         let by_clients = by_clients.and_then(|it| str::from_utf8(it).ok());
@@ -78,9 +82,10 @@ impl Parameters<'_> {
             && self.access.directives.own(row.name).is_some_and(is_true)
     }
 
-    /// `CONFIG REWRITE`. It blocks.
+    /// Handles `CONFIG REWRITE`. Blocks until all hosts have written their files.
     pub(super) fn rewrite(&self) -> Result<Reply, Reply> {
-        // Without Redis's directives, no start can contradict the cluster's settings.
+        // Without a redis.conf there is nothing to write, because no restart can contradict the
+        // cluster's settings.
         if !self.access.has_directives() {
             return Ok(Reply::OK);
         } else if self.user.is_confined() {
@@ -116,7 +121,8 @@ impl Parameters<'_> {
         text.into_bytes()
     }
 
-    /// Only a user with all rights sees it, and only at a node that was given it.
+    /// Returns the value of `requirepass`. It is redacted unless the user has full permissions and
+    /// this node knows the plaintext.
     fn password(&self) -> Vec<u8> {
         if !self.access.needs_login() {
             return Vec::new();
@@ -132,11 +138,13 @@ impl Parameters<'_> {
             .unwrap_or_else(|| REDACTED.into())
     }
 
-    /// The arguments of a `CONFIG SET` that a server must see, and whether this node must then wait for
-    /// the new settings. A fixed parameter with its own value is left out.
+    /// Prepares a `CONFIG SET`. Returns the arguments to send to a server, and whether this node
+    /// must then wait for the new settings. An immutable parameter that is set to its current value
+    /// is dropped.
     ///
     /// # Errors
-    /// This node could not obey.
+    /// Fails if this node cannot apply a value, such as a `maxclients` above its file descriptor
+    /// limit.
     pub(crate) fn prepare_set<'a>(
         &self,
         arguments: &[&'a [u8]],

@@ -1,12 +1,12 @@
-//! Logs requests that took long, with the places where they waited.
+//! Logs slow requests, with a breakdown of where they waited.
 //!
 //! ```text
 //! INFO slow request command="set" key="user:7" bytes=1024 requests=1 client=10.0.0.7:51234 took_ms=214
 //!      disk_ms=3 majority_ms=211 trace=9f3c00000000a1b20000000000000011
 //! ```
 //!
-//! A fast request costs one comparison. While many are slow, only the first ones of each second are
-//! logged, and the next line says how many were left out.
+//! A fast request costs one comparison. When many requests are slow, only the first few in each
+//! second are logged, and the next line reports how many were omitted.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -20,30 +20,30 @@ use model::request::Request;
 use crate::access::ClientAddress;
 use crate::batch::Waits;
 
-/// Most lines in a second.
+/// The maximum number of lines logged per second.
 const LINES: u32 = 10;
 
-/// Most bytes of a key that are shown.
+/// The length in bytes to which logged keys are truncated.
 const KEY_BYTES: usize = 64;
 
-/// Who has sent a batch.
+/// The sender of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sender {
-    /// A client.
+    /// A directly connected client.
     Client(ClientAddress),
-    /// The load balancer or server that has passed the batch on.
+    /// The load balancer or server that forwarded the batch.
     Node(SocketAddr),
 }
 
 /// Logs slow requests.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    /// Requests that take at least so many nanoseconds are slow; 0: none is.
+    /// The threshold for slow requests in nanoseconds, or 0 if logging is disabled.
     from_ns: AtomicU64,
     lines: Mutex<Lines>,
 }
 
-/// The lines of this second.
+/// The rate limiter for the current one-second window.
 #[derive(Debug, Default)]
 struct Lines {
     began: Option<Instant>,
@@ -52,7 +52,7 @@ struct Lines {
 }
 
 impl Lines {
-    /// Whether a line may be written now: then, how many were left out before it.
+    /// If a line may be logged at `now`, returns how many lines were omitted before it.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         let is_over = |began| now.saturating_duration_since(began) >= Duration::from_secs(1);
         if self.began.is_none_or(is_over) {
@@ -68,12 +68,12 @@ impl Lines {
 }
 
 impl SlowLog {
-    /// Sets the time from which on requests are logged. `None`: they never are.
+    /// Sets the threshold for slow requests. `None` disables logging.
     pub(crate) fn set(&self, from: Option<Duration>) {
         self.from_ns.store(from.map_or(0, |from| from.as_nanos() as u64), Ordering::Relaxed);
     }
 
-    /// Whether requests that took so long are logged.
+    /// Returns whether a request that took this long should be logged.
     pub fn is_slow(&self, took: Duration) -> bool {
         let from_ns = self.from_ns.load(Ordering::Relaxed);
         from_ns > 0 && took.as_nanos() as u64 >= from_ns
@@ -81,11 +81,12 @@ impl SlowLog {
 
     /// Logs a batch that [is slow](Self::is_slow).
     pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
-        // A poll waits on purpose.
+        // Polls wait by design.
         if matches!(requests, [Request::Poll(_)]) {
             return;
         }
-        // Writes take the longest, and the rest of the batch waits for them.
+        // Show the first write, because writes take longest and the rest of the batch waits for
+        // them.
         let shown = requests.iter().find(|request| request.is_write()).or(requests.first());
         let (Some(shown), Some(left_out)) = (shown, self.admit()) else { return };
         let (command, key, bytes) = describe(shown);
@@ -135,13 +136,13 @@ impl SlowLog {
     }
 }
 
-/// The beginning of a key, on one line.
+/// Truncates and escapes a key so that it fits on one line.
 fn shortened(key: &[u8]) -> String {
     let end = if key.len() > KEY_BYTES { "..." } else { "" };
     format!("{}{end}", key[..key.len().min(KEY_BYTES)].escape_ascii())
 }
 
-/// The name of a request, its first key, and the size of its value.
+/// Returns the name of a request, its first key, and the size of its value.
 pub(crate) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
     match request {
         Request::Get { keys, .. } => ("get", keys.iter().next(), None),
@@ -182,10 +183,10 @@ mod tests {
         waits.begin(Wait::Leader, MS(1000));
         waits.begin(Wait::Majority, MS(1300));
         waits.synced(MS(1302));
-        // The service has not said when it was done.
+        // The service did not report when it finished, so the last wait gets the remaining time.
         assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 48], 2));
         assert_eq!(Waits::default().millis(MS(7)), ([7, 0, 0, 0], 0));
-        // The disk is a part of that wait.
+        // The disk time is capped at the wait for a majority, of which it is a part.
         waits.synced(MS(9000));
         assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 0], 50));
     }

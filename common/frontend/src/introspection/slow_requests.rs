@@ -1,4 +1,4 @@
-//! `SLOWLOG` and `LATENCY`: the newest of the requests that the port logs as slow.
+//! Implements `SLOWLOG` and `LATENCY` from the port's most recent slow requests.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -16,23 +16,24 @@ use model::transaction::{Reply, ReplyForm, Shape};
 use super::client::{Client, User};
 use super::slow_log::describe;
 
-/// Most entries, words of an entry, bytes of a word, and spikes. These are Redis's bounds.
+/// The default number of entries. This constant and the next three, which limit the arguments per
+/// entry, the bytes per argument and the latency spikes, match Redis.
 const MAX_ENTRIES: usize = model::limits::MAX_SLOW_REQUESTS;
 const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
 const MAX_SPIKES: usize = 160;
 
-/// No parameter gives `SLOWLOG` or `ACL LOG` more entries.
+/// The hard cap on the length of `SLOWLOG` and `ACL LOG`, regardless of their parameters.
 pub(super) const MOST_LOG_ENTRIES: i64 = 16 * 1024;
 
-/// The only one of Redis's latency events that happens here.
+/// The only one of Redis's latency events that occurs here.
 const EVENT: &[u8] = b"command";
 
 /// The newest slow requests.
 #[derive(Default, Debug)]
 pub(crate) struct SlowRequests {
     recent: Mutex<Recent>,
-    /// Requests that take at least so many microseconds are kept. If it is negative, none is.
+    /// The threshold for recording a request, in microseconds. A negative value disables recording.
     from_us: AtomicI64,
 }
 
@@ -40,15 +41,16 @@ pub(crate) struct SlowRequests {
 struct Recent {
     next_id: u64,
     most_entries: usize,
-    /// The newest first, each with the user who has sent it.
+    /// The entries, newest first, each with the user who sent the request.
     entries: VecDeque<(User, Reply)>,
-    /// Each second that had any, with its longest request in milliseconds. The newest first.
+    /// For each second with a slow request, its Unix time and the longest duration in milliseconds.
+    /// Newest first.
     spikes: VecDeque<[u64; 2]>,
     longest_ms: u64,
 }
 
 impl SlowRequests {
-    /// Takes `slowlog-log-slower-than` and `slowlog-max-len`.
+    /// Applies `slowlog-log-slower-than` and `slowlog-max-len`.
     pub(crate) fn set_limits(&self, from_us: i64, entries: Option<i64>) {
         self.from_us.store(from_us, Ordering::Relaxed);
         locked(&self.recent).most_entries =
@@ -64,7 +66,8 @@ impl SlowRequests {
         took.as_micros() as u64 >= self.threshold_us().cast_unsigned()
     }
 
-    /// Notes a slow batch by its first write, for which the rest has waited, or its first read.
+    /// Records a slow batch. The entry shows its first write, for which the other requests waited,
+    /// or else its first read.
     pub(crate) fn add(&self, client: &Client, requests: &[Request], took: Duration) {
         let first = |kind| requests.iter().find(|request| request.kind() == kind);
         let Some(request) = first(Kind::Write).or_else(|| first(Kind::Read)) else { return };
@@ -88,7 +91,7 @@ impl SlowRequests {
         recent.spikes.truncate(MAX_SPIKES);
     }
 
-    /// `SLOWLOG GET [count]`
+    /// Handles `SLOWLOG GET [count]`.
     pub(super) fn get(&self, user: &User, arguments: &[&[u8]]) -> Answer {
         let count = match arguments {
             [] => 10,
@@ -101,18 +104,18 @@ impl SlowRequests {
         Ok(Reply::Array(locked(&self.recent).seen_by(user).take(count).cloned().collect()))
     }
 
-    /// `SLOWLOG LEN`
+    /// Handles `SLOWLOG LEN`.
     pub(super) fn count(&self, user: &User) -> Reply {
         Reply::count(locked(&self.recent).seen_by(user).count())
     }
 
-    /// `SLOWLOG RESET`
+    /// Handles `SLOWLOG RESET`.
     pub(super) fn reset(&self) -> Reply {
         locked(&self.recent).entries.clear();
         Reply::OK
     }
 
-    /// `LATENCY LATEST`
+    /// Handles `LATENCY LATEST`.
     pub(super) fn latest_spike(&self) -> Reply {
         let recent = locked(&self.recent);
         let latest = recent.spikes.front().map(|&[at_s, took_ms]| {
@@ -122,14 +125,14 @@ impl SlowRequests {
         Reply::Array(latest.into_iter().collect())
     }
 
-    /// `LATENCY HISTORY event`
+    /// Handles `LATENCY HISTORY event`.
     pub(super) fn spikes(&self, events: &[&[u8]]) -> Reply {
         let recent = locked(&self.recent);
         let spikes = recent.spikes.iter().rev().filter(|_| events == [EVENT]);
         Reply::Array(spikes.map(|spike| Reply::Array(spike.map(Reply::count).into())).collect())
     }
 
-    /// `LATENCY RESET [event ...]`
+    /// Handles `LATENCY RESET [event ...]`.
     pub(super) fn reset_spikes(&self, events: &[&[u8]]) -> Reply {
         let mut recent = locked(&self.recent);
         let resets = !recent.spikes.is_empty() && (events.is_empty() || events.contains(&EVENT));
@@ -151,11 +154,12 @@ impl Recent {
     }
 }
 
-/// The words of a single command of Redis. Of anything else, the name and the first key.
+/// Returns the arguments to show for `request`. For anything but a single Redis command, only the
+/// name and the first key are shown.
 fn words_of(request: &Request) -> Reply {
     let transaction = request.transaction().filter(|it| it.form != ReplyForm::Packed);
     let single = transaction.map(|it| it.parts()).filter(|parts| parts.shape == Shape::Single);
-    // The commands that change settings may have passwords.
+    // Commands that change settings may contain passwords.
     let is_secret =
         |spec: &Spec| spec.name == CHANGE_SETTINGS || spec.verb == Some(Verb::Configure);
     let words = single.and_then(|parts| parts.commands().next());
@@ -182,7 +186,7 @@ fn shortened_bulk(word: &[u8]) -> Reply {
     }
 }
 
-/// `LATENCY HISTOGRAM [command ...]`
+/// Handles `LATENCY HISTOGRAM [command ...]`.
 pub(super) fn histograms(commands: &CommandStats, names: &[&[u8]]) -> Reply {
     let is_named = |own: &str| names.iter().any(|name| name.eq_ignore_ascii_case(own.as_bytes()));
     let mut all = commands.all();
@@ -190,7 +194,7 @@ pub(super) fn histograms(commands: &CommandStats, names: &[&[u8]]) -> Reply {
     Reply::Map(all.iter().map(|calls| (Reply::bulk(calls.spec.name), histogram(calls))).collect())
 }
 
-/// Each bucket also counts those before it.
+/// Builds the cumulative latency histogram of one command.
 fn histogram(calls: &Calls) -> Reply {
     let mut total = 0;
     let mut buckets = Vec::new();

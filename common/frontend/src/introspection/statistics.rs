@@ -1,9 +1,9 @@
-//! The table of a node's statistics. A row gives the source of a statistic, and its names in
-//! Redis's `INFO`, in memcached's `stats`, and at `/metrics`. A new statistic needs only its row. A
-//! new metric also needs a line in `docs/reference/monitoring.md`.
+//! The table of a node's statistics. Each row gives the source of a statistic and its names in
+//! Redis's `INFO`, in memcached's `stats`, and at `/metrics`. Adding a statistic takes only a new
+//! row. A new metric also needs a line in `docs/reference/monitoring.md`.
 //!
-//! Texts, histograms and numbers with labels stay with the one output that has them. The counts of
-//! requests have memcached's names already: see [`Counted`].
+//! Text values, histograms and labeled values are defined by the one output that shows them.
+//! Request counts already have memcached's names (see [`Counted`]).
 
 use base::os::sync::locked;
 use base::telemetry::counts::{Counted, Counts};
@@ -192,17 +192,17 @@ impl Statistic {
         Statistic { metric: Some((name, help)), ..self }
     }
 
-    /// The value of this statistic, if its source is a port.
+    /// Returns the value of this statistic if its source is a port.
     pub fn of_port(&self, counters: &Counters) -> Option<u64> {
         if let Port(read) = self.source { Some(read(counters)) } else { None }
     }
 
-    /// The value of this statistic, if it counts requests.
+    /// Returns the value of this statistic if it counts requests.
     pub fn of_requests(&self, counts: &Counts) -> Option<u64> {
         if let Requests(read) = self.source { Some(read(counts)) } else { None }
     }
 
-    /// The value of this statistic, if its source is a server or its requests.
+    /// Returns the value of this statistic if its source is a server or its requests.
     pub fn of_server(&self, report: &Report) -> Option<u64> {
         if let Server(read) = self.source {
             Some(read(report))
@@ -212,7 +212,7 @@ impl Statistic {
     }
 }
 
-/// The names and values of a port's statistics, for those rows to which `name_of` gives a name.
+/// Returns the names and values of the port statistics for which `name_of` returns a name.
 pub(super) fn named(
     counters: &Counters,
     name_of: impl Fn(&Statistic) -> Option<&'static str>,
@@ -238,7 +238,8 @@ fn is_threaded(counters: &Counters) -> bool {
     counters.threads() > 1
 }
 
-/// The number of `RESTORE` calls. Each checks its whole payload, so each counts as a sanitization.
+/// Returns the number of `RESTORE` calls. Each validates its entire payload, so each counts as a
+/// sanitization.
 fn restores(counters: &Counters) -> u64 {
     counters.commands.all().iter().find(|it| it.spec.name == "restore").map_or(0, |it| it.count())
 }

@@ -1,8 +1,8 @@
-//! `stats`, as memcached tools read it. Servers and load balancers answer with the names of
-//! memcached 1.6, then with their own.
+//! Implements memcached's `stats` command. Servers and load balancers reply with the statistics of
+//! memcached 1.6, followed by their own.
 //!
-//! Each name has memcached's meaning, as far as that exists here. The rest, such as moved slabs, is
-//! 0.
+//! Each name has the same meaning as in memcached where the concept exists here. The others, such
+//! as moved slabs, are 0.
 
 use base::os::sync::locked;
 use base::telemetry::counts::{Counted, Counts};
@@ -32,18 +32,18 @@ const GENERAL: &str = "pid uptime time version libevent pointer_size rusage_user
     evicted_active evictions reclaimed crawler_reclaimed crawler_items_checked lrutail_reflocked \
     moves_to_cold moves_to_warm moves_within_lru direct_reclaims lru_bumps_dropped";
 
-/// The names of a class in `stats items`.
+/// The per-class names in `stats items`.
 const ITEMS: &str = "number number_hot number_warm number_cold age_hot age_warm age mem_requested \
     evicted evicted_nonzero evicted_time outofmemory tailrepairs reclaimed expired_unfetched \
     evicted_unfetched evicted_active crawler_reclaimed crawler_items_checked lrutail_reflocked \
     moves_to_cold moves_to_warm moves_within_lru direct_reclaims hits_to_hot hits_to_warm \
     hits_to_cold hits_to_temp";
 
-/// The names of a class in `stats slabs`.
+/// The per-class names in `stats slabs`.
 const SLABS: &str = "chunk_size chunks_per_page total_pages total_chunks used_chunks free_chunks \
     free_chunks_end get_hits cmd_set delete_hits incr_hits decr_hits cas_hits cas_badval touch_hits";
 
-/// The values that a process has for its answers to `stats`.
+/// The values that a process needs to answer `stats`.
 #[derive(Clone, Copy, Debug)]
 pub struct Stats<'a> {
     /// The id of the process.
@@ -52,26 +52,26 @@ pub struct Stats<'a> {
     pub uptime_s: u64,
     /// The Unix time in seconds.
     pub time_s: u64,
-    /// The counters of its connections.
+    /// The counters of the process's client port.
     pub connections: &'a Counters,
     /// The TCP port for clients.
     pub port: u16,
-    /// The requests that it has answered since the last `stats reset`.
+    /// The requests answered since the last `stats reset`.
     pub counts: Counts,
-    /// How many items the keystore has.
+    /// The number of items in the keystore.
     pub items: u64,
     /// The size of the items in bytes.
     pub items_bytes: u64,
-    /// The limit for the size of the items in bytes; 0 for no limit.
+    /// The limit on the total size of the items in bytes, or 0 if there is none.
     pub limit_bytes: u64,
-    /// Whether items are evicted at that limit.
+    /// Whether items are evicted when `limit_bytes` is reached.
     pub evicts: bool,
-    /// The seconds since the last use of the item that was evicted last.
+    /// The idle time of the most recently evicted item, in seconds.
     pub evicted_idle_s: u64,
 }
 
-/// Whether `stats <what>` sets counters to 0. The caller does that for [`Stats::counts`],
-/// [`Stats::answer`] for the connections.
+/// Returns whether `stats <what>` resets the counters. The caller must reset [`Stats::counts`]
+/// itself, while [`Stats::answer`] resets the connection counters.
 pub fn resets(what: &[u8]) -> bool {
     words(what).next() == Some(b"reset")
 }
@@ -81,7 +81,7 @@ fn words(what: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 impl Stats<'_> {
-    /// Answers `stats <what>`. `own` adds the product's own values after memcached's.
+    /// Answers `stats <what>`. `own` appends the store's own statistics after memcached's.
     pub fn answer(&self, what: &[u8], own: impl FnOnce(&mut Statistics), to: &mut Responder<'_>) {
         let (mut words, mut values) = (words(what), Statistics::default());
         let out = &mut values;
@@ -188,7 +188,8 @@ impl Stats<'_> {
         self.class(out, "items:1", ITEMS, &known);
     }
 
-    /// Each item is shown as a page with one chunk of the mean size, so the figures fit together.
+    /// Answers `stats slabs`. Each item is reported as a page with one chunk of the mean item size,
+    /// so that the figures are consistent.
     fn slabs(&self, out: &mut Statistics) {
         let known = [
             ("chunk_size", self.items_bytes / self.items.max(1)),
@@ -202,7 +203,8 @@ impl Stats<'_> {
         out.put("total_malloced", self.items_bytes);
     }
 
-    /// There are no slabs, so all items are in one class. As in memcached, an empty one is left out.
+    /// Writes the statistics of the single slab class in which all items are reported. As in
+    /// memcached, an empty class is omitted.
     fn class(&self, out: &mut Statistics, prefix: &str, names: &str, known: &[(&str, u64)]) {
         if self.items == 0 {
             return;
@@ -214,7 +216,7 @@ impl Stats<'_> {
         }
     }
 
-    /// The addresses of the connected clients.
+    /// Answers `stats conns` with the addresses of the connected clients.
     fn conns(&self, out: &mut Statistics) {
         let clients = locked(&self.connections.clients);
         let each = clients.iter().flat_map(|(client, count)| std::iter::repeat_n(client, *count));

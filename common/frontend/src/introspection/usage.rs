@@ -1,4 +1,4 @@
-//! Keeps the usage of this process in the port's counters.
+//! Periodically records this process's resource usage in the port's counters.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,16 +15,17 @@ use super::counters::Counters;
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Records in `counters` how much memory and time this process uses, and how much space the files at
-/// `paths`. It ends when nothing else uses the counters. It runs on its own thread, so a hanging
-/// disk delays nothing else.
+/// Starts a thread that records in `counters` the memory and CPU time of this process, and the disk
+/// space used by the files at `paths`. The thread exits when the counters are dropped. Using a
+/// separate thread means that a hung disk delays nothing else.
 pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let counters = Arc::downgrade(counters);
     let measure = move || {
         let mut totals = [0; 4];
         while let Some(counters) = counters.upgrade() {
             counters.usable_bytes.set(usable_bytes().unwrap_or(0));
-            // In this order: once the free room is known, their sum counts.
+            // Set the used space first, because it is added to the free space as soon as that is
+            // known.
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
             *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
             wake_allocator();
@@ -48,12 +49,13 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
             thread::sleep(INTERVAL);
         }
     };
-    // If no thread can be started, nothing is measured, and everything else works.
+    // If the thread cannot be started, the measurements are missing but everything else works.
     let _ = thread::Builder::new().name("usage".to_owned()).spawn(measure);
 }
 
-/// mimalloc returns freed memory to the system only in the course of further allocations, which an idle
-/// server does not make. It looks for such memory once in 10,000 large ones, and this takes under a millisecond.
+/// Prompts mimalloc to return freed memory to the OS. It does that only during later allocations,
+/// which an idle server does not make, and checks once every 10,000 large ones. This loop takes
+/// under a millisecond.
 fn wake_allocator() {
     (0..10_000).for_each(|_| drop(std::hint::black_box(Vec::<u8>::with_capacity(2048))));
 }

@@ -1,4 +1,5 @@
-//! The way of a client from its accepted socket to its connection: proxy, TLS and protocol.
+//! Sets up an accepted socket: reads the PROXY header, performs the TLS handshake and detects the
+//! protocol.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,12 +22,12 @@ use crate::handler::{Handler, Resumed};
 use crate::introspection::{Counters, Registration};
 use crate::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
 
-/// After this time without a packet, the system asks whether the client's machine is still there. With
-/// its usual settings, it closes the connection eleven minutes later. Otherwise, clients that vanished
-/// would use up the connections in the course of months.
+/// The idle time after which the OS starts sending TCP keepalive probes. With the usual system
+/// settings, it closes a dead connection eleven minutes later. Without keepalive, clients that
+/// vanished would exhaust the connection limit over months.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
 
-/// A client whose protocol is known.
+/// A client that has been admitted and whose protocol is known.
 struct Entered {
     protocol: Protocol,
     registration: Arc<Registration>,
@@ -65,7 +66,7 @@ impl Entered {
     }
 }
 
-/// Counts a connection as closed, however its task ends.
+/// A guard that counts the connection as closed when dropped, however its task ends.
 struct Open(Arc<Counters>, ClientAddress);
 
 impl Drop for Open {
@@ -74,7 +75,7 @@ impl Drop for Open {
     }
 }
 
-/// Serves one client, until its connection ends.
+/// Serves one client until its connection ends.
 pub(super) fn serve_one(
     client: (TcpStream, Arrival, Reader),
     pending_auth: PendingAuth,
@@ -83,19 +84,19 @@ pub(super) fn serve_one(
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
 ) -> impl Future<Output = ()> {
-    // In a box, the way in takes no memory once the client has entered.
+    // Box the setup future so that its memory is freed once the client has been admitted.
     let entering = Box::pin(start_task(client, pending_auth, config, large, service, shutdown));
     async move {
         let Some((serving, open)) = entering.await else { return };
         if serving.await {
             audit::note("client", open.1, "shutdown");
-            // The program ends as with any other SIGTERM. The call cannot fail.
+            // Shut down through the normal SIGTERM path. Signaling our own process cannot fail.
             let _ = kill(Pid::this(), Signal::SIGTERM);
         }
     }
 }
 
-/// Lets a client in. Returns the rest of its task, as [`Task::serve`].
+/// Admits a client and returns the future that serves it (see [`Task::serve`]).
 async fn start_task(
     (mut socket, mut arrival, mut reader): (TcpStream, Arrival, Reader),
     pending_auth: PendingAuth,
@@ -104,20 +105,21 @@ async fn start_task(
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
 ) -> Option<(Pin<Box<impl Future<Output = bool>>>, Open)> {
-    // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
-    // the socket is a Unix socket, or it is broken and the next read will show it.
+    // Without `TCP_NODELAY`, small replies would wait for the client's delayed ACK. If this call
+    // fails, the socket is either a Unix socket or broken, which the next read will detect.
     let _ = socket.set_nodelay(true);
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
     let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive);
-    // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
-    // Bytes that are under way are not limited, so a distant client reads as fast as before.
+    // By default, Linux buffers up to 4 MiB for each client that does not read, and no limit of
+    // ours accounts for that memory. This option limits only unsent bytes, not bytes in flight, so
+    // it does not slow down distant clients.
     #[cfg(target_os = "linux")]
     let _ =
         socket2::SockRef::from(&socket).set_tcp_notsent_lowat(crate::config::QUANTUM_BYTES as u32);
     let client = arrival.client;
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
-    // Nobody waits for a client that has yet to prove who it is.
+    // Other connections never wait for a client that has not authenticated yet.
     let is_trusted = !config.access.is_guarded_at(&socket);
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);
@@ -138,7 +140,7 @@ async fn start_task(
     Some((Box::pin(entered.serve(reader, config, large, service, shutdown)), open))
 }
 
-/// Ends after `timeout`, or never.
+/// Completes after `timeout`, or never if it is `None`.
 async fn idle(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => tokio::time::sleep(timeout).await,
@@ -146,7 +148,7 @@ async fn idle(timeout: Option<Duration>) {
     }
 }
 
-/// Admits a client, with a TLS handshake if the port requires it, and finds its protocol.
+/// Admits a client, performing a TLS handshake if the port requires one, and detects its protocol.
 async fn enter(
     (socket, arrival): (TcpStream, Arrival),
     pending_auth: PendingAuth,
@@ -164,11 +166,11 @@ async fn enter(
         config.shard_source.clone(),
     );
     let is_guarded = access.is_guarded_at(&socket);
-    // Where everybody gets in, a client may be silent for as long as it likes.
+    // The login deadline does not apply if the port requires neither TLS nor a login.
     let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
     let mut is_idle = pin!(idle(config.idle_limit().filter(|_| !is_guarded)));
     if resumed.is_none() && input.is_empty() {
-        // A new socket may count as readable without a byte, so only a look at it tells.
+        // A new socket can be reported as readable before any data arrives, so peek instead.
         let mut first = [0];
         tokio::select! {
             biased;
@@ -214,7 +216,7 @@ async fn enter(
             Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
             return None;
         }
-        // The client has sent no request. Its connection only closes cleanly.
+        // The client has sent no request, so all that remains is to close the connection cleanly.
         input.clear();
         config.drains = false;
         shutdown.cancel();

@@ -1,4 +1,4 @@
-//! Accepts clients, and starts a task for each.
+//! Accepts clients and spawns a task for each.
 
 mod entry;
 mod sentinel;
@@ -33,21 +33,21 @@ use sockets::ListeningSockets;
 
 pub use sentinel::serve_sentinel;
 
-/// After a shutdown, the service has this long to return the batches that it still has.
+/// How long the service has to return its outstanding batches after a shutdown.
 const RETURN_WITHIN: Duration = Duration::from_secs(1);
 
-/// A port that stops has this long to tell the cluster that its subscribers are gone, and what has
-/// become of its last pops.
+/// How long a stopping port has to report to the cluster that its subscribers are gone, and to
+/// acknowledge or requeue its last pops.
 const LEAVE_WITHIN: Duration = Duration::from_millis(200);
 
 /// A client must complete its TLS handshake and log in within this time, if the port requires it.
 const ENTER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The pause after a failed accept. The most likely reason is a lack of file descriptors, and
-/// without a pause the loop would spin until some are free.
+/// The pause after a failed accept. The most likely cause is running out of file descriptors, and
+/// without a pause the loop would spin until some are freed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The interval for repeating the warning while accepting fails.
+/// The minimum interval between warnings about failed accepts.
 const ACCEPT_WARNING: Duration = Duration::from_secs(60);
 
 /// Accepts connections and serves them.
@@ -55,12 +55,13 @@ const ACCEPT_WARNING: Duration = Duration::from_secs(60);
 pub struct Listener;
 
 impl Listener {
-    /// Serves the clients of `listener` until `shutdown` is cancelled. Then it accepts and reads no
-    /// more, waits up to a second for batches that the service still has, and closes all
-    /// connections. If it [drains](PortConfig::drains), that comes first.
+    /// Serves the clients of `listener` until `shutdown` is cancelled. The port then stops
+    /// accepting and reading, waits up to a second for the service to return outstanding batches,
+    /// and closes all connections. If the port [drains](PortConfig::drains), draining happens
+    /// first.
     ///
-    /// Connections are tasks of the runtime that runs this future, or of workers. That runtime must
-    /// have IO and time enabled. Dropping the future closes everything at once.
+    /// Connections run as tasks on the runtime that polls this future, or on worker threads. That
+    /// runtime must have IO and time enabled. Dropping the future closes everything immediately.
     pub fn serve(
         listener: TcpListener,
         config: PortConfig,
@@ -70,7 +71,7 @@ impl Listener {
         let service =
             if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
         config.dir.iter().for_each(|dir| config.acks.inherit(unsent_acks(dir)));
-        // Boxed, it is compiled once, and not in each crate that calls it.
+        // Boxing the future means that it is compiled once here, not in every calling crate.
         Box::pin(Listener::accept(listener, config, service, shutdown))
     }
 
@@ -89,7 +90,8 @@ impl Listener {
         publish_rules(&config, is_reachable);
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
         let closed = CancellationToken::new();
-        // Only a port that drains leaves connections behind. This process may have another port, too.
+        // Only a draining port hands connections over to the next process. This process may also
+        // have another port, which must not take them.
         let mut inherited =
             if config.drains { Arrival::inherited(&config.channels) } else { Vec::new() };
         let own_requests = spawn_own_requests(&config, &service, &closed);
@@ -98,7 +100,8 @@ impl Listener {
         let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
         if config.drains && handover::has_inherited() {
-            // Clients that have waited through a restart are not refused for a lack of settings.
+            // Wait for the settings, so that clients that waited through a restart are not rejected
+            // just because the settings have not arrived yet.
             let confirmed = tokio::time::timeout(config.answer_within, config.access.confirmed());
             shutdown.run_until_cancelled(confirmed).await;
         }
@@ -107,7 +110,7 @@ impl Listener {
         tokio::pin!(rereading);
         loop {
             tokio::select! {
-                // The shutdown comes first, so a flood of connections cannot delay it.
+                // Check for shutdown first, so that a flood of connections cannot delay it.
                 biased;
                 () = shutdown.cancelled() => break,
                 Some(_) = connections.join_next() => {}
@@ -117,7 +120,8 @@ impl Listener {
                 accepted = next_client(&mut inherited, &mut reader, &mut sockets) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.connection_limit();
-                        // Where everybody gets in, a client whose task has not begun yet may stay.
+                        // On a port without TLS or logins, do not evict a client just because its
+                        // task has not started yet.
                         if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
                             over_limit.add(socket, &config.counters);
                             continue;
@@ -161,7 +165,7 @@ impl Listener {
     }
 }
 
-/// Ends when a port that has stopped accepting must close its remaining connections.
+/// Completes when a port that has stopped accepting must close its remaining connections.
 async fn closing_time(config: &PortConfig) {
     const LOOK_EVERY: Duration = Duration::from_millis(50);
     if config.drains {
@@ -176,7 +180,8 @@ async fn closing_time(config: &PortConfig) {
     tokio::time::sleep(RETURN_WITHIN).await;
 }
 
-/// The service of a port with `--answer-within`. That limit also holds behind a slow disk.
+/// Wraps the service of a port with `--answer-within`, so that the limit applies even when the
+/// cluster is only waiting for a slow disk.
 struct Punctual(Arc<dyn Service>);
 
 impl Service for Punctual {
@@ -186,7 +191,8 @@ impl Service for Punctual {
     }
 }
 
-/// Starts the tasks that send the port's own requests. They end once it is `closed`, and they are done.
+/// Spawns the tasks that send the port's own requests: the Pub/Sub hub, the tracker and the ack
+/// sender. After `closed` is cancelled, they finish their work and exit.
 fn spawn_own_requests(
     config: &PortConfig,
     service: &Arc<dyn Service>,
@@ -200,7 +206,7 @@ fn spawn_own_requests(
     tasks
 }
 
-/// The next client: one of the process before this one, or else a new one.
+/// Returns the next client. Connections inherited from the previous process come before new ones.
 async fn next_client(
     inherited: &mut Vec<(TcpStream, Arrival)>,
     reader: &mut Reader,
@@ -214,7 +220,8 @@ async fn next_client(
     Ok((socket, Arrival::new(client)))
 }
 
-/// Makes the counters show the rules in force. `is_reachable`: other hosts can reach the port.
+/// Updates the counters to reflect the current access rules. `is_reachable` is true if other hosts
+/// can reach the port.
 fn publish_rules(config: &PortConfig, is_reachable: bool) {
     let is_open = is_reachable && config.access.is_open();
     if is_open && !config.counters.open_to_all() {
@@ -230,7 +237,7 @@ fn publish_rules(config: &PortConfig, is_reachable: bool) {
     *locked(&config.counters.closed_because) = config.access.closed();
 }
 
-/// Reloads the files that decide about access when they change. Never returns.
+/// Reloads the access files whenever they change. Never returns.
 async fn reread(access: Arc<Access>) {
     if !access.has_files() {
         return std::future::pending().await;
@@ -258,32 +265,37 @@ async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
 
 // Connections above the limit.
 //
-// A client is told that there are too many, and closed. But a server notices the end of its leader's
-// process by a connection like this one, and must do so even while clients have taken all places. It
-// answers the error line with `WATCHING`, and may stay.
+// An ordinary client receives a "too many connections" error and is disconnected. However, a server
+// detects the death of its leader's process through a connection to this port, and that must work
+// even when clients have used up the limit. Such a server responds to the error line with
+// `WATCHING` and may stay connected.
 
-/// What a connection above the limit is told, before a line end, unless it has begun in RESP.
+/// The error line, without its line ending, for a connection above the limit that does not start
+/// with a RESP command.
 pub const OVER_LIMIT: &str = TOO_MANY_CONNECTIONS;
 
-/// The answer of a server that only waits for the end of this process.
+/// The response to `OVER_LIMIT` from a server that connected only to detect when this process
+/// exits.
 pub const WATCHING: &[u8] = b"watching\r\n";
 
-/// Most connections above the limit. They are some of the files that a node keeps for itself.
+/// The maximum number of open connections above the limit. They count against the file descriptors
+/// that a node reserves for its own use.
 const MAX_CONNECTIONS: usize = 32;
 
-/// The time for a client to show that it speaks RESP. Libraries send a command at once.
+/// How long to wait for the first byte, which shows whether the client speaks RESP. Client
+/// libraries send a command immediately.
 const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(50);
 
-/// The time for the answer of a server.
+/// How long to wait for a server's `WATCHING` response.
 const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 
-/// The connections above the limit that are not closed yet.
+/// The connections above the limit that are still open.
 #[derive(Default)]
 struct OverLimit(JoinSet<()>);
 
 impl OverLimit {
-    /// Tells a client that there are too many connections, and closes its own unless it belongs to a
-    /// server.
+    /// Sends the "too many connections" error, and closes the connection unless it comes from a
+    /// watching server.
     fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected_connections.add(1);
         while self.0.try_join_next().is_some() {}
@@ -303,12 +315,13 @@ async fn turn_away(mut socket: TcpStream) {
         return keep_if_watching(socket).await;
     }
     tell(&socket, resp::TOO_MANY_CONNECTIONS);
-    // Closing with unread bytes would reset the connection, and the client could miss the reason.
+    // Closing a socket with unread data resets the connection, and the client could miss the error.
     let _ = socket.shutdown().await;
     let _ = timeout(ANSWER_WITHIN, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await;
 }
 
-/// A new socket's buffer has room for the line. A client that has already left misses nothing.
+/// Writes `line` without waiting. A new socket's buffer always has space for it, and an error only
+/// means that the client has already left.
 fn tell(socket: &TcpStream, line: &str) {
     let _ = socket.try_write([line, "\r\n"].concat().as_bytes());
 }
@@ -317,7 +330,7 @@ async fn keep_if_watching(mut socket: TcpStream) {
     let mut answer = [0; WATCHING.len()];
     let read = timeout(ANSWER_WITHIN, socket.read(&mut answer)).await;
     if matches!(read, Ok(Ok(_))) && answer == WATCHING {
-        // It says no more. Whatever comes now is its end.
+        // The server sends nothing more, so this read completes when it disconnects.
         let _ = socket.read(&mut answer).await;
     }
 }

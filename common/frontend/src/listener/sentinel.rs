@@ -1,4 +1,5 @@
-//! The port for Sentinel's protocol. It has the TLS and the users of the client port.
+//! The port that serves the Redis Sentinel protocol. It uses the same TLS configuration and users
+//! as the client port.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,15 +24,16 @@ use crate::config::PortConfig;
 use crate::handler::{FAILED_LOGIN_PAUSE, LAST_CALL};
 use crate::task::{QUIET, RequestSide};
 
-/// What a sentinel says. Its clients wait while that is `None`.
+/// The topology that the sentinel reports. Clients wait while it is `None`.
 type Views = watch::Receiver<Option<SentinelView>>;
 
-/// Serves Sentinel's clients until the sender of `views` is gone. They still get its last view.
+/// Serves Sentinel clients until the sender of `views` is dropped. Connected clients still receive
+/// the last view.
 pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut views: Views) {
     let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
     let listening = handover::listening(&listener);
     let port = listener.local_addr().map_or(0, |at| at.port());
-    // Its clients are not those of the client port.
+    // Use separate counters, so that these clients do not count toward the client port.
     config.counters = Arc::default();
     config.unix_socket = None;
     config.further_sockets.clear();
@@ -77,8 +79,9 @@ async fn serve_one(
     let Some(from) = config.proxies.client(from, &mut socket, &mut input).await else {
         return Ok(());
     };
-    // Neither the users nor the name are known before. Every client asks the next sentinel after a
-    // close, but not after an error.
+    // The users and the master's name are unknown until the settings are confirmed. On timeout,
+    // close the connection: every client library tries the next sentinel after a close, but not
+    // after an error.
     timeout(config.answer_within, config.access.confirmed()).await?;
     let (mut read, mut write) = socket.into_split();
     let (tls, gate) =
@@ -145,7 +148,7 @@ impl Client {
         }
     }
 
-    /// Applies the rules in force. Returns whether the client may stay.
+    /// Applies the current access rules. Returns whether the client may stay connected.
     async fn is_admitted(&mut self, view: &SentinelView) -> bool {
         while self.gate.is_outdated() {
             let is_logging_in = self.gate.is_open_no_longer() && self.sends_login(view).await;
@@ -161,15 +164,16 @@ impl Client {
         true
     }
 
-    /// Whether the next command is a login. It may still be in the socket.
+    /// Returns whether the next command, which may still be in the socket, is a login.
     async fn sends_login(&mut self, view: &SentinelView) -> bool {
         self.read_last_call().await;
         let step = Sentinel::new(0).next(&mut self.input.clone(), view);
         matches!(step, SentinelStep::Login(_))
     }
 
-    /// Tells a client that is turned away that there is no master, if it asks. After a close without a
-    /// reply, phpredis connects again, and waits a minute for the reply without asking again.
+    /// Tells a client that is being turned away that there is no master, if it asks for one. After
+    /// a close without a reply, phpredis reconnects and waits a minute for the reply without asking
+    /// again.
     async fn deny_master(&mut self, view: &SentinelView) {
         if view.shard.is_down {
             self.read_last_call().await;
@@ -180,11 +184,11 @@ impl Client {
         }
     }
 
-    /// Waits a moment for a command that may be on its way.
+    /// Waits briefly for a command that may be in transit.
     async fn read_last_call(&mut self) {
         if self.input.is_empty() {
             let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
-            // If the socket has failed, there is no command.
+            // A socket error just means that there is no command.
             let _ = timeout(LAST_CALL, read).await;
         }
     }

@@ -1,4 +1,4 @@
-//! The sockets at which a port listens.
+//! The listening sockets of a port.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -11,20 +11,22 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::access::{BACKLOG, ClientAddress, UnixSocket};
 use crate::config::PortConfig;
 
-/// They close when this is dropped.
+/// A port's TCP and Unix listeners, which are closed on drop.
 pub(super) struct ListeningSockets {
     tcp: Vec<(Arc<TcpListener>, Listening)>,
     unix: Option<Arc<UnixSocket>>,
-    /// The socket that was asked last. They take turns, so a flood at one cannot shut the others.
+    /// The index of the listener that was polled last. Listeners are polled round-robin, so a flood
+    /// on one cannot starve the others.
     turn: usize,
 }
 
 impl ListeningSockets {
-    /// Takes all but the `first` out of `config`, so that its clones keep none open.
+    /// Combines `first` with the listeners in `config`, removing them from it so that its clones do
+    /// not keep them open.
     pub(super) fn take(first: TcpListener, config: &mut PortConfig) -> Self {
         let all = [Arc::new(first)].into_iter().chain(config.further_sockets.drain(..));
         let tcp = all.map(|socket| {
-            // If this fails, the backlog stays shorter, and clients beyond it retry.
+            // If this fails, the backlog stays shorter, and clients that overflow it retry.
             let _ = socket2::SockRef::from(&socket).listen(BACKLOG);
             let listening = handover::listening(&socket);
             (socket, listening)
@@ -32,12 +34,13 @@ impl ListeningSockets {
         ListeningSockets { tcp: tcp.collect(), unix: config.unix_socket.take(), turn: 0 }
     }
 
-    /// Closes them. Returns the thread that removes the file of a Unix socket.
+    /// Closes the listeners. Returns the blocking task that removes the Unix socket's file, if
+    /// there is one.
     pub(super) fn close(self) -> Option<tokio::task::JoinHandle<()>> {
         self.unix.map(|socket| tokio::task::spawn_blocking(move || drop(socket)))
     }
 
-    /// Whether other hosts can reach any of them.
+    /// Returns whether any listener is reachable from other hosts.
     pub(super) fn are_reachable(&self) -> bool {
         self.tcp.iter().flat_map(|(it, _)| it.local_addr()).any(|at| !at.ip().is_loopback())
     }
@@ -67,7 +70,7 @@ impl ListeningSockets {
     }
 }
 
-/// The listening sockets of a port, in the words of `INFO`.
+/// Describes a port's listening sockets in the format of `INFO`.
 pub(super) fn describe(first: &TcpListener, config: &PortConfig) -> Vec<String> {
     let further = config.further_sockets.iter().map(|socket| socket.local_addr());
     let addresses = [first.local_addr()].into_iter().chain(further).flatten();

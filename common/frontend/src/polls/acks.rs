@@ -1,8 +1,9 @@
-//! Tells the cluster whether the replies to a port's blocking pops reached their clients. Each such
-//! report, an ack or a requeue, is a *settlement*. `model::request::settlements` has the message.
+//! Reports to the cluster whether the replies to a port's blocking pops reached their clients. Each
+//! report, either an ack or a requeue, is a *settlement*. The message format is in
+//! `model::request::settlements`.
 //!
-//! Each attempt of a pop has an [`Unacked`], which travels with its reply as far as the socket. If
-//! it is dropped on the way, for whatever reason, the elements go back into their queue.
+//! Each pop attempt has an [`Unacked`] that travels with its reply as far as the socket. If it is
+//! dropped on the way for any reason, the elements are returned to their queue.
 
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
@@ -23,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 use super::poller::{Call, Outcome, Poller};
 use crate::batch::{Finished, Service};
 
-/// Settlements gather for this long, so that many share one log entry. If the node dies meanwhile,
-/// their pops are in doubt.
+/// How long settlements are collected so that many share one log entry. If the node dies in that
+/// time, their pops are in doubt.
 ///
-/// They are sent earlier along with a pop, to share its sync, if none were sent for this long.
-/// Otherwise the next pop of a busy worker would wait for a sync that only its last ack needs.
+/// If none have been sent for this long, they are sent early alongside a pop, to share its sync.
+/// Otherwise, a busy worker's next pop would wait for a sync that only its previous ack needs.
 const GATHER: Duration = Duration::from_millis(2);
 
 /// The maximum number of acked tags, and of requeued tags, in one request.
@@ -49,12 +50,13 @@ struct Queue {
     poller: Option<Poller>,
     /// The earliest time at which settlements may be sent along with a pop.
     joins_pops_from: Duration,
-    /// Whether a pop has begun since the last poll, while settlements gathered.
+    /// Whether a pop has started since the last poll while settlements were being collected.
     has_pop: bool,
     waker: Waker,
 }
 
-/// One attempt of a blocking pop, whose elements no client has got yet. Dropping it requeues them.
+/// A blocking pop attempt whose elements have not been delivered to a client yet. Dropping it
+/// requeues them.
 #[derive(Debug)]
 pub struct Unacked {
     tag: u64,
@@ -62,15 +64,15 @@ pub struct Unacked {
 }
 
 impl Unacked {
-    /// Records that the client has got the reply.
+    /// Records that the reply was delivered to the client.
     pub fn ack(mut self) {
         if let Some(acks) = self.acks.take() {
             acks.add(|settlements| settlements.acked.push(self.tag));
         }
     }
 
-    /// Settles nothing: the attempt has taken nothing, or nobody knows whether the reply has
-    /// arrived.
+    /// Discards this without an ack or a requeue. Use this if the attempt took nothing, or if it is
+    /// unknown whether the reply arrived.
     pub fn forget(mut self) {
         self.acks = None;
     }
@@ -107,13 +109,13 @@ impl Acks {
         })))
     }
 
-    /// `waker` is woken when there is a reason to [poll](Acks::poll).
+    /// Sets the waker that is woken when the queue should be [polled](Acks::poll).
     pub fn set_waker(&self, waker: Waker) {
         locked(&self.0).waker = waker;
     }
 
-    /// The next request for the service. Call it after each answer, and at the
-    /// [timeout](Acks::timeout).
+    /// Returns the next request for the service, if one is due. Call this after each reply and at
+    /// the [timeout](Acks::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
         let Queue { waiting, sent, poller, joins_pops_from, has_pop, .. } = &mut *locked(&self.0);
         if waiting.is_empty() {
@@ -130,12 +132,13 @@ impl Acks {
         })
     }
 
-    /// Takes the answer to the request that `poll` returned last.
+    /// Handles the reply to the request that `poll` returned last.
     pub fn handle_answer(&self, now: Duration, finished: Finished) {
         let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
         let sent = std::mem::take(sent);
         match poller.as_mut().map(|poller| poller.handle_answer(now, finished)) {
-            // Retry, unless the cluster runs an earlier release: that one has kept no elements.
+            // Retry, unless the cluster runs an earlier release, which does not keep popped
+            // elements.
             Some(Outcome::Refused(why)) if why != Refusal::NotUpgraded => waiting.extend(sent),
             Some(Outcome::Refused(_) | Outcome::Answered(_) | Outcome::Replied(_)) | None => {
                 *poller = None;
@@ -143,12 +146,12 @@ impl Acks {
         }
     }
 
-    /// When to poll again at the latest.
+    /// Returns the latest time at which `poll` must be called again.
     pub fn timeout(&self) -> Option<Duration> {
         locked(&self.0).poller.as_ref()?.due_at()
     }
 
-    /// The settlements that the cluster may not have yet.
+    /// Returns the settlements that the cluster may not have received yet.
     pub fn unsent(&self) -> Settlements {
         let queue = locked(&self.0);
         let mut all = queue.sent.clone();
@@ -161,14 +164,14 @@ impl Acks {
         self.add(|settlements| settlements.extend(unsent));
     }
 
-    /// A new delivery tag, for one attempt.
+    /// Allocates a delivery tag for one attempt.
     pub(super) fn next_tag(&self) -> u64 {
         let mut queue = locked(&self.0);
         queue.last_tag += 1;
         queue.last_tag
     }
 
-    /// Begins the attempt with this `tag`.
+    /// Starts the attempt that uses `tag`.
     pub(super) fn begin(&self, tag: u64) -> Unacked {
         let mut queue = locked(&self.0);
         if queue.sent.is_empty() && !queue.waiting.is_empty() {
@@ -187,7 +190,7 @@ impl Acks {
     }
 }
 
-/// Sends settlements to the service, until `stop` is cancelled and none is left.
+/// Sends settlements to the service until `stop` is cancelled and none are left.
 pub(crate) async fn send_acks(
     acks: Acks,
     service: Arc<dyn Service>,

@@ -1,5 +1,5 @@
-//! The port's side of [long polls](model::request::poll). Watches, waiters, the hub of channels and
-//! the tracker each decide what to ask next. A `Poller` sends it, and decodes its outcome.
+//! The port's side of [long polls](model::request::poll). Watches, waiters, the Pub/Sub hub and the
+//! tracker each decide what to request next. A `Poller` sends the request and decodes its outcome.
 
 mod acks;
 pub mod channels;

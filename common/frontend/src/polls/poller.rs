@@ -1,4 +1,4 @@
-//! Sends a request of the port's own, decodes its outcome, and says when to repeat it.
+//! Sends a request on the port's own behalf, decodes its outcome, and schedules its repetition.
 //!
 //! ```text
 //! due -- send --> sent -- answered --------> due at once
@@ -20,17 +20,19 @@ use tokio::sync::oneshot;
 
 use crate::batch::{Batch, Finish, Finished, Returning, Service, return_channel};
 
-/// The pause before a request that has failed is sent again.
+/// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// While the cluster is busy, that pause doubles up to this time. Otherwise, repeats would keep it busy.
+/// While the cluster is busy, the retry delay doubles up to this limit, so that retries do not keep
+/// it busy.
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 
 /// A request that the port makes on behalf of its clients.
 #[derive(Debug)]
 pub struct Call {
     pub(super) request: Request,
-    /// Set by a waiter that wants the answer. Forwarders repeat the call while this lives.
+    /// Set by a waiter that wants the reply. Forwarders retry the call as long as the referent is
+    /// alive.
     pub(super) interest: Option<Weak<()>>,
     /// See [`Batch::lapses_at`].
     pub(super) lapses_after: Option<Duration>,
@@ -40,15 +42,15 @@ impl Call {
     pub(super) fn new(request: impl Into<Request>) -> Self {
         Call { request: request.into(), interest: None, lapses_after: None }
     }
-    /// Whether a waiter wants its answer, and no longer those to its earlier calls.
+    /// Returns whether a waiter wants the reply to this call, which supersedes its earlier calls.
     pub fn wants_answer(&self) -> bool {
         self.interest.is_some()
     }
 
-    /// Its batch, which has the default time limit and returns to `origin`.
+    /// Converts the call to a batch that has the default time limit and returns to `origin`.
     pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
-        // A pop shares the bytes that its connection holds. If they counted, the large batches of
-        // other clients could leave it no room to wait for the next leader.
+        // A pop shares bytes that its connection already holds. If they were counted, other
+        // clients' large batches could leave it no capacity to wait for the next leader.
         let is_pop = self.interest.is_some() && self.request.is_write();
         let bytes = match self.request.transaction() {
             Some(_) if is_pop => 0,
@@ -69,11 +71,11 @@ impl Call {
     }
 }
 
-/// How a call has ended.
+/// The outcome of a call.
 #[derive(PartialEq, Debug)]
 pub(super) enum Outcome {
     Answered(Answer),
-    /// An error, or a reply that was not to be decoded.
+    /// An error reply, or a reply that the poller was not asked to decode.
     Replied(Reply),
     Refused(Refusal),
 }
@@ -83,7 +85,7 @@ impl Outcome {
         matches!(self, Outcome::Refused(why) if why.is_outage())
     }
 
-    /// The outcome as a client gets it.
+    /// Converts the outcome to the form in which a client receives it.
     pub(super) fn into_result(self) -> Result<Reply, Refusal> {
         match self {
             Outcome::Answered(answer) => Ok(answer.into_reply()),
@@ -93,12 +95,12 @@ impl Outcome {
     }
 }
 
-/// A repeated request. Only the answer to its latest call may be handed to it.
+/// The retry schedule of a repeated request. It must be given only the reply to its latest call.
 #[derive(Debug)]
 pub(super) struct Poller {
-    /// The kind of answers to decode. `None` leaves the replies as they are.
+    /// The kind of poll whose replies to decode, or `None` to leave replies undecoded.
     kind: Option<PollKind>,
-    /// When to send next. `None` while a call is under way, or if no more is needed.
+    /// When to send the next call. `None` while a call is in flight, or if no more are needed.
     due_at: Option<Duration>,
     pause: Duration,
 }
@@ -125,7 +127,7 @@ impl Poller {
         Call::new(request)
     }
 
-    /// Decodes the outcome of the call under way, and schedules the next.
+    /// Decodes the outcome of the call in flight, and schedules the next call.
     pub(super) fn handle_answer(&mut self, now: Duration, finished: Finished) -> Outcome {
         let outcome = finished.result_of_transaction().map_or_else(Outcome::Refused, |reply| {
             let answer = self.kind.and_then(|kind| Answer::of(kind, &reply));
@@ -153,7 +155,7 @@ impl Poller {
     }
 }
 
-/// A call of a waiter that is under way.
+/// A waiter's call that is in flight.
 pub(crate) struct PendingCall {
     receipt: Option<oneshot::Receiver<KeysAnswer>>,
     pub(crate) answer: Returning,
@@ -183,7 +185,7 @@ impl PendingCall {
         PendingCall { receipt: Some(receipt), answer }
     }
 
-    /// Its receipt, once that has come. Most calls get none.
+    /// Returns the call's receipt once it has arrived. Most calls never get one.
     pub(crate) fn poll_receipt(&mut self, cx: &mut Context<'_>) -> Option<KeysAnswer> {
         let Poll::Ready(receipt) = Pin::new(self.receipt.as_mut()?).poll(cx) else { return None };
         self.receipt = None;

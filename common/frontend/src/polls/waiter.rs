@@ -1,5 +1,9 @@
-//! One blocking command, from its arrival to its reply, without a socket or a clock.
-//! [`model::request::waiter`] has the messages.
+//! The state machine of one blocking command, from its arrival to its reply, without a socket or a
+//! clock. The messages are defined in [`model::request::waiter`].
+//!
+//! A *waiter* polls the leader until an element is ready, and then makes an *attempt*, which runs
+//! the command itself. The leader acknowledges the first poll with a *receipt*, whose *ticket* is
+//! the waiter's position in the queues of its keys.
 //!
 //! ```text
 //!            +-- not yet --+       +------- nil: another client was faster ----+
@@ -8,15 +12,16 @@
 //!                                  +-- the time is up --> nil
 //! ```
 //!
-//! Invariants, which the simulator checks:
+//! The simulator checks these invariants:
 //!
-//! - An attempt ends only with its reply. A timeout could drop an element that is already popped.
-//! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
-//! - If the outcome of an attempt is unknown, its elements are requeued, and the waiter goes on.
-//! - A failover is no error: the waiter asks again.
-//! - If a waiter's timeout passes in an outage, the waiter *lapses*, and takes no element. Some
-//!   clients have dropped the call by then, but keep their connection.
-//! - A waiter keeps the ticket from its receipt, whoever retries its poll.
+//! - An attempt ends only with its reply, because a timeout could drop an element that was already
+//!   popped.
+//! - No attempt starts or is resent after [`Waiter::handle_close`].
+//! - If the outcome of an attempt is unknown, its elements are requeued and the waiter continues.
+//! - A failover is not an error. The waiter simply polls again.
+//! - If a waiter's timeout expires during an outage, the waiter *lapses* and takes no element. Some
+//!   clients have abandoned the call by then but keep their connection open.
+//! - A waiter keeps the ticket from its receipt, regardless of which node retries its poll.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,15 +39,16 @@ use super::poller::{Call, Outcome, Poller};
 use super::watch::encode;
 use crate::batch::Finished;
 
-/// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
+/// The leader normally replies at the timeout. If its reply is this much later, the waiter times
+/// out by itself.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 
 /// A client is assumed to accept a reply this long after its command's timeout. Valkey GLIDE waits
 /// twice as long.
 const GRACE: Duration = Duration::from_millis(250);
 
-/// A waiter that has to end still waits for its ticket, up to this long after its first poll.
-/// Without the ticket it cannot leave the queue, and its poll would hold up the next element.
+/// How long after its first poll a waiter that must end still waits for its ticket. Without the
+/// ticket it cannot leave the queue, and its poll would delay the next element.
 const TICKET_WITHIN: Duration = Duration::from_millis(500);
 
 /// The refusals that a failover may cause, or that lead to one. Nothing was executed.
@@ -66,12 +72,12 @@ pub(crate) fn unblocked(as_error: bool) -> Reply {
     if as_error { UNBLOCKED } else { Reply::NilArray }
 }
 
-/// What a [`Waiter`] needs next.
+/// The next action that a [`Waiter`] needs from its caller.
 #[derive(Debug)]
 pub enum WaiterStep {
     /// Give this call to the service, and poll again.
     Call(Call),
-    /// Poll again after an answer, and at this time at the latest.
+    /// Poll again when a reply arrives, or at this time at the latest.
     Wait(Option<Duration>),
     /// The command has ended, with this reply. After a close, there may be no reply.
     Done(Option<Replies>),
@@ -105,18 +111,19 @@ pub struct Waiter {
     has_waited: bool,
     began: Duration,
     answer_within: Duration,
-    /// When the waiter last heard from a leader, or else when it began.
+    /// When the waiter last heard from a leader, or when it started if it has not.
     heard_at: Duration,
     /// Whether the cluster is known to have had no leader for longer than a failover takes.
     is_in_outage: bool,
-    /// Set if the command lapsed before the waiter began: the reply, unless the keys are empty.
+    /// Set if the command lapsed before the waiter started. Holds the reply to send unless the keys
+    /// are found empty.
     lapsed: Option<Replies>,
     /// How long the waiter waits for a leader while it cannot answer nil without one.
     max_pause: Option<Duration>,
     /// Forwarders retry the current call as long as this `Arc` lives.
     interest: Option<Arc<()>>,
-    /// Set once the waiter must end: with this reply or with none, unless the current attempt gets
-    /// an element.
+    /// Set once the waiter must end. Holds the reply, if any, to send unless the current attempt
+    /// gets an element.
     interrupted: Option<Option<Replies>>,
     /// Set if the attempts get delivery tags.
     acks: Option<Acks>,
@@ -127,8 +134,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// A waiter for `command`. If `is_eager`, it begins with an attempt, which saves a round trip
-    /// if there is an element, and costs one if not.
+    /// Creates a waiter for `command`. If `is_eager`, it starts with an attempt instead of a poll,
+    /// which saves a round trip if there is an element and costs one otherwise.
     pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
         Waiter {
             command,
@@ -173,8 +180,8 @@ impl Waiter {
         Waiter { is_in_outage, ..self }
     }
 
-    /// Deducts from the timeout the `delay` by which an outage has held up the command. `is_first`
-    /// says whether the command is the first of its pipeline.
+    /// Deducts from the timeout the `delay` that an outage has caused the command. `is_first` is
+    /// true if the command is the first of its pipeline.
     pub(crate) fn delayed(mut self, delay: Duration, is_first: bool) -> Self {
         if self.command.transaction.needs().entry
             && delay >= self.command.timeout.saturating_add(GRACE)
@@ -187,24 +194,24 @@ impl Waiter {
         self
     }
 
-    /// The pending ack that must travel with the reply, once the waiter is
+    /// Takes the pending ack that must travel with the reply. Call this once the waiter is
     /// [done](WaiterStep::Done).
     pub fn take_unacked(&mut self) -> Option<Unacked> {
         self.unacked.take()
     }
 
-    /// Whether the waiter's attempts can be undone.
+    /// Returns whether the waiter's attempts can be undone.
     pub(crate) fn can_requeue(&self) -> bool {
         self.acks.is_some() && self.command.needs_ack()
     }
 
-    /// Whether the waiter began in an outage and has heard no leader since, or has lapsed in an
-    /// outage.
+    /// Returns whether the waiter started during an outage and has not heard from a leader since,
+    /// or has lapsed during an outage.
     pub(crate) fn is_in_outage(&self) -> bool {
         self.is_in_outage
     }
 
-    /// When the command began.
+    /// Returns when the command started.
     pub(crate) fn began(&self) -> Duration {
         self.began
     }
@@ -213,29 +220,30 @@ impl Waiter {
         &self.command
     }
 
-    /// The command, with the remaining time as its timeout.
+    /// Returns the command with its timeout reduced to the remaining time.
     pub(crate) fn rest(&self, now: Duration) -> Blocking {
         let mut rest = self.command.clone();
         rest.timeout = self.deadline().saturating_sub(now);
         rest
     }
 
-    /// Whether the command got no element at first.
+    /// Returns whether the command failed to get an element immediately.
     pub fn has_waited(&self) -> bool {
         self.has_waited
     }
 
-    /// Whether the waiter has a place in the queues of its keys, and has to wait there.
+    /// Returns whether the waiter is waiting in the queues of its keys.
     pub fn is_queued(&self) -> bool {
         self.has_waited && self.ticket.is_some()
     }
 
-    /// Whether the waiter will wait for no further element.
+    /// Returns whether the waiter has stopped waiting for an element.
     pub fn is_ending(&self) -> bool {
         self.interrupted.is_some() || matches!(self.state, WaiterState::Done(_))
     }
 
-    /// Whether the command runs or has run, and so may have a reply that must not be lost.
+    /// Returns whether the command is running or has run, and so may have a reply that must not be
+    /// lost.
     pub fn has_run(&self) -> bool {
         matches!(self.state, WaiterState::Attempting | WaiterState::Done(Some(_)))
     }
@@ -260,7 +268,8 @@ impl Waiter {
             };
         }
         let leaves = match self.state {
-            // Sent after the attempt, the leave reaches the leader once the element is taken.
+            // The request to leave the queue is sent after the attempt, so it reaches the leader
+            // after the element has been taken.
             WaiterState::Attempting => !self.pop_leaves,
             WaiterState::Done(_) => true,
             WaiterState::Polling | WaiterState::Ready => false,
@@ -301,7 +310,7 @@ impl Waiter {
         WaiterStep::Call(call)
     }
 
-    /// Takes the answer to the last call that [wants one](Call::wants_answer).
+    /// Handles the reply to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         self.ticket_due_at = None;
         self.state = match self.state {
@@ -320,15 +329,15 @@ impl Waiter {
         };
     }
 
-    /// Takes the receipt for the current poll. The poll itself stays at the leader.
+    /// Handles the receipt for the current poll. The poll itself remains parked at the leader.
     pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
         self.ticket_due_at = None;
         self.must_leave = true;
         self.learn(receipt);
     }
 
-    /// Ends the wait, because the client has left or may not go on. An attempt that was already
-    /// sent still yields its reply.
+    /// Ends the wait because the client has disconnected or may not continue. An attempt that was
+    /// already sent still produces its reply.
     pub fn handle_close(&mut self) {
         self.interest = None;
         self.interrupted = Some(None);
@@ -351,8 +360,8 @@ impl Waiter {
         let answer = match self.poller.handle_answer(now, finished) {
             Outcome::Answered(Answer::Keys(answer)) => answer,
             Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now, why),
-            // Run the command itself: it gets a clearer error, as from a server of an earlier
-            // release.
+            // Run the command itself, which produces a clearer error, for example from a server of
+            // an earlier release.
             _ if !self.was_empty => return WaiterState::Ready,
             error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
                 return WaiterState::Done(Some(self.encode(&error.into_result())));
@@ -421,8 +430,8 @@ impl Waiter {
                 WaiterState::Polling
             }
             Some(_) => {
-                // A departed client's call gets this refusal even with a leader: it proves no
-                // outage.
+                // The call of a disconnected client gets this refusal even if there is a leader, so
+                // it is no evidence of an outage.
                 self.is_in_outage |= lapses_at.is_some() && self.interest.is_some();
                 WaiterState::Done(Some(self.encode(&Err(why))))
             }
@@ -430,7 +439,7 @@ impl Waiter {
         }
     }
 
-    /// The time from which the lack of a leader ends a command that takes elements.
+    /// Returns the time after which the lack of a leader ends a command that takes elements.
     fn lapses_at(&self) -> Option<Duration> {
         let patience = match self.max_pause {
             _ if !self.command.transaction.needs().entry => return None,
@@ -443,12 +452,12 @@ impl Waiter {
         Some(self.deadline().checked_add(GRACE)?.max(self.heard_at + patience))
     }
 
-    /// When the command's timeout ends.
+    /// Returns when the command's timeout expires.
     fn deadline(&self) -> Duration {
         self.began.saturating_add(self.command.timeout)
     }
 
-    /// When the waiter stops polling. It never stops before it has looked at its keys.
+    /// Returns when the waiter stops polling. It never stops before it has checked its keys.
     fn times_out_at(&self) -> Option<Duration> {
         match (&self.state, self.poller.due_at()) {
             _ if !self.was_empty && self.ticket.is_none() => None,

@@ -1,8 +1,9 @@
-//! A connection that waits for the events of a watch.
+//! Waits for the events of a watch on behalf of a connection.
 //!
-//! It sends its service one poll after the other, until one has something for the client or the
-//! client's time is up. The polls return to the connection's task, and not to its socket. So a client
-//! that leaves frees its connection at once, while a server still has its poll.
+//! The watcher sends polls to the service one after another, until one returns something for the
+//! client or the client's timeout expires. Replies go to the connection's task and not directly to
+//! its socket, so a client that disconnects frees its connection immediately, even while a server
+//! still holds its poll.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,28 +21,30 @@ use tokio::sync::Semaphore;
 use super::poller::{Outcome, Poller};
 use crate::batch::Service;
 
-/// A poll is overdue this long after the end of its wait. It may have begun anew at another server.
+/// A poll is overdue this long after its wait should have ended. Its wait may have restarted at
+/// another server.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 
-/// Listings of several pages take turns in a process, as each may collect the largest reply.
+/// Limits the number of concurrent multi-page listings in a process, because each may accumulate a
+/// reply of the maximum size.
 static LONG_LISTINGS: Semaphore = Semaphore::const_new(2);
 
-/// The last `XREAD` of a connection that found nothing, and how far it has looked. The client's id
-/// stays the same, but the next one need not look there again.
+/// A connection's last `XREAD` that found nothing, and how far it searched. The client repeats the
+/// same id, but the next `XREAD` need not search that range again.
 pub(crate) type LastRead = Option<Box<(Xread, EventId)>>;
 
 /// Answers one step of a watch.
 pub(crate) struct Watcher {
     service: Arc<dyn Service>,
     answer_within: Duration,
-    /// How long it repeats a request that an outage has refused.
+    /// How long to keep retrying a request that is refused because of an outage.
     max_pause: Duration,
     began: Instant,
     poller: Poller,
     last_read: LastRead,
 }
 
-/// Whether a step of a watch may wait for an event.
+/// Returns whether this step of a watch may wait for an event.
 pub(crate) fn may_wait(transaction: &Transaction) -> bool {
     match Xread::of(transaction) {
         Some(read) => read.is_ok_and(|read| !read.block.is_zero() && read.listing().is_none()),
@@ -62,7 +65,8 @@ impl Watcher {
         Watcher { service, answer_within, max_pause, began: Instant::now(), poller, last_read }
     }
 
-    /// The reply for the client. One that sends polls itself gets their replies undecoded.
+    /// Runs `step` and returns the reply for the client. A client that sends polls itself gets
+    /// their replies undecoded.
     pub(crate) async fn answer(mut self, step: Transaction) -> (Replies, LastRead) {
         let outcome = match (Xread::of(&step), Poll::of(&step)) {
             (Some(Ok(read)), _) => match self.read(read).await {
@@ -76,7 +80,7 @@ impl Watcher {
         (encode(&step, &outcome.into_result()), self.last_read)
     }
 
-    /// The entries for an `XREAD`, or what its client gets instead.
+    /// Returns the entries for an `XREAD`, or the outcome to send to the client instead.
     async fn read(&mut self, mut read: Xread) -> Result<Replies, Outcome> {
         if let Some(mut listing) = read.listing() {
             let mut permit = None;
@@ -95,7 +99,8 @@ impl Watcher {
             }
         }
         self.poller = Poller::new(Duration::ZERO, Some(PollKind::Events));
-        // Resolve `$` once: a repeated poll would resolve it later, and skip events.
+        // Resolve `$` only once. A retried poll would resolve it at a later position and skip
+        // events.
         if read.needs_now() {
             read.set_now(self.events(&EventsPoll::default()).await?.through);
         }
@@ -124,7 +129,7 @@ impl Watcher {
         Ok(answer)
     }
 
-    /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.
+    /// Sends a poll. If a failover has used up its waiting time, sends a non-waiting poll instead.
     async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
         if !poll.wait.is_zero()
             && let waiting = self.ask_once(request_of(poll.clone()))
@@ -137,7 +142,7 @@ impl Watcher {
         self.ask(request_of(EventsPoll { wait: Duration::ZERO, ..poll.clone() })).await
     }
 
-    /// Sends a request, also again during an outage.
+    /// Sends a request, and retries it during an outage.
     async fn ask(&mut self, request: Result<Request, Reply>) -> Outcome {
         let until = self.began.elapsed() + self.max_pause;
         loop {
@@ -148,7 +153,7 @@ impl Watcher {
         }
     }
 
-    /// Sends a request, unless there is an error in its place.
+    /// Sends a request once. If `request` is an error, returns that as the reply.
     async fn ask_once(&mut self, request: Result<Request, Reply>) -> Outcome {
         let call = match request {
             Ok(request) => self.poller.send(request),
@@ -163,7 +168,7 @@ fn request_of(poll: EventsPoll) -> Result<Request, Reply> {
     Ok(Poll::Events(poll.within_limits()?).into())
 }
 
-/// The bytes for the client of a transaction.
+/// Encodes the reply to `transaction` in its client's protocol.
 pub(crate) fn encode(transaction: &Transaction, answer: &Result<Reply, Refusal>) -> Replies {
     let request = [Request::Transaction(transaction.clone())];
     let mut out = Replies::default();

@@ -1,8 +1,8 @@
-//! A connection that moves to the next process of its node.
+//! Hands a connection over to the node's next process.
 //!
-//! Its state is one line of JSON, followed by the bytes that were read and not executed. A program that
-//! cannot read the line closes the connection. So a new field needs a default, and an unknown one is
-//! refused.
+//! The saved state is one line of JSON, followed by the bytes that were read but not executed. A
+//! process that cannot parse the line closes the connection. Unknown fields are rejected, and a new
+//! field needs a default.
 
 use base::os::handover::{self, Passed};
 use bytes::BytesMut;
@@ -13,26 +13,27 @@ use crate::access::ClientAddress;
 use crate::handler::Resumed;
 use crate::polls::channels::Channels;
 
-/// What is known of a client before its task begins.
+/// What is known about a client before its task starts.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Arrival {
     pub(crate) client: ClientAddress,
-    /// Its id in the list of clients. It gets one after a proxy has had the chance to name it.
+    /// The client's id in the client list. It is assigned only after any PROXY header has been
+    /// read.
     pub(crate) id: Option<u64>,
-    /// `None` before its first request.
+    /// The handler's saved state, or `None` before the client's first request.
     pub(crate) resumed: Option<Box<Resumed>>,
     #[serde(skip)]
     pub(crate) input: BytesMut,
 }
 
 impl Arrival {
-    /// A client that has just connected.
+    /// Creates the state of a client that has just connected.
     pub(crate) fn new(client: ClientAddress) -> Self {
         Arrival { client, id: None, resumed: None, input: BytesMut::new() }
     }
 
-    /// Leaves the client to the next process. Without one, its connection is closed.
+    /// Hands the client over to the next process, or closes its connection if there is none.
     pub(crate) fn pass_on(self, socket: TcpStream) {
         if handover::has_successor()
             && let (Ok(socket), Ok(line)) = (socket.into_std(), serde_json::to_vec(&self))
@@ -42,7 +43,8 @@ impl Arrival {
         }
     }
 
-    /// The clients that the process before this one has left. Their subscriptions go to `channels`.
+    /// Returns the clients that the previous process handed over, and registers their subscriptions
+    /// with `channels`.
     pub(crate) fn inherited(channels: &Channels) -> Vec<(TcpStream, Arrival)> {
         let read = |Passed { socket, state }| {
             let end = memchr::memchr(b'\n', &state)?;

@@ -1,46 +1,47 @@
-//! Large requests and answers take turns. So a crowd of requests is neither refused, nor does it fill
-//! the memory, and other clients need not wait for a crowd of answers.
+//! Makes large requests and replies take turns. A burst of large requests is then neither refused
+//! nor able to exhaust memory, and a burst of large replies does not delay other clients.
 //!
-//! An example: 500 clients send a value of 1 MiB each, all at once.
+//! For example, if 500 clients each send a 1 MiB value at the same time:
 //!
-//! | of these | happens | the limit |
+//! | requests | state | limited by |
 //! | --- | --- | --- |
 //! | 256 | are read | [`PortOptions::max_buffer_bytes`](crate::PortOptions::max_buffer_bytes) |
-//! | 3 of them | are with the service | [`MAX_LARGE_BYTES`] |
-//! | the others | wait in the sockets, and their clients with them | |
+//! | 3 of those | are with the service | [`MAX_LARGE_BYTES`] |
+//! | the others | wait in the sockets, which blocks their clients | |
 //!
-//! Each answer makes room for the next request, in order of arrival.
+//! Each reply frees capacity for the next request, in order of arrival.
 //!
-//! The same for 500 clients that ask for such a value each: [`WRITERS`] of them are sent a part of it.
-//! Then this thread looks for other work, and the next ones get a part.
+//! Likewise, if 500 clients each ask for such a value, [`WRITERS`] of them are sent a part of it.
+//! The thread then handles other work before the next clients get a part.
 
 use std::sync::Arc;
 
 use model::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes that one unit of a semaphore stands for.
+/// The number of bytes that one semaphore permit represents.
 const PERMIT_BYTES: u64 = 1024;
 
-/// Clients that are sent parts of large answers before it is the turn of all other work. That takes
-/// less than a millisecond.
+/// The number of clients that are sent a part of a large reply before the thread yields to other
+/// work. That takes less than a millisecond.
 const WRITERS: u64 = 4;
 
-// A load balancer can send what all of its clients ask for at once to one server.
+// Ensure that a load balancer can queue the simultaneous requests of all its clients for one
+// server.
 const _: () =
     assert!(MAX_LARGE_BYTES + DEFAULT_MAX_CONNECTIONS * SMALL_BYTES <= MAX_LANE_QUEUE_BYTES);
 
-/// The budgets for the large requests and answers of a port.
+/// The budgets for the large requests and replies of a port.
 pub(crate) struct LargeRequests {
-    /// For reading them.
+    /// The budget for reading requests.
     reading: Budget,
-    /// For giving them to the service.
+    /// The budget for requests that are with the service.
     under_way: Budget,
-    /// For writing answers.
+    /// The budget for writing replies.
     writing: Budget,
 }
 
-/// A share of a budget, which returns there when it is dropped.
+/// A share of a budget, which is returned on drop.
 pub(super) type Permit = OwnedSemaphorePermit;
 
 struct Budget {
@@ -58,13 +59,13 @@ impl Budget {
     fn permit(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
         let permits = (bytes as u64).div_ceil(PERMIT_BYTES).min(self.permits.into()) as u32;
         let permit = Arc::clone(&self.free).acquire_many_owned(permits);
-        // It fails only if the semaphore is closed, and nobody does that.
+        // Acquiring fails only if the semaphore is closed, which never happens.
         async { permit.await.ok() }
     }
 }
 
 impl LargeRequests {
-    /// Room for reading `max_buffer_bytes` of requests.
+    /// Creates the budgets, allowing `max_buffer_bytes` of requests to be read at once.
     pub(crate) fn new(max_buffer_bytes: u64) -> Self {
         LargeRequests {
             reading: Budget::new(max_buffer_bytes),
@@ -73,24 +74,25 @@ impl LargeRequests {
         }
     }
 
-    /// Waits until a part of a large answer may be written. The permit must be kept until other work
-    /// had its turn.
+    /// Waits until a part of a large reply may be written. The caller must hold the permit until it
+    /// has yielded to other tasks.
     pub(super) fn to_write(&self) -> impl Future<Output = Option<Permit>> + use<> {
         self.writing.permit(1)
     }
 
-    /// Waits until there is room to read a request of this size.
+    /// Waits until there is capacity to read a request of this size.
     pub(super) fn to_read(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
         self.reading.permit(bytes)
     }
 
-    /// Whether a request waits to be read.
+    /// Returns whether any request is waiting for a permit to be read.
     pub(super) fn has_waiting_readers(&self) -> bool {
-        // The first one in the queue takes whatever becomes free.
+        // The first waiter absorbs all permits that become free, so none are available while anyone
+        // waits.
         self.reading.free.available_permits() == 0
     }
 
-    /// Waits until the service may have a batch of this size.
+    /// Waits until a batch of this size may be passed to the service.
     pub(super) fn to_call(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
         self.under_way.permit(bytes)
     }

@@ -1,5 +1,5 @@
-//! The task that runs a [`Handler`] on a socket. It decides nothing about the client: it does the
-//! IO, keeps the time, and waits for the connection's turn among the others.
+//! The task that drives a [`Handler`] on a socket. It makes no decisions about the client. It only
+//! performs IO, runs timers, and yields to other connections.
 
 mod arrival;
 mod large_requests;
@@ -40,14 +40,14 @@ pub(crate) use reply_side::ReplySide;
 pub(crate) use request_side::{QUIET, RequestSide};
 pub(crate) use workers::Workers;
 
-/// Other tasks get their turn after so many reads, writes and batches of one connection.
+/// The number of reads, writes and batches after which a connection yields to other tasks.
 const STEPS_PER_TURN: usize = 16;
 
 /// A future that a task rarely needs. It is allocated only while it is pending.
 struct Awaited<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T> Awaited<T> {
-    /// Polls the future, which `start` makes if there is none.
+    /// Polls the future, first creating it with `start` if there is none.
     fn poll<F>(&mut self, cx: &mut Context<'_>, start: impl FnOnce() -> F) -> Poll<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -65,15 +65,16 @@ impl<T> Awaited<T> {
     }
 }
 
-/// Why a turn of the task has ended.
+/// The reason why the task's poll loop returned.
 enum Break {
-    /// Other tasks run first. The permit to write is held until they have.
+    /// Yield to other tasks. The write permit is held until they have run.
     Yield(Option<Permit>),
     Decode,
     Close(Ending),
 }
 
-/// A batch behind the oldest one under way, with what the [`ReplySide`] needs once it is its turn.
+/// A batch in flight after the oldest one, with the data that the [`ReplySide`] needs once it
+/// becomes the oldest.
 struct FollowUp {
     finished: Returning,
     requests: usize,
@@ -82,37 +83,39 @@ struct FollowUp {
     permit: Option<Permit>,
 }
 
-/// A connection with its devices.
+/// A handler together with its socket, service and timer.
 pub(crate) struct Task {
     handler: Handler,
     client: RequestSide,
-    /// `None` in a protocol without channels.
+    /// `None` for a protocol without Pub/Sub.
     order: Option<PublishOrder>,
     link: Arc<ReplySide>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
     is_on_worker: bool,
-    /// The permits of a large request: from its first bytes, and from its call, to its answer.
+    /// The permit of a large request, held from its first bytes until its reply. `call_permit` is
+    /// held from its submission until its reply.
     read_permit: Option<Permit>,
     call_permit: Option<Permit>,
     to_read: Awaited<Option<Permit>>,
     to_call: Awaited<Option<Permit>>,
     to_write: Awaited<Option<Permit>>,
-    /// The oldest batch, if that is a follow-up, or the connection is on a worker.
+    /// Awaits the oldest batch if it is a follow-up, or if the connection runs on a worker thread.
     batch: Awaited<()>,
-    /// The later ones, oldest first.
+    /// The batches in flight after the oldest one, in order.
     follow_ups: VecDeque<FollowUp>,
     hash: Awaited<()>,
     watch: Awaited<(Replies, LastRead)>,
-    /// Its request. The connection may have refused that meanwhile, or given it other rights.
+    /// The request that `watch` is running. The handler may since have refused it or changed its
+    /// permissions.
     watched: Option<Transaction>,
     last_read: LastRead,
-    /// The answer to the last call of a waiter.
+    /// The waiter's last call, while its reply is pending.
     answer: Option<PendingCall>,
-    /// Set while a restart must wait for its reply.
+    /// Set while a restart must wait for this connection's reply.
     awaited_reply: Option<Weak<()>>,
     has_short_keepalive: bool,
-    /// What the list of clients shows, unless that is the default.
+    /// The load last published to the client list, unless it is the default.
     load: Option<Load>,
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -152,8 +155,8 @@ impl Task {
         }
     }
 
-    /// Serves until the connection ends. Returns whether this process must end, because the client
-    /// wants it.
+    /// Serves the client until the connection ends. Returns whether the client asked to shut down
+    /// this process.
     pub(crate) async fn serve(mut self: Box<Self>, shutdown: CancellationToken) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         self.handler.set_waker(waker.clone());
@@ -192,11 +195,11 @@ impl Task {
                 Break::Close(ending) => break ending,
             }
         };
-        // In a box, this takes no memory while the connection lasts.
+        // Box the future so that it uses no memory while the connection is open.
         Box::pin(self.close(ending)).await
     }
 
-    /// Closes the connection, or passes it on. Returns the same as [`Task::serve`].
+    /// Closes the connection or hands it over. The return value is that of [`Task::serve`].
     async fn close(mut self: Box<Self>, ending: Ending) -> bool {
         self.log(ending);
         let ends_process = self.handler.ends_process();
@@ -217,8 +220,8 @@ impl Task {
             return false;
         }
         link.send_close_notify().await;
-        // Closing with unread requests resets the connection, which drops the replies that the socket
-        // has already taken. After a limit, those may have a popped job.
+        // Closing with unread requests resets the connection, which discards replies still in the
+        // socket buffer. When a limit was exceeded, those may contain a popped job.
         if matches!(ending, Ending::Lingering | Ending::OverLimit(_)) {
             client.linger(LINGER).await;
         } else if was_busy {
@@ -232,7 +235,7 @@ impl Task {
         self.handler
             .connection_mut()
             .handle_drain(now, handover::has_successor() && !self.client.has_tls());
-        // Read before checking for silence: bytes may be waiting in the socket.
+        // Read before checking for silence, because bytes may be waiting in the socket.
         let _ = self.read(cx, now);
     }
 
@@ -245,7 +248,7 @@ impl Task {
         self.awaited_reply = waits.then(|| Arc::downgrade(&connection.config.awaited_replies));
     }
 
-    /// Drops the connection and all permits.
+    /// Drops the handler and all permits, and returns the two halves of the socket.
     fn into_socket(self) -> (RequestSide, Arc<ReplySide>) {
         (self.client, self.link)
     }
@@ -286,7 +289,8 @@ impl Task {
                 Poll::Pending if done.is_ready() => continue,
                 Poll::Pending => {}
             }
-            // In this order, so that no pop begins for a client whose close has arrived.
+            // Read before taking a waiter's reply, so that no pop starts for a client whose close
+            // has already arrived.
             if self.read(cx, now).is_pending() && self.receive_answer(cx, now).is_pending() {
                 let Some(at) = self.handler.connection().timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
@@ -296,7 +300,8 @@ impl Task {
         Poll::Ready(Break::Yield(None))
     }
 
-    /// Updates the list of clients. Returns true if another client has unblocked this one.
+    /// Publishes the connection's load to the client list. Returns true if another client has
+    /// unblocked this one.
     #[inline(never)]
     fn show_load(&mut self, now: Duration) -> bool {
         let load = self.handler.connection().load(self.handler.is_waiting());
@@ -314,7 +319,8 @@ impl Task {
         true
     }
 
-    /// Reads for the sake of publishers that wait for this client. Returns whether there was something.
+    /// Reads on behalf of publishers that are waiting for this connection. Returns whether anything
+    /// was read.
     #[cold]
     fn read_now(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let reads_soon = self.handler.redis().is_some_and(RedisHandler::reads_soon);
@@ -326,7 +332,8 @@ impl Task {
         has_read
     }
 
-    /// Drops the waits of other steps. They would stay in their queues, and block other clients.
+    /// Cancels the waits that belong to other steps. They would otherwise stay queued and block
+    /// other clients.
     #[inline]
     fn cancel_all_but(&mut self, step: Step) {
         self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
@@ -380,7 +387,7 @@ impl Task {
         self.service.call(batch);
     }
 
-    /// Lets a follow-up return to the socket, as the batch before it has.
+    /// Makes a follow-up the oldest batch, so that it returns to the socket as its predecessor did.
     #[inline(never)]
     fn await_follow_up(&mut self, follow_up: FollowUp) {
         let FollowUp { finished, requests, mut tally, began, permit } = follow_up;
@@ -390,8 +397,8 @@ impl Task {
         self.batch.0 = Some(Box::pin(async move { link.finish(finished.await) }));
     }
 
-    /// Takes the oldest batch if it is finished, and returns whether it is. It rarely has to wake this task:
-    /// the next request does.
+    /// Passes the oldest batch to the handler if it has finished, and returns whether it has. A
+    /// finished batch rarely needs to wake this task, because the client's next request does.
     #[inline]
     fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let _ = self.batch.resume(cx);
@@ -405,11 +412,11 @@ impl Task {
         });
         place.into_iter().for_each(|place| handler.handle_place(place));
         let Poll::Ready((finished, delivery)) = back else { return false };
-        // However slowly the client reads the answer, others may go on.
+        // Release the permits now, so that a client that reads slowly does not delay others.
         self.call_permit = None;
         self.read_permit = None;
         self.handler.handle_finished(now, finished, delivery);
-        // The batch may have been a `CLIENT KILL` of its own client.
+        // The batch may have contained a `CLIENT KILL` of this same client.
         if self.link.client().is_killed() {
             self.handler.connection_mut().handle_kill(now);
         }
@@ -480,7 +487,7 @@ impl Task {
         self.hash.poll(cx, || check.run_in_turn())
     }
 
-    /// Writes one quantum. Returns the permit that a large one has needed.
+    /// Writes one quantum of output. Returns the permit that was needed if the output is large.
     #[inline]
     fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Permit>> {
         let is_blocked = self.handler.connection().is_blocked();
@@ -492,7 +499,7 @@ impl Task {
             // If the socket has failed, the write below reports it.
             let _ = ready!(self.link.poll_writable(cx));
         }
-        // For a small rest, the client's next request must not wait for a turn.
+        // A small remainder needs no permit, so that the client's next request is not delayed.
         let permit = match out.len() + self.link.sealed_bytes() {
             0..=SMALL_BYTES => None,
             _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
@@ -504,7 +511,7 @@ impl Task {
         Poll::Ready(permit)
     }
 
-    /// Reads once, if the connection wants that. A large value first waits for its permit.
+    /// Reads once if the handler wants input. A large value first waits for a permit.
     #[inline]
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         if !self.handler.wants_input() {

@@ -1,5 +1,5 @@
-//! Keeps a connection's messages, and its reads of keys that are named like channels, from overtaking
-//! subscriptions that other connections have not read yet.
+//! Keeps a connection's publishes, and its reads of keys that are named like channels, from
+//! overtaking subscriptions that other connections have not read from their sockets yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -18,11 +18,11 @@ use tokio::sync::oneshot;
 use super::Awaited;
 use crate::handler::{Handler, RedisHandler};
 
-/// A connection's part in the [sweeps](self) of its port.
+/// One connection's role in the [sweeps](self) of its port.
 pub(super) struct PublishOrder {
     pub(super) reader: Reader,
     others: Awaited<()>,
-    /// Whether the next batch has waited for them.
+    /// Whether the next batch has already waited for the other connections.
     has_waited: bool,
 }
 
@@ -31,13 +31,14 @@ impl PublishOrder {
         PublishOrder { reader, others: Awaited(None), has_waited: false }
     }
 
-    /// Whether the next batch must [wait](PublishOrder::await_others) first.
+    /// Returns whether the next batch must [wait](PublishOrder::await_others) first.
     #[inline]
     pub(super) fn holds(&self, handler: &Handler) -> bool {
         !self.has_waited && handler.redis().is_some_and(RedisHandler::follows_unread)
     }
 
-    /// Only a thread that is stuck makes this take long. It then ends after the time of a request.
+    /// Waits until the other connections have read their pending input. This takes long only if a
+    /// thread is stuck, in which case it gives up after the request time limit.
     #[inline(never)]
     pub(super) fn await_others(&mut self, cx: &mut Context<'_>, handler: &mut Handler) -> Poll<()> {
         if self.others.0.is_some() {
@@ -51,52 +52,56 @@ impl PublishOrder {
         Poll::Ready(())
     }
 
-    /// The batch has left.
+    /// Resets the state after the batch has been sent.
     #[inline]
     pub(super) fn handle_sent(&mut self) {
         self.others.0 = None;
         self.has_waited = false;
     }
 
-    /// Whether other connections may be waiting for this one.
+    /// Returns whether other connections may be waiting for this one.
     #[inline]
     pub(super) fn is_awaited(&self) -> bool {
         self.reader.is_marked()
     }
 
-    /// Lets them go on, unless this one `will_read` bytes that are in its socket.
+    /// Releases the connections that are waiting for this one, unless it `will_read` and its socket
+    /// has data.
     pub(super) fn release(&mut self, will_read: bool) {
         if will_read { self.reader.release_if_idle() } else { self.reader.release() }
     }
 }
 
-// Lets a batch that publishes wait until the port has read what had arrived before it.
+// Makes a publishing batch wait until the port has read everything that arrived before it.
 //
-// A `SUBSCRIBE` may still be in its socket, or even in the queue of new connections, when another
-// thread reads the `PUBLISH` that was sent after it. So a publisher makes a *sweep*: it asks the kernel
-// which sockets have new bytes, and *marks* their readers, and those that are reading right now. A
-// reader gives its mark up once its subscriptions are pending (`polls/channels/pending.rs`).
+// A `SUBSCRIBE` may still be in its socket, or even in the accept queue, when another thread reads
+// a `PUBLISH` that was sent after it. The publisher therefore performs a *sweep*: it asks the
+// kernel which sockets have new bytes, and *marks* their readers as well as those that are
+// currently reading. A reader releases its mark once its subscriptions are registered as pending
+// (`polls/channels/pending.rs`).
 //
 // **Invariants.**
 //
-// - A reader says that it is reading before it reads, and a sweep asks the kernel first. So bytes are
-//   found in one of the two places.
-// - A reader keeps a mark only while it is about to read. It never waits for its client meanwhile.
-// - A sweep costs only as much as there was activity since the last. Without sweeps, a reader takes no
-//   lock.
+// - A reader sets its `READING` flag before it reads, and a sweep asks the kernel before it checks
+//   those flags. Any bytes are therefore found in one of the two places.
+// - A reader holds a mark only while it is about to read, and never while it waits for its client.
+// - The cost of a sweep is proportional to the activity since the previous one. Without sweeps, a
+//   reader takes no lock.
 
-/// The states of a reader: it may have read bytes that it has not decoded; the table has it among the
-/// active ones; the table has a mark for it.
+/// The state flags of a reader. `READING`: it may have read bytes that it has not decoded.
+/// `ACTIVE`: it is in the table's active set. `MARKED`: the table holds a mark for it.
 const READING: u8 = 1;
 const ACTIVE: u8 = 2;
 const MARKED: u8 = 4;
 
 const EVENTS_PER_CALL: usize = 256;
 
-/// The sweeps that still have marks, each with those who wait for it and for all earlier ones.
+/// The sweeps that still have marks, each with the publishers that wait for it and for all earlier
+/// sweeps.
 type OpenSweeps = Arc<Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>>;
 
-/// A mark is a share of this.
+/// A sweep in progress. Each mark is an `Arc` of this, so it is dropped when the last mark is
+/// released.
 struct Sweep {
     number: u64,
     open: OpenSweeps,
@@ -122,18 +127,19 @@ struct Entry {
 /// The readers of a port.
 #[derive(Default)]
 struct Table {
-    /// `None` if the system has refused it.
+    /// The poller for the readers' sockets, or `None` if the OS refused to create one.
     kernel: Option<(mio::Poll, Events)>,
     readers: BTreeMap<Token, Entry>,
-    /// Those that have begun to read since the last sweep.
+    /// The readers that have started reading since the last sweep.
     active: BTreeSet<Token>,
-    /// The last number of a reader or a sweep.
+    /// The last number assigned to a reader or a sweep.
     last: u64,
     open: OpenSweeps,
 }
 
 impl Table {
-    /// Marks all but `own` that may have undecoded bytes. Returns whether `own` has new bytes.
+    /// Marks every reader other than `own` that may have undecoded bytes. Returns whether `own` has
+    /// new bytes.
     fn sweep(&mut self, own: Token) -> bool {
         let mut found = Vec::new();
         while let Some((poll, events)) = &mut self.kernel
@@ -170,7 +176,8 @@ impl Table {
     }
 }
 
-/// The task that reads a connection, or accepts new ones. Its sockets must be open while it is used.
+/// A task that reads a connection or accepts new ones, as seen by sweeps. Its sockets must stay
+/// open while it is in use.
 pub(crate) struct Reader {
     table: Arc<Mutex<Table>>,
     token: Token,
@@ -180,7 +187,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// The first reader of a port, which accepts at these sockets.
+    /// Creates the first reader of a port, for the task that accepts on `sockets`.
     pub(crate) fn of_listeners(sockets: Vec<RawFd>) -> Self {
         let poll = mio::Poll::new().inspect_err(|error| {
             tracing::warn!(%error, "a PUBLISH may overtake a SUBSCRIBE that was not answered yet");
@@ -189,7 +196,8 @@ impl Reader {
         Reader::new(&Arc::new(Mutex::new(Table { kernel, ..Table::default() })), sockets, None)
     }
 
-    /// The reader of a connection that this one has just accepted. It shares this one's mark.
+    /// Creates the reader for a connection that this reader has just accepted. It inherits this
+    /// reader's mark.
     pub(crate) fn accepted(&self, socket: RawFd) -> Self {
         Reader::new(&self.table, vec![socket], Some(self))
     }
@@ -203,21 +211,21 @@ impl Reader {
         table.readers.insert(token, entry);
         table.active.insert(token);
         for ((poll, _), socket) in table.kernel.iter().cycle().zip(&sockets) {
-            // If the system has no room for it, sweeps find this reader only while it reads.
+            // If registration fails, sweeps find this reader only while it is reading.
             let _ = poll.registry().register(&mut SourceFd(socket), token, Interest::READABLE);
         }
         let mark = parent.and_then(|it| it.mark.clone().or(table.readers[&it.token].mark.clone()));
         Reader { table: Arc::clone(shared), token, sockets, state, mark }
     }
 
-    /// `waker` is woken when it is marked.
+    /// Sets the waker that is woken when this reader is marked.
     pub(super) fn set_waker(&self, waker: &Waker) {
         if let Some(entry) = locked(&self.table).readers.get_mut(&self.token) {
             entry.waker.clone_from(waker);
         }
     }
 
-    /// It may read from now on.
+    /// Announces that the task may be about to read.
     #[inline]
     pub(super) fn begin(&mut self) {
         if self.state.fetch_or(READING | ACTIVE, Ordering::SeqCst) & (ACTIVE | MARKED) != ACTIVE {
@@ -234,28 +242,29 @@ impl Reader {
         self.mark = self.mark.take().or(new);
     }
 
-    /// It has decoded what it has read, and sleeps.
+    /// Announces that the task has decoded everything it read and is going to sleep.
     #[inline]
     pub(super) fn end(&self) {
         self.state.fetch_and(!READING, Ordering::SeqCst);
     }
 
-    /// Whether publishers may be waiting for it.
+    /// Returns whether publishers may be waiting for this reader.
     #[inline]
     pub(super) fn is_marked(&self) -> bool {
         self.mark.is_some()
     }
 
-    /// Lets them go on.
+    /// Releases the publishers that are waiting for this reader.
     pub(crate) fn release(&mut self) {
         self.mark = None;
     }
 
-    /// The same, unless its socket has bytes. The runtime may not know of these yet, and wakes it soon.
+    /// Releases the waiting publishers unless this reader's socket has data. The runtime may not
+    /// know of that data yet, but will wake the task soon.
     fn release_if_idle(&mut self) {
         let mut table = locked(&self.table);
         for ((poll, _), socket) in table.kernel.iter().cycle().zip(&self.sockets) {
-            // The kernel then reports it once more, if it is readable.
+            // Re-registering makes the kernel report the socket again if it is readable.
             let _ =
                 poll.registry().reregister(&mut SourceFd(socket), self.token, Interest::READABLE);
         }
@@ -264,7 +273,8 @@ impl Reader {
         }
     }
 
-    /// Runs a future that owns the sockets. Publishers wait for it only if it `reads_at_once`.
+    /// Runs a future that owns this reader's sockets. Publishers wait for it only if it
+    /// `reads_at_once`.
     pub(crate) async fn during<T>(
         &mut self,
         reads_at_once: bool,
@@ -287,8 +297,8 @@ impl Reader {
         .await
     }
 
-    /// Makes a sweep. Unless there is nothing to wait for, the receiver ends when the other readers have
-    /// decoded what had arrived by now.
+    /// Performs a sweep. Returns a receiver that completes once the other readers have decoded
+    /// everything that has arrived so far, or `None` if there is nothing to wait for.
     pub(super) fn await_others(&mut self) -> Option<oneshot::Receiver<()>> {
         self.release();
         let mut table = locked(&self.table);

@@ -1,4 +1,4 @@
-//! The half of a socket to which a connection and its finished batches write.
+//! The write half of a socket, used by both a connection's task and its finished batches.
 
 use std::io::{self, IoSlice};
 
@@ -25,16 +25,16 @@ use crate::introspection::{Active, Client, Counters, Sender};
 /// The maximum number of buffers in one vectored write.
 const PIECES: usize = 32;
 
-/// The write half of a connection, to which its batches return. Each connection has one, and reuses
-/// it for every batch.
+/// The write half of a connection, which is also the origin that its batches return to. Each
+/// connection has one, and reuses it for every batch.
 ///
-/// A finished batch writes its replies to the socket at once. Usually the connection's task need
-/// not run for that. It sleeps until its client sends something, and then finds the batch here.
-/// So a request costs one turn of the task, not two.
+/// A finished batch writes its replies to the socket immediately, usually without involving the
+/// connection's task. The task sleeps until the client sends more, and then finds the finished
+/// batch here. A request therefore costs one wakeup of the task instead of two.
 ///
 /// There are never two writers at once. Only the oldest batch of a connection returns here, and it
-/// writes only if the task had nothing left to write when the batch began. The task keeps
-/// follow-ups until it is their turn.
+/// writes only if the task had nothing left to write when the batch started. The task holds
+/// follow-ups until their turn comes.
 pub(crate) struct ReplySide {
     socket: OwnedWriteHalf,
     client: Arc<Client>,
@@ -59,9 +59,9 @@ struct Slot {
     place: Option<LogPlace>,
     /// Whether the batch may write its replies itself.
     may_write: bool,
-    /// Whether the task sleeps and has not seen `back`.
+    /// Whether the task is asleep and has not seen `back`.
     asleep: bool,
-    /// Whether the task waits for the batch itself, and not only for more bytes.
+    /// Whether the task is waiting for the batch itself, and not only for more input.
     wanted: bool,
     waker: Option<Waker>,
     /// The number of requests in the current batch.
@@ -108,8 +108,8 @@ impl ReplySide {
         }
     }
 
-    /// Tells a TLS client that the connection ends on purpose. A client that does not read for a
-    /// while, or has got only a part of a reply, just sees the socket close.
+    /// Tells a TLS client that the connection is being closed deliberately. A client that is not
+    /// reading, or that has received only part of a reply, just sees the socket close.
     pub(super) async fn send_close_notify(&self) {
         let Some(tls) = self.tls.as_ref().filter(|_| self.sealed_bytes() == 0) else { return };
         let goodbye = tls.session.close_notify();
@@ -129,19 +129,19 @@ impl ReplySide {
         let _ = tokio::time::timeout(LINGER, write).await;
     }
 
-    /// The moment from which the connection's times count.
+    /// Returns the instant from which the connection's times are measured.
     pub(crate) fn opened(&self) -> Instant {
         self.opened
     }
 
-    /// The time since the connection was opened.
+    /// Returns the time since the connection was opened.
     #[inline]
     pub(crate) fn now(&self) -> Duration {
         self.opened.elapsed()
     }
 
-    /// Starts timing a batch that goes to the service now. `may_write` says that no other replies
-    /// wait to be written.
+    /// Starts timing a batch that is being sent to the service. `may_write` is true if no other
+    /// replies are waiting to be written.
     #[inline]
     pub(super) fn begins(
         &self,
@@ -159,7 +159,7 @@ impl ReplySide {
         }
     }
 
-    /// Counts a command that waits on purpose, and so has no duration.
+    /// Counts a command that waits by design, recording a duration of zero.
     pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
         let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
         self.counters.commands.add(tally, Duration::ZERO);
@@ -186,19 +186,19 @@ impl ReplySide {
             return Poll::Ready(back);
         }
         slot.asleep = true;
-        // A task's waker is always the same, so this usually avoids counting a reference.
+        // A task's waker rarely changes, so this usually avoids a reference count update.
         if !slot.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             slot.waker = Some(cx.waker().clone());
         }
         Poll::Pending
     }
 
-    /// Ready once the socket is writable, or has failed.
+    /// Returns `Ready` once the socket is writable or has failed.
     pub(super) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket.as_ref().poll_write_ready(cx)
     }
 
-    /// The number of encrypted bytes that the socket has not taken yet.
+    /// Returns the number of encrypted bytes that have not been written to the socket yet.
     pub(super) fn sealed_bytes(&self) -> usize {
         let sealed = self.tls.as_ref().map(|tls| &tls.sealed);
         sealed.map_or(0, |sealed| locked(sealed).len())
@@ -270,8 +270,8 @@ impl Active for ReplySide {
 
 impl Finish for ReplySide {
     fn finish(&self, mut finished: Finished) {
-        // A service answers one page of a dump at a time. The next one is asked for once the client
-        // has read this one, so no dump takes more memory than a page.
+        // The service returns a dump one page at a time. The next page is requested only after the
+        // client has read this one, so a dump never uses more memory than a page.
         if let [Request::List(list)] = &finished.requests[..]
             && list.is_dump()
             && finished.complete
@@ -294,7 +294,7 @@ impl Finish for ReplySide {
         } else {
             Delivery::Pending
         };
-        // The batch stays in the slot until the client sends more, so it must hold no buffer.
+        // The batch stays in the slot until the client sends more, so release its buffer.
         if finished.out.is_empty() {
             finished.out = Replies::default();
         }
@@ -310,8 +310,8 @@ impl Finish for ReplySide {
         if self.counters.slow().is_slow(took) || self.counters.slow_requests.is_slow(took) {
             self.log_slow(&finished, took);
         }
-        // The requests are slices of the read buffer, and keep it alive. In the other cases, the
-        // handler needs them, and takes the batch at once.
+        // The requests are slices of the read buffer and keep it alive, so drop them. For any other
+        // delivery, the handler needs them and takes the batch immediately.
         if delivery == Delivery::Written {
             finished.requests = Vec::new();
         }

@@ -1,4 +1,4 @@
-//! The half of a socket from which a connection reads.
+//! The read half of a connection's socket.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,18 +17,20 @@ use crate::access::{LINGER, TlsSession};
 use crate::config::{INITIAL_BYTES, KEEP_BYTES};
 use crate::introspection::Counters;
 
-/// Redis skips an empty line, and memcached answers it. A client that sends nothing more within this
-/// time waits for that answer.
+/// How long to wait for more input after an initial empty line. Redis ignores an empty line but
+/// memcached replies to it, so a client that sends nothing more is assumed to be waiting for
+/// memcached's reply.
 const NEXT_LINE_WITHIN: Duration = Duration::from_millis(250);
 
-/// When a port stops, lingering ends early if the client sends nothing for this time.
+/// When a port stops, lingering ends early if the client sends nothing for this long.
 pub(crate) const QUIET: Duration = Duration::from_millis(250);
 
 /// Reads and decrypts what a client sends.
 pub(crate) struct RequestSide {
     socket: OwnedReadHalf,
     tls: Option<Tls>,
-    /// The room for the next read. It grows while reads fill it, so bulk data take few reads.
+    /// The capacity to reserve for the next read. It grows while reads fill it, so bulk data takes
+    /// few reads.
     read_bytes: usize,
     counters: Arc<Counters>,
 }
@@ -38,7 +40,7 @@ struct Tls {
     session: Arc<TlsSession>,
     /// Bytes from the socket that are not yet decrypted.
     sealed: BytesMut,
-    /// The client has said that it will send no more. Its socket may never show that.
+    /// Whether the client has sent `close_notify`. The socket itself may never report EOF.
     has_ended: bool,
 }
 
@@ -64,7 +66,7 @@ impl RequestSide {
         self.socket
     }
 
-    /// Reads until `input` tells the protocol. `None` if the connection ends before.
+    /// Reads until `input` reveals the protocol. Returns `None` if the connection ends first.
     pub(crate) async fn protocol(
         &mut self,
         input: &mut BytesMut,
@@ -89,18 +91,18 @@ impl RequestSide {
         }
     }
 
-    /// Lets the system notice within 50 seconds that the client's host has vanished. Until then, a
-    /// waiter may take an element that nobody gets.
+    /// Shortens TCP keepalive so that a vanished client host is detected within 50 seconds. Until
+    /// it is, a waiter may take an element that nobody receives.
     pub(crate) fn shorten_keepalive(&self) {
         let probes = socket2::TcpKeepalive::new()
             .with_time(Duration::from_secs(20))
             .with_interval(Duration::from_secs(5))
             .with_retries(6);
-        // It fails for a Unix socket, which needs none.
+        // This fails for a Unix socket, which needs no keepalive.
         let _ = socket2::SockRef::from(self.socket.as_ref()).set_tcp_keepalive(&probes);
     }
 
-    /// Whether there is something to read, or the client has left.
+    /// Returns `Ready` once there is something to read or the client has disconnected.
     #[inline]
     pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.as_ref().is_some_and(|tls| tls.has_ended) {
@@ -109,10 +111,10 @@ impl RequestSide {
         self.socket.as_ref().poll_read_ready(cx)
     }
 
-    /// Appends the available bytes to `input`, which grows unless it `has_room`. Returns 0 if the
-    /// client will send no more. Only a client that `is_trusted` gets large reads.
+    /// Appends the available bytes to `input`, growing it unless it `has_room`. Returns 0 at end of
+    /// input. Only a client that `is_trusted` gets large reads.
     ///
-    /// Empty buffers are freed while there is nothing to read, so an idle connection has none.
+    /// Empty buffers are freed while there is nothing to read, so an idle connection holds none.
     #[inline]
     pub(crate) fn poll_read(
         &mut self,
@@ -164,7 +166,7 @@ impl RequestSide {
     #[inline]
     fn poll_once(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         let Some(Tls { session, sealed, has_ended }) = &mut self.tls else {
-            // Each poll starts a new read, which keeps no state in between.
+            // `read_buf` keeps no state between polls, so a new future can be created each time.
             return pin!(self.socket.read_buf(input)).poll(cx);
         };
         while !*has_ended {
@@ -174,7 +176,7 @@ impl RequestSide {
             }
             let bytes = session.open(sealed, input)?;
             *has_ended = session.has_ended();
-            // The socket may have had only a part of a record.
+            // The socket may have held only part of a TLS record, in which case keep reading.
             if bytes > 0 {
                 return Poll::Ready(Ok(bytes));
             }
@@ -182,14 +184,14 @@ impl RequestSide {
         Poll::Ready(Ok(0))
     }
 
-    /// Reads on if there was more than there was room for. Bytes that came together are read
-    /// together, within bounds. If some stayed in the socket while batches wait for a leader, they
-    /// would look like later ones.
+    /// Keeps reading after a read has filled the buffer, so that bytes that arrived together are
+    /// read together, up to a limit. If some stayed in the socket while batches waited for a
+    /// leader, they would appear to have arrived later.
     fn read_more(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> usize {
         let mut more = 0;
         while input.len() == input.capacity() && input.len() < KEEP_BYTES {
             input.reserve(self.read_bytes.min(KEEP_BYTES - input.len()));
-            // The next read reports the end or the error.
+            // The next read reports the EOF or error.
             let Poll::Ready(Ok(bytes @ 1..)) = self.poll_once(cx, input) else { break };
             more += bytes;
             self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
@@ -198,8 +200,9 @@ impl RequestSide {
         more
     }
 
-    /// Announces the end and discards what the client still sends. Closing with unread bytes would
-    /// reset the connection, and the reply could be lost. It waits for up to `pause` for more bytes.
+    /// Shuts down the write side and discards whatever the client still sends, waiting up to
+    /// `pause` for each read. Closing with unread data would reset the connection, and the reply
+    /// could be lost.
     pub(crate) async fn linger(&mut self, pause: Duration) {
         let socket: &TcpStream = self.socket.as_ref();
         if socket2::SockRef::from(socket).shutdown(std::net::Shutdown::Write).is_err() {
@@ -214,7 +217,7 @@ impl RequestSide {
                 discarded.clear();
             }
         };
-        // Either the client has closed, or the time is up. The connection closes now.
+        // The connection closes now, whether the client closed it or the timeout expired.
         let _ = tokio::time::timeout(LINGER, drain).await;
     }
 }

@@ -1,11 +1,12 @@
-//! The threads that serve connections beside a node's loop.
+//! The worker threads that serve connections alongside a node's main loop.
 //!
 //! A worker reads, decrypts and parses the requests of a connection. It gets the batch back with
-//! the replies, and frames, encrypts and writes them. So the loop makes no system call for that
+//! the replies, and frames, encrypts and writes them, so the loop makes no system calls for that
 //! client.
 //!
-//! Each handoff between two threads costs a request a wake-up. So the first few connections stay on
-//! the loop's thread, and a single caller is as fast as without workers.
+//! Each handoff between threads adds a wakeup to a request's latency. The first few connections
+//! therefore stay on the loop's thread, and a single client is as fast as it would be without
+//! workers.
 
 use std::io;
 use std::sync::Arc;
@@ -17,12 +18,12 @@ use tokio::task::{AbortHandle, JoinSet};
 /// The number of open connections that stay on the loop's thread.
 const ON_THE_LOOP: usize = 4;
 
-/// Whether the calling task runs on a worker.
+/// Returns whether the calling task runs on a worker thread.
 pub(super) fn is_worker() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
 }
 
-/// The workers of a port. They end when this is dropped.
+/// The worker threads of a port, which are shut down on drop.
 pub(crate) struct Workers {
     runtime: Option<Runtime>,
     /// Each connection on the loop's thread holds a clone.
@@ -41,8 +42,8 @@ impl Workers {
         Workers { runtime: (threads > 1).then(start).flatten(), on_the_loop: Arc::default() }
     }
 
-    /// Starts the task of a connection: on the loop's thread while that has room, or else on a
-    /// worker.
+    /// Spawns the task of a connection on the loop's thread if that has a free slot, and otherwise
+    /// on a worker.
     pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
         &self,
         tasks: &mut JoinSet<()>,

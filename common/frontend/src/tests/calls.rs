@@ -1,4 +1,5 @@
-//! Calls without a service, and what a waiter makes of the reply to its pop.
+//! Helpers for answering calls without a service, and tests of how a waiter handles the reply to
+//! its pop.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -9,7 +10,7 @@ use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 
 use super::*;
 
-/// The batch of a [`return_channel`], which must be finished.
+/// Takes the batch from a [`return_channel`]. Panics if it has not finished.
 pub(super) fn returned(back: Returning) -> Finished {
     match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(finished) => finished,
@@ -29,14 +30,14 @@ pub(crate) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
     returned(back)
 }
 
-/// Returns a call as a lone server does that ends before it has executed the call.
+/// Gives a call back unexecuted, as a single-member server does when it stops.
 fn give_back(call: Call) -> Finished {
     let (origin, back) = return_channel();
     call.into_batch(origin).give_back();
     returned(back)
 }
 
-/// A waiter that has just sent its pop.
+/// Returns a waiter that has just sent its pop, and that call.
 fn popping(form: ReplyForm) -> (Waiter, Call) {
     let mut builder = Builder::default();
     builder.then(&["brpoplpush", "a", "b", "0"]);

@@ -1,4 +1,4 @@
-//! Many large requests at once.
+//! Tests with many concurrent large requests and replies.
 
 use model::limits::MAX_LARGE_BYTES;
 use tokio::task::JoinSet;
@@ -7,7 +7,7 @@ use super::*;
 
 const VALUE_BYTES: usize = 1 << 20;
 
-/// Clients that each store a large value.
+/// Spawns `clients` clients that each store a large value.
 async fn crowd(running: &Running, clients: usize) -> JoinSet<()> {
     let mut crowd = JoinSet::new();
     for _ in 0..clients {
@@ -20,7 +20,7 @@ async fn crowd(running: &Running, clients: usize) -> JoinSet<()> {
     crowd
 }
 
-/// Takes as many batches.
+/// Waits for `count` batches to reach the service, and takes them.
 async fn take(running: &Running, count: usize) -> Vec<Batch> {
     let mut batches = Vec::new();
     while batches.len() < count {
@@ -29,7 +29,7 @@ async fn take(running: &Running, count: usize) -> Vec<Batch> {
     batches
 }
 
-/// Answers all that come.
+/// Answers `batches` and all later ones until every client of `crowd` has finished.
 async fn answer(running: &Running, batches: Vec<Batch>, mut crowd: JoinSet<()>) {
     batches.into_iter().for_each(|batch| running.service.answer(batch));
     loop {
@@ -48,7 +48,7 @@ async fn a_service_has_only_some_of_them_at_a_time() {
     const CLIENTS: usize = 40;
     let running = start(Memory::holding(), CLIENTS).await;
     let crowd = crowd(&running, CLIENTS).await;
-    // Each is a bit longer than its value.
+    // Each request is slightly larger than its value, so one fewer fits.
     let batches = take(&running, MAX_LARGE_BYTES / VALUE_BYTES - 1).await;
     running.until(|counters| counters.bytes_read() > (CLIENTS * VALUE_BYTES) as u64).await;
     let held = running.service.held.as_ref().expect("a holding service");
@@ -82,7 +82,7 @@ async fn they_are_read_as_far_as_there_is_memory() {
     let running = start_with(Memory::holding(), config).await;
     let crowd = crowd(&running, CLIENTS).await;
     let batches = take(&running, 3).await;
-    // Small requests go on meanwhile.
+    // Small requests are still served meanwhile.
     let mut other = running.connect().await;
     for _ in 0..100 {
         other.write_all(b"get none\r\n").await.expect("sent");
@@ -108,7 +108,7 @@ async fn answers_to_a_crowd_leave_time_for_others() {
     }
     let (batches, mut written) = (take(&running, CLIENTS).await, vec![0]);
     batches.into_iter().for_each(|batch| running.service.answer(batch));
-    // Whoever has something else to do is served in each of these rounds.
+    // Other tasks get to run in each of these rounds.
     for _ in 0..CLIENTS {
         written.push(running.counters.bytes_written());
         tokio::task::yield_now().await;

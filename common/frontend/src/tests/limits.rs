@@ -1,4 +1,4 @@
-//! The limit for connections, and those who have not logged in.
+//! Tests of the connection limit and of unauthenticated clients.
 
 use base::auth::cluster_key::ClusterKey;
 use tempfile::TempDir;
@@ -7,7 +7,7 @@ use super::*;
 
 const LOGIN: &str = "set any 0 0 12\r\nalice secret\r\n";
 
-/// A port whose clients have to log in, and the folder with the file of users.
+/// Starts a port that requires a login. Also returns the directory that holds its users file.
 pub(super) async fn start_with_users(max_connections: usize) -> (Running, TempDir) {
     let dir = tempfile::tempdir().expect("a directory");
     let users = dir.path().join("users");
@@ -37,7 +37,7 @@ async fn who_has_not_logged_in_gives_way_to_others() {
     }
 }
 
-/// Time is virtual: it passes at once while everybody waits.
+/// The clock is paused, so time advances instantly whenever all tasks are waiting.
 #[tokio::test(start_paused = true)]
 async fn who_never_logs_in_is_closed() {
     let (running, _dir) = start_with_users(2).await;
@@ -100,7 +100,7 @@ async fn a_long_get_has_a_batch_of_its_own() {
     expect(&mut client, &"END\r\n".repeat(3)).await;
 }
 
-/// More than the 128 connections for which a listener has room by default.
+/// Connects more clients than the default listen backlog of 128.
 #[tokio::test]
 async fn many_may_connect_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -108,7 +108,7 @@ async fn many_may_connect_at_once() {
     let (config, service) = (PortConfig::default(), Arc::new(Memory::default()));
     let serving = Listener::serve(listener, config, service, CancellationToken::new());
     tokio::pin!(serving);
-    // The port has begun to listen, but accepts nobody while this thread is busy.
+    // The port is now listening, but cannot accept while this thread is busy.
     let begun = std::future::poll_fn(|cx| std::task::Poll::Ready(serving.as_mut().poll(cx)));
     assert!(begun.await.is_pending());
     let connect = |_| std::net::TcpStream::connect_timeout(&address, PATIENCE).expect("room");
@@ -122,7 +122,7 @@ async fn the_system_asks_whether_an_idle_client_is_still_there() {
     exchange(&mut client, "get none\r\n", "END\r\n").await;
     let port = |address: SocketAddr| format!(":{:04X}", address.port());
     let (server, client) = (port(running.address), port(client.local_addr().expect("bound")));
-    // The sixth field names the timer that runs: 02 is that of idle connections.
+    // The sixth field identifies the active timer, and 02 is the keepalive timer.
     let asks = |row: &str| {
         let fields: Vec<_> = row.split_whitespace().collect();
         fields[1].ends_with(&server) && fields[2].ends_with(&client) && fields[5].starts_with("02")

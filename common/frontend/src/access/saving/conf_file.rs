@@ -1,4 +1,4 @@
-//! Edits a redis.conf. Its comments and all other lines stay as they are.
+//! Edits directives in a redis.conf while preserving comments and all other lines.
 
 use base::input::text_file;
 use model::settings::directives::{self, OutputLimits};
@@ -36,7 +36,8 @@ impl ConfFile {
             directives::find(name).is_some_and(|it| it.syntax.is_list()) && !words.is_empty();
         let lines = match name {
             "client-output-buffer-limit" => {
-                // A line may name several classes, and those that `value` lacks must stay.
+                // One line may configure several client classes. Preserve the classes that `value`
+                // does not mention.
                 let old = self.lines.iter().filter(|it| is_directive(it, name, None));
                 let old = Vec::from_iter(old.map(|it| arguments(it)[1..].join(" ")));
                 let all = OutputLimits::merged(old.iter().map(String::as_str).chain(value));
@@ -45,7 +46,8 @@ impl ConfFile {
                 words.chunks(4).map(|class| line(name, class)).collect()
             }
             "save" if is_list => {
-                // Save points add to those of an included file, so `save ""` clears those first.
+                // Save points accumulate with those of an included file, so clear them first with
+                // `save ""`.
                 let reset = self.last_include().map(|_| line(name, &[""]));
                 reset.into_iter().chain(words.chunks(2).map(|point| line(name, point))).collect()
             }
@@ -62,8 +64,8 @@ impl ConfFile {
         self.replace("user", Some(name), Vec::from_iter(words.map(|it| line("user", &it))))
     }
 
-    /// Replaces a directive's lines with `new`: in place, or at the end if a later `include` could
-    /// override them. Returns whether the file had the directive.
+    /// Replaces a directive's lines with `new`. The new lines go in the same position, or at the
+    /// end if a later `include` could override them. Returns whether the file had the directive.
     fn replace(&mut self, name: &str, first_word: Option<&str>, new: Vec<Vec<u8>>) -> bool {
         let is_old = |line: &Vec<u8>| is_directive(line, name, first_word);
         let first = self.lines.iter().position(is_old);
@@ -88,7 +90,8 @@ fn is_directive(line: &[u8], name: &str, first_word: Option<&str>) -> bool {
         && first_word.is_none_or(|wanted| arguments.get(1).is_some_and(|it| it == wanted))
 }
 
-/// The name and the arguments of a line. Empty for a comment, or if the line is malformed.
+/// Splits a line into the directive's name and arguments. Returns an empty vector for a comment or
+/// a malformed line.
 fn arguments(line: &[u8]) -> Vec<String> {
     let mut line = line.to_vec();
     let mut places = Vec::new();

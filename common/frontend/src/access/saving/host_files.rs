@@ -1,4 +1,4 @@
-//! One host's part of a save: it writes its redis.conf or ACL file, and then the file of directives
+//! Performs a save on one host: writes its redis.conf or ACL file, and then the directives file
 //! that its nodes read.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,8 @@ use super::conf_file::ConfFile;
 
 type Users = BTreeMap<String, User>;
 
-/// Applies `save` to the host whose directives are at `path`. The host was started with `password`.
+/// Applies `save` to the host whose directives file is at `path`. `password` is the password that
+/// the host was started with.
 pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<(), String> {
     let text = String::from_utf8_lossy(&read(path)?).into_owned();
     let own = RedisConf(&text);
@@ -52,8 +53,8 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
         Some(hash) => (!hash.is_empty()).then(|| Password::Sha256(hash.clone())),
         None => password.map(Password::of),
     };
-    // Keep a mark that the host has had users. Without it, a host whose last user is gone would
-    // fall back to the users in the cluster's copy.
+    // Record that the host once had users. Otherwise, a host whose last user was deleted would fall
+    // back to the users in the cluster's copy.
     saved.extend(own.has_had_rights().then(|| (REDIS_CONF, "ended".to_owned())));
     saved.remove(SAVED);
 
@@ -66,7 +67,7 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
     replace(path, lines.join("\n").as_bytes())
 }
 
-/// Rewrites the redis.conf. Returns the users that the host's configuration then has.
+/// Rewrites the redis.conf and returns the users that the host's configuration now defines.
 fn rewrite(
     own: RedisConf<'_>,
     parameters: &[(String, Option<String>)],
@@ -102,7 +103,7 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
         if fs::read(path).is_ok_and(|before| before == bytes) {
             return Ok(());
         }
-        // A host without a disk has its directives in memory.
+        // A diskless host keeps its directives in an in-memory file.
         if path.starts_with("/proc/self/fd") {
             return fs::write(path, bytes);
         }
@@ -111,8 +112,9 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
         Disk::replace(&path, bytes)?;
         let Ok(before) = before else { return Ok(()) };
         let created = path.metadata()?;
-        // Avoid a needless call, because Debian's unit for Redis kills a process that calls chown.
-        // Only root can change the owner, and only a member of a group can assign that group.
+        // Call chown only when necessary, because Debian's systemd unit for Redis kills a process
+        // that calls it. Only root can change the owner, and only a member of a group can assign
+        // that group.
         let owner = Some(before.uid()).filter(|uid| created.uid() == 0 && *uid != 0);
         let group = Some(before.gid()).filter(|gid| *gid != created.gid());
         if owner.or(group).is_some() {

@@ -1,12 +1,13 @@
-//! `CONFIG REWRITE` and `ACL SAVE`: the client's node has every host write its file.
+//! Implements `CONFIG REWRITE` and `ACL SAVE`, which update the file on every host.
 //!
-//! ```text
-//! the client's node   decides what the files must say, and asks each server over an operator's link
-//! each server         writes its host's file, and notes that among the host's directives
-//! the leader          adopts the new directives; their mark SAVED says that they are not an edit
-//! ```
+//! 1. The node that received the command determines the change and sends it to each server over an
+//!    operator link.
+//! 2. Each server writes its host's file and records the save in the host's directives.
+//! 3. The leader adopts the new directives. Their `SAVED` marker distinguishes them from a manual
+//!    edit.
 //!
-//! So the cluster knows what the files say, and a later edit changes only what was edited.
+//! The cluster therefore knows what the files contain, and a later manual edit changes only the
+//! edited values.
 
 mod conf_file;
 mod host_files;
@@ -24,34 +25,34 @@ use model::settings::{DEFAULT_USER, RedisConf, SAVED};
 
 use super::Access;
 
-/// The pause between two checks of the settings while a save waits.
+/// The interval at which a waiting save checks the settings.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// The servers of a node's cluster.
+/// A node's access to the servers of its cluster, used to save files on their hosts.
 pub trait Servers: Send + Sync {
-    /// The name and the peer address of each member.
+    /// Returns the name and peer address of each member.
     fn members(&self) -> Vec<(String, SocketAddr)>;
 
-    /// Asks the server at `peer` to save, and blocks until it answers.
+    /// Asks the server at `peer` to perform `save`, and blocks until it replies.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// Returns the reason if no reply was received.
     fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String>;
 }
 
 impl Access {
-    /// Sets the servers that a save asks to write the files of the other hosts.
+    /// Sets the servers through which a save writes the files of other hosts.
     pub fn set_servers(&self, servers: impl Servers + 'static) {
         self.servers.get_or_init(|| Box::new(servers));
     }
 
-    /// Writes the files of this node's host. Blocks on the disk.
+    /// Writes the files of this node's host. Blocks on disk IO.
     pub fn save(&self, save: &Save) -> OrderOutcome {
         // The two nodes of a process share their files.
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = locked(&WRITING);
         let settings = self.settings();
-        // Adopting this very save also raises the version. That is not a conflict.
+        // Adopting this same save also increments the version, which is not a conflict.
         if settings.version() > save.settings_version && settings.get(SAVED) != Some(save.id) {
             return OrderOutcome::Pending("the settings have changed meanwhile".to_owned());
         }
@@ -65,12 +66,13 @@ impl Access {
         }
     }
 
-    /// Has all hosts make the `change`, which follows from the settings in force. Blocks.
+    /// Applies a change to the files of all hosts, blocking until done. `change` computes it from
+    /// the current settings and is called again for each attempt.
     pub(crate) fn save_everywhere(
         &self,
         change: impl Fn() -> Result<FileChange, String>,
     ) -> Result<(), String> {
-        // Two saves at once could leave the hosts with different marks.
+        // Concurrent saves could leave the hosts with different `SAVED` markers.
         static SAVING: Mutex<()> = Mutex::new(());
         let _saving = locked(&SAVING);
         let until = Instant::now() + REQUEST_DEADLINE;
@@ -119,18 +121,18 @@ impl Access {
         }
     }
 
-    /// Whether the server `name` runs on this machine, in this node's data directory.
+    /// Returns whether the server `name` runs on this machine and in this node's data directory.
     fn shares_files_with(&self, name: &str, peer: SocketAddr) -> bool {
         self.directives.path.as_ref().is_some_and(|it| it.with_file_name(name).is_dir())
             && UdpSocket::bind((peer.ip(), 0)).is_ok()
     }
 
-    /// Whether this node's host was started with Redis's directives.
+    /// Returns whether this node's host was started with Redis's directives.
     pub(crate) fn has_directives(&self) -> bool {
         self.directives.path.is_some()
     }
 
-    /// The change that writes into a redis.conf all that clients have set. `passwords` are the
+    /// Builds the change that writes everything set by clients to a redis.conf. `passwords` are the
     /// plaintext passwords that this node knows.
     pub(crate) fn conf_change(&self, passwords: &[Vec<u8>]) -> Result<FileChange, String> {
         let settings = self.settings();
@@ -167,8 +169,8 @@ impl Access {
     }
 }
 
-/// The password of `default`, if it is among the `known` ones and is valid as `requirepass` at
-/// startup.
+/// Returns the plaintext password of `default` if it is among the `known` ones and would be a valid
+/// `requirepass` at startup. Returns an empty string for `nopass`.
 fn requirepass(default: &User, known: &[Vec<u8>]) -> Option<String> {
     if default.is_nopass {
         return Some(String::new());

@@ -351,7 +351,7 @@ async fn what_ends_a_connection_ends_it_before_the_login_as_well() {
     expect_end(&mut client).await;
 }
 
-/// A frame of the binary protocol.
+/// Builds a request frame of memcached's binary protocol.
 fn frame(opcode: u8, key: &str, value: &str) -> String {
     let body = key.len() + value.len();
     let head = [0x80, opcode, 0, key.len() as u8, 0, 0, 0, 0, 0, 0, 0, body as u8];
@@ -362,7 +362,7 @@ fn frame(opcode: u8, key: &str, value: &str) -> String {
     frame.iter().map(|byte| char::from(*byte)).collect()
 }
 
-/// Status and body of the reply to a frame.
+/// Sends `frame` and returns the status and body of the reply.
 async fn ask(client: &mut TcpStream, frame: &str) -> (u8, String) {
     let bytes: Vec<u8> = frame.chars().map(|char| char as u8).collect();
     client.write_all(&bytes).await.unwrap();

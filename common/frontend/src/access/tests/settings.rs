@@ -1,4 +1,4 @@
-//! Ports that follow the cluster's settings.
+//! Tests of how a port applies the cluster's settings.
 
 use std::num::NonZeroU32;
 
@@ -10,7 +10,7 @@ use super::*;
 const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated\r\n";
 
 fn with_alice() -> Arc<ClusterSettings> {
-    // The logins of all tests take turns at hashing, so a hash of the full cost would delay them.
+    // All tests share the password hashing queue, so a full-cost hash would delay the others.
     let iterations = NonZeroU32::new(4096).unwrap();
     let password = PasswordHash::with_iterations(b"secret", b"salt", iterations);
     let user = StoredUser { name: "alice".into(), prefix: Vec::new(), writes: true, password };
@@ -19,7 +19,7 @@ fn with_alice() -> Arc<ClusterSettings> {
     Arc::new(settings)
 }
 
-/// A client whose write waits at a port that does not know the settings yet.
+/// Returns a client whose write is waiting because the port does not know the settings yet.
 async fn waiting(running: &Running, access: &Access) -> TcpStream {
     access.set_settings(&Arc::default(), false);
     let mut client = running.connect().await;
@@ -46,7 +46,7 @@ async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
     assert!(!matches!(client.read(&mut [0]).await, Ok(1..)), "it got an answer");
     let mut client = running.connect().await;
     exchange(&mut client, "get a\r\n", UNAUTHENTICATED).await;
-    // The first login is checked against the hash, the second one against the first.
+    // The first login computes the hash, and the second uses the cached result.
     let login = "set x 0 0 12\r\nalice secret\r\nget a\r\n";
     exchange(&mut client, login, "STORED\r\nEND\r\n").await;
     exchange(&mut running.connect().await, login, "STORED\r\nEND\r\n").await;
@@ -60,12 +60,13 @@ async fn without_settings_a_request_fails_in_time() {
     let refusal = format!("{}\r\n", protocol::memcached::line_of(Refusal::NoLeader));
     let mut client = waiting(&running, &access).await;
     exchange(&mut client, "", &refusal).await;
-    // So many keys are asked for in two halves. The connection outlasts their one refusal.
+    // A `gat` with this many keys is split in two. It gets a single error, and the connection stays
+    // usable.
     let gat = format!("gat 0{}\r\nmn\r\n", " key".repeat(20));
     exchange(&mut client, &gat, &format!("{refusal}MN\r\n")).await;
 }
 
-/// The client connects again after the end of its connection, but not after `WRONGPASS`.
+/// Clients reconnect after a closed connection, but give up after `WRONGPASS`.
 #[tokio::test]
 async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known() {
     let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));

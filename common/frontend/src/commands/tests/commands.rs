@@ -1,4 +1,4 @@
-//! What a connection answers and keeps by itself.
+//! Tests of the commands that a connection answers itself, and of the state that they change.
 
 use model::limits::MAX_COMMANDS;
 
@@ -180,7 +180,7 @@ fn exec_fails_after_a_watch_that_was_refused() {
         ("MULTI\r\nSET a 1\r\nEXEC", "+OK | +QUEUED | *-1"),
         ("MULTI\r\nEXEC", "+OK | Resp2 db0"),
     ]);
-    // Too large to be read, and too large to be kept.
+    // The first command is too large to parse, and the second has too many keys to store.
     for (count, bytes) in [(1, model::limits::MAX_PLAIN_TRANSACTION_BYTES), (16_500, 4096)] {
         let shown =
             connection.send(array(&[vec!["WATCH"], vec![&"k".repeat(bytes); count]].concat()));

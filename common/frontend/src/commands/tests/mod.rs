@@ -1,4 +1,4 @@
-//! The decoder alone. The tests take the parts of the port and of the server.
+//! Tests of the decoder in isolation. The tests play the roles of the port and the server.
 
 mod commands;
 mod parsing;
@@ -14,11 +14,11 @@ use model::transaction::{Reply, Scope, Transaction};
 use super::RedisDecoder;
 use protocol::{BatchEnd, Decoder, Login, Notice, Parsed, Protocol, Replies};
 
-/// A connection. Its only user is `shop`, with the password `pw` and the prefix `shop/`.
+/// A test connection. Its only user is `shop`, with the password `pw` and the prefix `shop/`.
 struct Connection {
     decoder: RedisDecoder,
     input: BytesMut,
-    /// The server's reply to each transaction whose reply the decoder reads.
+    /// The simulated server reply to every transaction whose reply the decoder inspects.
     reply: Reply,
     has_users: bool,
     is_closed: bool,
@@ -36,7 +36,8 @@ impl Connection {
         Connection { decoder, input, reply: numbers(&[7, 1, 0]), has_users: true, is_closed: false }
     }
 
-    /// The requests for these bytes: a transaction in words, or a reply on one line.
+    /// Decodes `bytes` and returns one line for each request: a description of its transaction, or
+    /// its reply.
     fn send(&mut self, bytes: impl AsRef<[u8]>) -> Vec<String> {
         self.input.extend_from_slice(bytes.as_ref());
         let mut shown = Vec::new();
@@ -89,7 +90,8 @@ impl Connection {
         format!("{} => {}", show(transaction), text(out))
     }
 
-    /// Sends each line. A text that ends with `...` is the start of what is expected.
+    /// Sends each line and checks the result. An expectation that ends with `...` matches as a
+    /// prefix.
     #[track_caller]
     fn expect(&mut self, exchanges: &[(&str, &str)]) {
         for (line, expected) in exchanges {
@@ -110,7 +112,7 @@ fn text(replies: Replies) -> String {
     String::from_utf8_lossy(&replies.into_text()).replace("\r\n", " ").trim_end().to_owned()
 }
 
-/// For example, `Resp2 db0 if 0/k Unchanged { .. } [GET,k]`.
+/// Formats a transaction, for example as `Resp2 db0 if 0/k Unchanged { .. } [GET,k]`.
 fn show(transaction: &Transaction) -> String {
     let parts = transaction.parts();
     let mut shown = format!("{:?} db{}", transaction.form, parts.db);
@@ -125,7 +127,7 @@ fn show(transaction: &Transaction) -> String {
     shown
 }
 
-/// A command as libraries send it.
+/// Encodes a command as a RESP array, as client libraries do.
 fn array(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words.iter().map(AsRef::as_ref) {

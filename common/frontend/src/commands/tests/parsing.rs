@@ -1,4 +1,4 @@
-//! Bytes to commands, and the limits for them.
+//! Tests of command parsing and its size limits.
 
 use model::limits::{MAX_ELEMENT_BYTES, MAX_PLAIN_TRANSACTION_BYTES, MAX_STRING_BYTES, MAX_WORDS};
 use proptest::prelude::*;
@@ -176,7 +176,7 @@ fn little_is_read_before_the_login() {
     }
 }
 
-/// Valid and invalid commands, with bytes that are special for the parser.
+/// Generates valid and invalid commands, including bytes that are special to the parser.
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let names = ["GET", "set", "MULTI", "EXEC", "WATCH", "SELECT", "ECHO", "AUTH", "RESET", "foo"];
     let word = prop_oneof![

@@ -1,4 +1,4 @@
-//! The options of `CLIENT TRACKING`, and footprints.
+//! Tests of the options of `CLIENT TRACKING`, and of footprints (the keys that a reply depends on).
 
 use model::transaction::Footprint;
 use model::transaction::Tracked::{Changes, Nothing, Reads};

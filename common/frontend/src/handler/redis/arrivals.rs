@@ -1,22 +1,24 @@
-//! When the commands arrived that an outage has held up.
+//! Records the arrival times of commands that an outage has delayed.
 //!
-//! A client that shares its connection sends on while an earlier command waits for a leader. It counts
-//! the timeout of each blocking command from the moment at which it sent that.
+//! A client that multiplexes its connection keeps sending while an earlier command waits for a
+//! leader. It measures the timeout of each blocking command from the moment it sent that command,
+//! so the handler must deduct the delay.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Reads within this time count as one.
+/// Reads within this interval are merged into one record.
 const RESOLUTION: Duration = Duration::from_millis(50);
 
-/// Enough reads for the longest pause.
+/// The maximum number of records, which is enough to cover the longest pause.
 const MOST_READS: usize = 2048;
 
-/// Kept from the first read behind a waiting batch until the input is used up.
+/// The arrival times of a connection's input. Kept from the first read behind a waiting batch until
+/// the input is consumed.
 #[derive(Default)]
 pub(super) struct Arrivals {
-    /// The times and the lengths of the last reads.
+    /// The time and size of each recent read.
     reads: VecDeque<(Duration, usize)>,
     outage: Option<Range<Duration>>,
 }
@@ -33,12 +35,13 @@ impl Arrivals {
         }
     }
 
-    /// The connection has waited for a leader during this time.
+    /// Records the period during which the connection waited for a leader.
     pub(super) fn handle_outage(&mut self, outage: Range<Duration>) {
         self.outage = Some(outage);
     }
 
-    /// For how long the outage has held up the command that has so many bytes behind it.
+    /// Returns how long the outage delayed the command that is followed by `bytes_behind` bytes of
+    /// input.
     pub(super) fn delay(&self, bytes_behind: usize) -> Duration {
         let Some(outage) = &self.outage else { return Duration::ZERO };
         let mut sum = 0;

@@ -1,5 +1,5 @@
 //! The state of a handler whose next request is a blocking command. The handler keeps reading
-//! meanwhile, to notice if its client leaves.
+//! meanwhile, to detect a disconnect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::handler::logins::review;
 use crate::introspection::Counters;
 use crate::polls::{Call, Unacked, Waiter, WaiterStep};
 
-/// A blocking command that has begun.
+/// A blocking command in progress.
 pub(super) struct Blocked {
     waiter: Waiter,
     /// The call that [`Step::Ask`] tells the connection to submit.
     pub(super) call: Option<Call>,
-    /// The port's counters. Set once they count this command as a waiter.
+    /// The port's counters, set once this command has been counted as a waiter.
     counters: Option<Arc<Counters>>,
 }
 
@@ -39,18 +39,20 @@ impl Drop for Blocked {
 
 /// The result of one transition of a blocking command.
 pub(super) enum WaiterOutcome {
-    /// The command goes on: with this step, or, if `None`, with another transition.
+    /// The command continues with this step or, if `None`, with another transition.
     Pending(Option<Step>),
-    /// The command has this reply, with a pending ack if it popped an element.
+    /// The command completed with this reply, and with a pending ack if it popped an element.
     Replied(Replies, Option<Unacked>),
-    /// The command has no reply, because its client has left or its port stops. In the latter case,
-    /// this holds the rest of the command, which the next process may resume.
+    /// The command ended without a reply, because the client disconnected or the port is stopping.
+    /// In the latter case, this holds the remainder of the command, which the next process may
+    /// resume.
     Interrupted(Option<Blocking>),
-    /// The command has no reply. Unless the connection ends, it restarts under the new permissions.
+    /// The command ended without a reply. Unless the connection is ending, it restarts under the
+    /// new permissions.
     Cancelled,
 }
 
-/// The transaction of the next batch, if that batch is a single command that may block.
+/// Returns the transaction of the next batch if that batch is a single command that may block.
 #[inline]
 pub(super) fn blocking(core: &Core<RedisDecoder>) -> Option<&Transaction> {
     let [only] = &core.batcher.requests[..] else { return None };
@@ -66,12 +68,13 @@ impl Blocked {
         &self.waiter
     }
 
-    /// Whether the command waits for an element.
+    /// Returns whether the command is waiting for an element.
     pub(super) fn is_waiting(&self) -> bool {
         self.counters.is_some() && !self.waiter.is_ending()
     }
 
-    /// Gives the waiter an input, and tells the port if the waiter has seen an outage begin or end.
+    /// Passes an input to the waiter through `tell`, and informs the port if the waiter saw an
+    /// outage begin or end.
     pub(super) fn tell(&mut self, config: &PortConfig, tell: impl FnOnce(&mut Waiter)) {
         let was_in_outage = self.waiter.is_in_outage();
         tell(&mut self.waiter);
@@ -80,7 +83,7 @@ impl Blocked {
         }
     }
 
-    /// Makes one transition. `is_first` says whether the command is the first of its pipeline.
+    /// Makes one transition. `is_first` is true if the command is the first of its pipeline.
     pub(super) fn advance(
         &mut self,
         core: &mut Core<RedisDecoder>,
@@ -88,7 +91,8 @@ impl Blocked {
         is_first: bool,
     ) -> WaiterOutcome {
         let stops = core.connection.is_stopping();
-        // Unblock instead of closing: after a close, the client would retry the earlier commands.
+        // Unblock instead of closing, because after a close the client would retry the earlier
+        // commands.
         let unblocks =
             !is_first && core.connection.draining.as_ref().is_some_and(|it| !it.may_move);
         let Blocked { waiter, call, counters } = self;
@@ -97,7 +101,7 @@ impl Blocked {
             return WaiterOutcome::Pending(Some(Step::Ask));
         }
         // Only a client that half-closed right after its command may still be reading. As in Redis,
-        // it gets an element that is already there. That is safe if the pop can be undone.
+        // it gets an element that is already available, which is safe if the pop can be undone.
         let has_given_up = core.connection.has_input_ended
             && core.connection.active_at > waiter.began() + HALF_CLOSE_WITHIN;
         let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();

@@ -1,13 +1,17 @@
-//! A handler whose client keeps a cache, or gets the invalidations of others.
+//! Client-side caching: the handler logic for a client that tracks keys or receives redirected
+//! invalidations.
 //!
-//! The tracker learns of a read only once its reply is in the output, with no fence before it. So the
-//! invalidation that this reply needs always comes behind it.
+//! The tracker learns of a read only once its reply is in the output with no fence before it. Any
+//! invalidation for that read therefore comes after the reply.
 //!
-//! No reply or message overtakes the invalidation of an earlier write.
+//! Conversely, no reply or message may overtake the invalidation of an earlier write. For example,
+//! `MULTI; SET k new; RPUSH q job; EXEC` wakes a worker that caches `k`, but the job and the
+//! invalidation come from the leader through different requests. The handler therefore puts a
+//! *fence* into the output before the job, which holds back everything after it. Once the tracker
+//! has caught up, the fence is replaced by the client's invalidations.
 //!
-//! `MULTI; SET k new; RPUSH q job; EXEC` wakes a worker that caches `k`. Its job and its invalidation
-//! come from the leader by different requests. So a *fence* goes into the output before the job. Once
-//! the tracker has caught up, the client's invalidations take its place.
+//! A *footprint* is extra data in a reply from the server: the log index of the state it reflects,
+//! and the keys that the transaction read and changed.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -30,30 +34,30 @@ use crate::handler::core::{Core, Delivery};
 use crate::polls::channels::{Dismissal, Mail};
 use crate::polls::tracking::Cache;
 
-/// Invalidations wait for up to this long for the reply to a write, which may have caused them, and for
-/// that to a command such as `HELLO`, which may change their form.
+/// How long invalidations may be held back for a pending reply. They wait for the reply to a write,
+/// which may have caused them, and to a command such as `HELLO`, which may change their format.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// What a handler keeps while its client tracks keys.
+/// The state of a handler whose client tracks keys.
 pub(super) struct Caching {
     cache: Cache,
-    /// The options and the user's prefix that the tracker has.
+    /// The options last given to the tracker. `scope` holds the permissions last given to it.
     options: Option<Arc<TrackingOptions>>,
     scope: Option<Scope>,
     sent: Option<TrackedBatch>,
-    /// Since when such a reply is awaited.
+    /// When the handler started waiting for a reply that holds back invalidations (see `HOLD`).
     held_since: Option<Duration>,
     /// The keys of a blocking pop whose reply is behind a fence.
     popped: BTreeSet<Vec<u8>>,
 }
 
-/// A batch with tracked transactions.
+/// A batch in flight that contains tracked transactions.
 struct TrackedBatch {
     epoch: Option<u64>,
     footprints: Arc<OnceLock<Vec<Footprint>>>,
 }
 
-/// The origin of such a batch.
+/// Wraps the origin of a tracked batch, and extracts the footprints from its replies.
 struct Unwrapping {
     origin: Arc<dyn Finish>,
     footprints: Arc<OnceLock<Vec<Footprint>>>,
@@ -71,12 +75,12 @@ impl Finish for Unwrapping {
 }
 
 impl Caching {
-    /// Whether the next batch must wait for the tracker.
+    /// Returns whether the next batch must wait for the tracker.
     pub(super) fn must_wait(&self) -> bool {
         self.cache.must_wait()
     }
 
-    /// Notes that these requests leave, and returns their new origin.
+    /// Records that `requests` are being sent, and returns the origin to use for their batch.
     #[inline(never)]
     pub(super) fn send(
         &mut self,
@@ -98,7 +102,7 @@ impl Caching {
                 }
             }
         }
-        // What is left of a batch without footprints has none either.
+        // If a batch was sent without footprints, its leftover requests have none either.
         let epoch = match self.sent.take() {
             Some(_) => None,
             None if is_tracked => epoch,
@@ -108,18 +112,20 @@ impl Caching {
         Arc::new(Unwrapping { origin, footprints: Arc::clone(&sent.footprints) })
     }
 
-    /// A blocking command has got an element. It has no footprint, so all of its keys count as changed.
+    /// Records that a blocking command received an element. It has no footprint, so all of its keys
+    /// count as changed.
     fn handle_unblocked(&mut self, requests: &[Request]) {
         let writes = requests.iter().filter(|it| it.is_write()).filter_map(Request::transaction);
         self.popped.extend(writes.flat_map(Transaction::keys).map(|(_, key)| key.to_vec()));
     }
 
-    /// Those of the batch that has just come back.
+    /// Returns the footprints of the batch that has just returned.
     pub(super) fn footprints(&self) -> &[Footprint] {
         self.sent.as_ref().and_then(|sent| sent.footprints.get()).map_or(&[], Vec::as_slice)
     }
 
-    /// Takes the invalidations that go before the last reply. As with Redis, its own follow it.
+    /// Takes the invalidations that must precede the last reply. As in Redis, the invalidations
+    /// caused by that reply's own commands follow it.
     fn take_earlier<T>(&self, deliver: impl FnOnce(Vec<Invalidation>) -> T) -> T {
         let footprints = self.footprints();
         if footprints.iter().any(|it| it.flushes) {
@@ -135,17 +141,18 @@ impl Caching {
     }
 }
 
-/// Which state of the cluster the replies to a batch show.
+/// Which state of the cluster the replies to a batch reflect.
 #[derive(Clone, Copy)]
 pub(super) enum Shown {
-    /// That of their footprints, of which there are so many.
+    /// The state at the log indexes of their footprints. Holds the expected number of footprints.
     Footprints(usize),
-    /// Any up to now.
+    /// Any state up to the present.
     Present,
 }
 
 impl Shown {
-    /// `None` if they only concern the connection. Clients send `PING` to wait for invalidations.
+    /// Classifies `requests`, returning `None` if they concern only the connection. `PING` counts
+    /// as a read, because clients send it to wait for invalidations.
     pub(super) fn by(requests: &[Request]) -> Option<Shown> {
         let is_pong = |it: &[u8]| it.starts_with(b"+PONG") || it.starts_with(b"*2\r\n$4\r\npong");
         let shows =
@@ -160,24 +167,26 @@ impl Shown {
     }
 }
 
-/// Whether another handler has ever redirected its invalidations to this one.
+/// Returns whether another connection has ever redirected its invalidations to this one.
 #[inline]
 pub(super) fn is_target(core: &Core<RedisDecoder>) -> bool {
     core.batcher.registration.as_ref().is_some_and(|it| it.client.redirected.is_used())
 }
 
-/// Puts invalidations and fences into the output. It borrows these parts of a handler.
+/// Puts invalidations and fences into a handler's output. Borrows the parts of the handler that it
+/// needs.
 pub(super) struct Invalidator<'a> {
     pub(super) core: &'a mut Core<RedisDecoder>,
     pub(super) caching: &'a mut Option<Box<Caching>>,
-    /// A blocking command may have taken an element, and has no reply yet.
+    /// Whether a blocking command may have taken an element and has not replied yet.
     pub(super) is_popping: bool,
-    /// No reply to a change of subscriptions is due, which could change the form of invalidations.
+    /// True unless a subscription change is pending, which could change the format of
+    /// invalidations.
     pub(super) has_settled_subscriptions: bool,
 }
 
 impl Invalidator<'_> {
-    /// Tells the tracker the client's options and its user's rights, if they have changed.
+    /// Passes the client's tracking options and permissions to the tracker if they have changed.
     #[inline(never)]
     pub(super) fn update_tracking(&mut self) {
         let Some(options) = self.core.batcher.decoder.tracking() else {
@@ -200,14 +209,15 @@ impl Invalidator<'_> {
                 popped: BTreeSet::new(),
             })
         });
-        // While its rights are in doubt, no key is sent.
+        // While the permissions are unconfirmed, keep the previous ones. No key is sent during that
+        // time.
         let scope = scope.or_else(|| caching.scope.clone());
         let has_options = caching.options.as_ref().is_some_and(|old| Arc::ptr_eq(old, options));
         if !has_options || caching.scope != scope {
             caching.options = Some(Arc::clone(options));
             if let Some((id, node)) = options.redirect.zip(self.core.batcher.registration.as_ref())
             {
-                // From now on, that connection knows that it is a target.
+                // An empty redirect tells the other connection that it is now a target.
                 node.redirect(id, Vec::new());
             }
             if std::mem::replace(&mut caching.scope, scope.clone())
@@ -221,12 +231,14 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Gives the footprints of the last batch to the tracker, and moves invalidations to the output.
+    /// Passes the footprints of the last batch to the tracker, and moves pending invalidations to
+    /// the output.
     #[inline(never)]
     pub(super) fn take_invalidations(&mut self, now: Duration) {
         let redirects =
             self.core.batcher.decoder.tracking().is_some_and(|it| it.redirect.is_some());
-        // It has moved here from a process that knew its keys. A target empties the cache by itself.
+        // Tracking without a `Caching` means that the client moved here from a process that knew
+        // its keys, so its cache must be flushed. A redirect target does that itself.
         let has_moved = self.caching.is_none() && !redirects;
         self.update_tracking();
 
@@ -265,7 +277,8 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Moves the invalidations of others to the output, unless a reply is due that may change their form.
+    /// Moves redirected invalidations to the output, unless a pending reply may change their
+    /// format.
     #[cold]
     pub(super) fn take_redirected(&mut self, now: Duration) {
         let is_settled = !self.core.exchange.is_out
@@ -278,8 +291,8 @@ impl Invalidator<'_> {
         }
     }
 
-    /// The connection closes, so nobody tracks its keys any more. Unless its client has asked for that,
-    /// the listening connection must hear of it.
+    /// Ends tracking when the connection closes. Unless the client closed it deliberately, the
+    /// redirect target is told to flush its cache, because nobody tracks those keys any more.
     #[cold]
     pub(super) fn end_tracking(&self) {
         let has_quit = self.core.connection.has_input_ended || self.core.batcher.ending.is_some();
@@ -288,7 +301,8 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Holds back further output for the changes up to the entry at `index`, or else up to now.
+    /// Holds back further output until the tracker has seen the changes up to the entry at `index`,
+    /// or up to the present if `index` is `None`.
     #[cold]
     pub(super) fn fence(&mut self, now: Duration, index: Option<u64>) {
         let fence = self.core.connection.config.tracker.fence(index, &self.core.connection.waker);
@@ -299,7 +313,8 @@ impl Invalidator<'_> {
         );
     }
 
-    /// The same before the replies to a batch. Refusals show nothing, and must not wait for a leader.
+    /// Puts a fence before the replies to a batch. Refusals reveal no data, and must not wait for a
+    /// leader.
     #[cold]
     pub(super) fn fence_replies(&mut self, now: Duration, shown: Shown, delivery: Delivery) {
         let footprints = self.caching.as_ref().map_or(&[][..], |it| it.footprints());
@@ -310,7 +325,7 @@ impl Invalidator<'_> {
         self.core.connection.outbox.fences_before_reply = self.core.connection.outbox.fences();
     }
 
-    /// The same before the reply to a blocking command, if that has an element.
+    /// Puts a fence before the reply to a blocking command if that reply contains an element.
     #[cold]
     pub(super) fn fence_unblocked(&mut self, now: Duration, requests: &[Request], reply: &Replies) {
         if !matches!(reply.chunk(), [b'_' | b'-', ..] | [b'*' | b'$', b'-', ..]) {
@@ -319,7 +334,7 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Opens the fences that the tracker has passed. Returns whether there were any.
+    /// Opens the fences that the tracker has caught up with. Returns whether any was opened.
     #[cold]
     pub(super) fn open_fences(&mut self, now: Duration) -> bool {
         let before = self.core.connection.outbox.fences();
@@ -328,7 +343,7 @@ impl Invalidator<'_> {
             if self.core.connection.config.tracker.has_passed(fence) {
                 self.put_earlier_invalidations(&mut out);
             } else if self.core.connection.is_stopping() {
-                // The tracker may have stopped.
+                // The tracker may have stopped, so flush the entire cache instead of waiting.
                 self.put_invalidations(
                     vec![Invalidation::Everything],
                     is_target(self.core),
@@ -346,7 +361,8 @@ impl Invalidator<'_> {
         self.core.connection.outbox.fences() < before
     }
 
-    /// Passes invalidations to the target of `REDIRECT`. Returns what is left for this client.
+    /// Sends `all` to the `REDIRECT` target, if there is one. Returns the invalidations for this
+    /// client itself.
     fn redirect(&self, all: Vec<Invalidation>) -> Vec<Invalidation> {
         let target = self.core.batcher.decoder.tracking().and_then(|it| it.redirect);
         match target.zip(self.core.batcher.registration.as_ref()) {
@@ -370,14 +386,16 @@ impl Invalidator<'_> {
             .as_ref()
             .filter(|_| is_target(self.core) && self.has_settled_subscriptions)
         {
-            // Their connections may not have run yet.
+            // Take them directly from the tracker, because the redirecting connections may not have
+            // run yet.
             let mut all = self.core.connection.config.tracker.take_redirected(node.client.id);
             all.extend(node.client.redirected.take());
             self.put_invalidations(all, true, out);
         }
     }
 
-    /// While the client does not read, its invalidations wait where they are bounded.
+    /// Returns whether the output has space for invalidations. While the client is not reading,
+    /// they stay in their queues, whose size is bounded.
     fn takes_invalidations(&self) -> bool {
         self.core.connection.outbox.bytes() <= KEEP_BYTES
     }
@@ -409,10 +427,12 @@ impl Invalidator<'_> {
         }
     }
 
-    /// The rights to the keys that the client may know of. `None` while its rights are in doubt.
+    /// Returns the permissions that determine which keys the client may learn of, or `None` while
+    /// they are unconfirmed.
     fn scope(&self) -> Option<Scope> {
         let gate = &self.core.batcher.gate;
-        // In this order: settings are in force before they count as confirmed.
+        // Check the confirmation first. Settings are applied before they are marked as confirmed,
+        // so this order cannot miss their rules.
         let is_known = self.core.connection.config.access.is_confirmed() && !gate.is_outdated();
         gate.scope().filter(|_| is_known).cloned()
     }

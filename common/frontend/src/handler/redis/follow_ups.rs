@@ -1,8 +1,9 @@
 //! Keeps several batches of one connection in flight, for clients that multiplex.
 //!
-//! Such a client sends its next command while the last one waits for a sync. With one batch at a
-//! time, that command would wait for the rest of this sync, and then for its own. So once a leader
-//! has logged a batch, it reports its [place](LogPlace), and the handler sends a *follow-up*:
+//! Such a client sends its next command while the previous one is waiting for a disk sync. With one
+//! batch at a time, the new command would wait for the rest of that sync and then for its own.
+//! Instead, the leader reports a batch's [place](LogPlace) in the log as soon as it has logged it,
+//! and the handler sends a *follow-up*:
 //!
 //! ```text
 //! handler                             leader
@@ -11,11 +12,11 @@
 //! INCR b, a follow-up to that place > logs it behind the first, or gives it back
 //! ```
 //!
-//! **Invariant**, which the simulator checks: a follow-up takes effect only after the batches
-//! before it have taken effect whole. So if one of them is refused or has to run again, those
-//! behind it come back unexecuted. They then wait for their turn, like any other batch.
+//! **Invariant**, checked by the simulator: a follow-up takes effect only after all batches before
+//! it have fully taken effect. If one of them is refused or must run again, the later ones come
+//! back unexecuted and wait for their turn like any other batch.
 //!
-//! A follow-up has only single data commands, and does not change the state of its handler.
+//! A follow-up contains only single data commands, and never changes the state of its handler.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,18 +54,18 @@ pub(super) struct FollowUps {
     sent: VecDeque<SentFollowUp>,
     /// The size of the oldest batch, kept here while the batcher holds the next follow-up.
     displaced_bytes: Option<usize>,
-    /// How many batches have come back unexecuted, and wait in the batcher.
+    /// The number of batches that came back unexecuted and are waiting in the batcher.
     returned: usize,
 }
 
 impl FollowUps {
-    /// Whether the oldest batch is the only one.
+    /// Returns whether the oldest batch is the only one outstanding.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.sent.is_empty() && self.displaced_bytes.is_none() && self.returned == 0
     }
 
-    /// Whether all requests that were decoded before the oldest batch are answered.
+    /// Returns whether all requests decoded before the oldest batch have been answered.
     #[inline]
     pub(super) fn is_in_turn(&self, core: &Core<RedisDecoder>) -> bool {
         self.returned == 0 && (core.batcher.requests.is_empty() || self.displaced_bytes.is_some())
@@ -103,8 +104,8 @@ impl FollowUps {
         Step::Wait
     }
 
-    /// Whether another follow-up fits. Together, the batches in flight stay smaller than one full
-    /// batch, so a long pipeline gets no larger share of the leader's time.
+    /// Returns whether another follow-up fits. Together, the batches in flight stay smaller than
+    /// one full batch, so a long pipeline gets no larger share of the leader's time.
     fn has_room(&self, core: &Core<RedisDecoder>) -> bool {
         let requests = core.exchange.count + self.sent.iter().map(|it| it.requests).sum::<usize>();
         let bytes = core.batcher.bytes + self.sent.iter().map(|it| it.bytes).sum::<usize>();
@@ -113,7 +114,7 @@ impl FollowUps {
             && bytes + core.undecoded_bytes() < MAX_BATCH_BYTES
     }
 
-    /// Sends no more follow-ups. One that is already decoded waits until the batches in flight are
+    /// Stops sending follow-ups. One that is already decoded waits until the batches in flight are
     /// answered.
     pub(super) fn stop(&mut self, core: &mut Core<RedisDecoder>) {
         self.place = None;
@@ -142,7 +143,8 @@ impl FollowUps {
         batch
     }
 
-    /// Takes the oldest batch back. Returns it if the handler must handle its replies.
+    /// Handles the return of the oldest batch. Returns the batch if the handler must process its
+    /// replies.
     pub(super) fn handle_finished(
         &mut self,
         core: &mut Core<RedisDecoder>,
@@ -160,15 +162,15 @@ impl FollowUps {
             batcher.postpone(self.returned, finished.rest.requests, &mut connection.inbox);
             self.returned += 1;
         } else {
-            // The batch was given up. Its refusal must not overtake the replies to earlier
-            // requests.
+            // The batch failed, and its refusal must not overtake the replies to earlier requests,
+            // so close the connection.
             core.connection.ending.get_or_insert(Ending::Lingering);
         }
         core.exchange.is_out = false;
         None
     }
 
-    /// Makes the next follow-up the oldest batch, after the one before it was handled.
+    /// Promotes the next follow-up to be the oldest batch, after its predecessor has been handled.
     pub(super) fn advance(&mut self, core: &mut Core<RedisDecoder>) {
         let Some(next) = self.sent.pop_front() else {
             self.place = None;

@@ -1,23 +1,25 @@
-//! The handler of a Redis client. It owns all that the client is in the middle of, and decides the order
-//! in which these parts work. [`commands`](crate::commands) has what its decoder keeps, such as `MULTI`.
+//! The handler for Redis clients. It owns the state of everything that a client has in progress,
+//! and decides the order in which the parts below run. State that belongs to the decoder, such as
+//! `MULTI`, is in [`commands`](crate::commands).
 //!
-//! | file | part |
+//! | module | responsibility |
 //! | --- | --- |
-//! | `states` | the table: what an outage, a restart and a changed login do in each state |
-//! | `outage`, `arrivals` | the pause during an outage |
-//! | `pipeline` | refusals for clients that get no pause |
-//! | `follow_ups` | further batches, while the first waits for its sync |
-//! | `blocked` | a blocking command |
-//! | `subscription` | channels |
+//! | `states` | how an outage, a restart and a changed login affect each state |
+//! | `outage`, `arrivals` | pausing the client during an outage |
+//! | `pipeline` | refusals for clients that are not paused |
+//! | `follow_ups` | further batches, sent while the first waits for its sync |
+//! | `blocked` | blocking commands |
+//! | `subscription` | Pub/Sub |
 //! | `caching` | invalidations, and the fences that keep them in order |
-//! | `script_denials` | the denied calls of scripts, for `ACL LOG` |
-//! | `monitored` | the calls of scripts, for `MONITOR` |
-//! | `sync` | an RDB file |
+//! | `script_denials` | denied calls from scripts, for `ACL LOG` |
+//! | `monitored` | calls from scripts, for `MONITOR` |
+//! | `sync` | sending an RDB file |
 //!
-//! Invariants, which the simulator checks:
+//! The simulator checks these invariants:
 //!
-//! - No reply invites a client to repeat what may have been executed.
-//! - An outage is a pause, and no request is sent after its client has left.
+//! - No reply prompts a client to retry a command that may have been executed.
+//! - An outage appears to the client as a pause, and no request is sent after its client has
+//!   disconnected.
 
 mod arrivals;
 mod blocked;
@@ -63,16 +65,16 @@ use states::{HandlerState, OnLogin, OnOutage, OnRestart, Rules};
 use subscription::Subscription;
 use sync::RdbTransfer;
 
-/// What has the handler's attention.
+/// What the handler is currently doing.
 enum Activity {
-    /// Batches of commands.
+    /// Running ordinary batches of commands.
     Commands,
     Blocked(Box<Blocked>),
-    /// `SYNC` is the last command of its handler.
+    /// Sending an RDB file. `SYNC` is always the last command of its connection.
     Syncing(Box<RdbTransfer>),
 }
 
-/// The origin of a batch whose last reply the handler needs.
+/// Wraps the origin of a batch whose last reply the handler must inspect.
 #[derive(Clone)]
 struct Reading {
     origin: Arc<dyn Finish>,
@@ -101,7 +103,7 @@ impl Reading {
     }
 }
 
-/// A client that speaks RESP.
+/// The handler of a client that speaks RESP.
 pub struct RedisHandler {
     pub(super) core: Core<RedisDecoder>,
     logins: Logins,
@@ -112,11 +114,13 @@ pub struct RedisHandler {
     monitored: Monitored,
     subscription: Subscription,
     caching: Option<Box<Caching>>,
-    /// What the replies to the current batch show, if the client gets invalidations.
+    /// Which cluster state the replies to the current batch reflect. Set only if the client
+    /// receives invalidations.
     shown: Option<Shown>,
-    /// The last blocking command did not have to wait, so the next probably need not either.
+    /// Whether the last blocking command completed without waiting, in which case the next probably
+    /// will too.
     is_eager: bool,
-    /// The time for the first blocking command, if another process has begun it.
+    /// The remaining timeout of the first blocking command, if the previous process started it.
     wait_left: Option<Duration>,
 }
 
@@ -141,7 +145,7 @@ impl RedisHandler {
         }
     }
 
-    /// Goes on where the process before this one has stopped.
+    /// Restores the state that the previous process saved for this connection.
     pub(super) fn resume(&mut self, resumed: Resumed) {
         if let SavedDecoder::Resp(saved) = resumed.decoder {
             self.core.batcher.decoder.restore(saved);
@@ -153,7 +157,7 @@ impl RedisHandler {
             node.client.redirected.add(vec![Invalidation::Everything]);
         }
         self.wait_left = resumed.wait_left;
-        // What that process has executed may be the start of the same pipeline.
+        // The previous process may have executed the start of the current pipeline.
         self.pipeline.batches = 1;
     }
 
@@ -202,7 +206,7 @@ impl RedisHandler {
         }
     }
 
-    /// Notes so many new bytes, before the connection does.
+    /// Records that `bytes` bytes were read. Must be called before the connection records them.
     #[inline]
     pub(super) fn handle_input(&mut self, now: Duration, bytes: usize) {
         let Core { connection, batcher, exchange, .. } = &self.core;
@@ -252,13 +256,13 @@ impl RedisHandler {
         batch
     }
 
-    /// The newest batch is logged.
+    /// Records where the leader has logged the newest batch.
     #[inline]
     pub(super) fn handle_place(&mut self, place: LogPlace) {
         self.follow_ups.place = Some(place);
     }
 
-    /// The oldest batch is back.
+    /// Handles the return of the oldest batch in flight.
     #[inline]
     pub(super) fn handle_finished(
         &mut self,
@@ -299,7 +303,8 @@ impl RedisHandler {
                 let pops = has_final_pop(&requests);
                 let Err(plain) = self.outage().pause_refused(now, (&mut requests, &mut rest), out)
                 else {
-                    // The replies before the first refusal are in the output now.
+                    // The replies before the first refusal are now in the output, and may contain
+                    // popped elements.
                     if pops {
                         self.core.connection.outbox.mark_only_copy();
                     }
@@ -318,7 +323,8 @@ impl RedisHandler {
         self.pipeline.deliver(now, &mut self.core, (&requests, out), delivery);
     }
 
-    /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
+    /// Handles the reply to a [`Step::Watch`] or to a blocking command. These requests have already
+    /// waited through any outage, so they are not retried.
     pub(super) fn handle_watched(&mut self, now: Duration, mut out: Replies) {
         let refusals = Protocol::Resp.inspect(
             &out,
@@ -330,7 +336,8 @@ impl RedisHandler {
         if self.gets_invalidations() {
             self.invalidator().fence_unblocked(now, &requests, &out);
         }
-        // A client that has sent too much behind its command has met no outage.
+        // If the client queued too much input behind its command, the refusal is not due to an
+        // outage.
         if refusals > 0 && max_pause(&self.core).is_some() && self.core.connection.may_read_ahead()
         {
             match Refused::of(&requests, out) {
@@ -354,7 +361,7 @@ impl RedisHandler {
         }
     }
 
-    /// `CLIENT UNBLOCK`, of a blocking command or a watch.
+    /// Applies `CLIENT UNBLOCK` to a blocking command or a watch.
     pub(crate) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
         self.tell_waiter(|waiter| waiter.unblock(as_error));
         if let Some(watch) = self.core.watch().filter(|_| self.core.connection.is_parked) {
@@ -362,26 +369,27 @@ impl RedisHandler {
         }
     }
 
-    /// The other connections have read what they had received before this one's batch.
+    /// Records that the other connections have now read the input that they received before this
+    /// connection's batch.
     pub(crate) fn handle_others_read(&mut self) {
         self.core.behind_subscription = self.core.connection.config.pending_subscriptions.newest();
     }
 
-    /// Ends the handler without its remaining replies.
+    /// Ends the handler and discards its remaining replies.
     pub(super) fn abort(&mut self, ending: Ending) {
         self.core.connection.abort(ending);
         self.pipeline = Pipeline::default();
         self.pause.abandon();
     }
 
-    /// Its commands that are not counted yet.
+    /// Returns the counts of commands that have not been added to the statistics yet.
     #[inline]
     pub(crate) fn tally(&mut self) -> &mut Tally {
         self.core.batcher.decoder.tally()
     }
 }
 
-// Its state.
+// State queries.
 impl RedisHandler {
     #[inline]
     fn is_in(&self, state: HandlerState) -> bool {
@@ -398,12 +406,13 @@ impl RedisHandler {
         }
     }
 
-    /// The rules of all states that it is in.
+    /// Returns the rules of every state that the handler is in.
     fn rules(&self) -> impl Iterator<Item = Rules> {
         HandlerState::ALL.into_iter().filter(|state| self.is_in(*state)).map(HandlerState::rules)
     }
 
-    /// Whether a changed login ends the handler. Each state asks this before it passes anything on.
+    /// Returns whether a changed login requires closing the connection in `state`. Each state
+    /// checks this before it sends any output.
     fn is_revoked_in(&self, state: HandlerState) -> bool {
         let batcher = &self.core.batcher;
         match state.rules().login {
@@ -419,13 +428,14 @@ impl RedisHandler {
         }
     }
 
-    /// Whether the client has subscriptions, or waits for its first.
+    /// Returns whether the client has subscriptions or is waiting for its first.
     #[inline]
     pub(crate) fn is_subscribed(&self) -> bool {
         self.is_in(HandlerState::Subscribed)
     }
 
-    /// Whether a blocking command waits for an element, or a watch for an event.
+    /// Returns whether a blocking command is waiting for an element, a watch for an event, or a
+    /// batch for the end of `CLIENT PAUSE`.
     pub(super) fn is_waiting(&self) -> bool {
         match &self.activity {
             Activity::Blocked(blocked) => blocked.is_waiting(),
@@ -435,7 +445,8 @@ impl RedisHandler {
         }
     }
 
-    /// The longest pause for this client. `None` if it gets refusals as they come.
+    /// Returns how long this client may be paused during an outage, or `None` if it gets refusals
+    /// immediately.
     pub(crate) fn max_pause(&self) -> Option<Duration> {
         max_pause(&self.core)
     }
@@ -454,13 +465,15 @@ impl RedisHandler {
         self.pipeline.withheld_until.is_some() || self.withholds_for_drain()
     }
 
-    /// Replies within a transaction are not withheld, because the client may need them to complete it.
+    /// Returns whether a drain holds back replies. Replies within a transaction are exempt, because
+    /// the client may need them to complete it.
     #[inline]
     fn withholds_for_drain(&self) -> bool {
         self.core.connection.withholds_for_drain() && !self.core.batcher.decoder.is_in_transaction()
     }
 
-    /// Whether replies must pass the handler: to be dropped, or to leave with their invalidations.
+    /// Returns whether replies must go through the handler, either to be dropped or to be sent
+    /// together with their invalidations.
     #[inline]
     pub(super) fn filters_replies(&self) -> bool {
         self.core.batcher.decoder.is_muted()
@@ -469,7 +482,8 @@ impl RedisHandler {
             || (self.core.exchange.is_out && !self.follow_ups.is_in_turn(&self.core))
     }
 
-    /// Whether it is in the middle of nothing but batches of commands, which all go well.
+    /// Returns whether follow-ups are allowed, which requires that the handler is running only
+    /// ordinary batches and that nothing unusual is happening.
     fn may_follow_up(&mut self) -> bool {
         let Core { connection, batcher, .. } = &self.core;
         let is_usual = |state| state == HandlerState::Commands || !self.is_in(state);
@@ -489,32 +503,34 @@ impl RedisHandler {
             && self.core.is_confirmed
     }
 
-    /// Whether the client gets more than replies, which waits while the service has a batch.
+    /// Returns whether the client receives unsolicited output, which is held while a batch is in
+    /// flight.
     #[inline]
     pub(super) fn gets_mail(&self) -> bool {
         let decoder = &self.core.batcher.decoder;
         decoder.has_subscriptions() || decoder.is_monitor() || self.has_redirected()
     }
 
-    /// Whether its client has a cache, or listens for one.
+    /// Returns whether the client tracks keys or is the target of redirected invalidations.
     #[inline]
     fn gets_invalidations(&self) -> bool {
         self.caching.is_some() || is_target(&self.core)
     }
 
-    /// Whether other connections have invalidations for this one.
+    /// Returns whether invalidations from other connections are waiting for this one.
     #[inline]
     fn has_redirected(&self) -> bool {
         self.core.batcher.registration.as_ref().is_some_and(|it| !it.client.redirected.is_empty())
     }
 
-    /// Whether the decoded requests were sent before, and refused.
+    /// Returns whether the decoded requests are being retried after a refusal.
     #[inline]
     pub(crate) fn is_repeating(&self) -> bool {
         self.pause.has_begun() && self.core.exchange.is_rest
     }
 
-    /// Whether the next batch must not overtake a subscription that the port has only received.
+    /// Returns whether the next batch must not overtake a subscription that is still unread in
+    /// another connection's socket.
     #[inline]
     pub(crate) fn follows_unread(&self) -> bool {
         let pending = &self.core.connection.config.pending_subscriptions;
@@ -522,7 +538,8 @@ impl RedisHandler {
         transactions.any(|it| it.may_publish() || pending.may_name_channel(it))
     }
 
-    /// Whether a subscription in the socket would be read soon, so that publishers can wait for that.
+    /// Returns whether a subscription waiting in this socket would be read soon, so that publishers
+    /// can afford to wait for it.
     pub(crate) fn reads_soon(&self) -> bool {
         let is_blocked = self.is_in(HandlerState::Blocked)
             || self.core.watch().is_some()
@@ -533,7 +550,7 @@ impl RedisHandler {
         {
             return false;
         }
-        // The batch of a subscriber is usually its last `SUBSCRIBE`, which is back in a moment.
+        // A subscriber's batch in flight is usually its last `SUBSCRIBE`, which returns quickly.
         let is_sent = self.core.exchange.is_out || self.core.batcher.has_requests();
         let waits = self.core.behind_subscription != 0 || self.follows_unread();
         let is_subscribing = is_sent && !waits && self.core.batcher.decoder.has_subscriptions();
@@ -561,9 +578,9 @@ impl RedisHandler {
     }
 }
 
-// Transitions. Each returns the next step, or `None` if another transition may follow.
+// Transitions. Each returns the next step, or `None` if the caller should try another transition.
 impl RedisHandler {
-    /// Watches the client while the service has a batch, and sends follow-ups.
+    /// Monitors the client and sends follow-ups while a batch is in flight.
     #[inline]
     fn await_batch(&mut self, now: Duration) -> Step {
         let step = self.pause.await_batch(&mut self.core, now);
@@ -582,7 +599,7 @@ impl RedisHandler {
         Step::Wait
     }
 
-    /// Makes one transition while the service has no batch.
+    /// Makes one transition while no batch is in flight.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {
         if self.core.connection.config.isolation.period().is_some() {
@@ -654,12 +671,13 @@ impl RedisHandler {
         None
     }
 
-    /// Whether the next command waits for the cluster's settings: the node cannot answer it without them,
-    /// or it would be decoded by names that may be outdated.
+    /// Returns whether the next command must wait for the cluster's settings, either because the
+    /// node cannot answer it without them or because the command renames may be outdated.
     #[inline]
     fn awaits_users(&mut self, now: Duration) -> bool {
         let Core { batcher, connection, is_confirmed, .. } = &self.core;
-        // Without any settings, as while a server loads, the names are those of the node's own file.
+        // If the node has no settings at all, as while a server is loading, the renames from its
+        // own file apply.
         let has_old_names = || {
             batcher.gate.scope().is_some_and(|it| it.renames().is_some())
                 && connection.config.access.settings().version() > 0
@@ -669,7 +687,7 @@ impl RedisHandler {
             && !self.core.is_overdue(now)
     }
 
-    /// Tells the node and the tracker what the decoded commands have changed.
+    /// Reports the effects of the decoded commands to the node and the tracker.
     #[inline]
     fn follow_decoder(&mut self) {
         self.core.batcher.decoder.show_changes();
@@ -681,7 +699,8 @@ impl RedisHandler {
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
         self.pause.arrivals = None;
-        // Nothing marks the end of the pipeline that has got `LOADING`.
+        // Close the connection after `LOADING`, because nothing marks where the refused pipeline
+        // ends.
         if self.pause.refuses_rest() {
             return self.core.connection.end(Ending::Lingering);
         }
@@ -742,8 +761,8 @@ impl RedisHandler {
         Some(Step::Call(self.core.batcher.bytes))
     }
 
-    /// Answers a login. Redis clients give up when their password is refused. So that waits for the
-    /// cluster's settings, as a request for data does.
+    /// Answers a login. Redis clients give up when their password is rejected, so a login that
+    /// would fail waits for the cluster's settings, as a data request does.
     #[cold]
     fn log_in(&mut self, now: Duration) -> Option<Step> {
         let since = self.logins.began(now);
@@ -761,7 +780,7 @@ impl RedisHandler {
         self.logins.log_in(now, &mut self.core)
     }
 
-    /// Begins the command that may block. Returns false if it is an ordinary batch after all.
+    /// Starts a command that may block. Returns false if it turns out to be an ordinary batch.
     fn block(&mut self, now: Duration) -> bool {
         let Some(transaction) = blocking(&self.core) else { return false };
         match Blocking::of(transaction) {
@@ -819,16 +838,16 @@ impl RedisHandler {
         let is_muted = self.core.batcher.decoder.is_muted();
         self.handle_watched(now, reply);
         match unacked {
-            // Its client has asked for no reply.
+            // The client has turned replies off, so there is no write to wait for.
             Some(unacked) if is_muted => unacked.ack(),
             Some(unacked) => self.core.connection.outbox.ack_when_written(unacked),
             None => {}
         }
     }
 
-    /// A change of subscriptions waits for a leader until the end of a pause, or without a limit if the
-    /// client gets none. The connection reads on, to notice that its client leaves. A client that has
-    /// only closed its own half gets the time of a request.
+    /// Waits for a subscription change to take effect. Without a leader, the wait lasts until the
+    /// maximum pause, or indefinitely if the client has none. The connection keeps reading to
+    /// detect a disconnect. A client that has half-closed gets only the normal request deadline.
     #[cold]
     fn await_change(&mut self, now: Duration) -> Option<Step> {
         let cannot_read =
@@ -845,7 +864,7 @@ impl RedisHandler {
         Some(Step::Wait)
     }
 
-    /// Moves the messages for a subscriber to the output.
+    /// Moves a subscriber's pending messages to the output.
     #[inline(never)]
     fn take_mail(&mut self, now: Duration) {
         if !self.subscription.expects_mail(&self.core) {
@@ -856,7 +875,7 @@ impl RedisHandler {
             self.core.connection.end(Ending::Revoked);
             return;
         }
-        // With RESP2, an invalidation must not come before the reply to the first `SUBSCRIBE`.
+        // In RESP2, an invalidation must not precede the reply to the first `SUBSCRIBE`.
         let may_fence = !self.subscription.is_changing() || self.caching.is_some();
         match self.subscription.take_mail(&mut self.core, now) {
             Ok(None) => {}
@@ -897,10 +916,10 @@ impl RedisHandler {
         self.core.queue(now, BytesMut::from(errors.as_str()).into());
     }
 
-    /// Moves the other clients' commands to the output of a monitor.
+    /// Moves other clients' commands to the output of a monitor.
     #[cold]
     fn pass_on_monitored(&mut self, now: Duration) -> Option<Step> {
-        // Until the cluster's users are known, anybody may seem to have all rights.
+        // Until the cluster's users are known, any client may appear to have full permissions.
         if self.core.is_confirmed && self.core.connection.outbox.is_empty() {
             if self.is_revoked_in(HandlerState::Monitoring) {
                 return self.core.connection.end(Ending::Revoked);
@@ -919,7 +938,7 @@ impl RedisHandler {
         self.core.connection.await_input(now, true)
     }
 
-    /// Ends the handler after its last request. If that is `SYNC`, the file comes first.
+    /// Ends the handler after its last request. If that request is `SYNC`, sends the file first.
     #[cold]
     fn end_after_rdb(&mut self, now: Duration, ending: Ending) -> Option<Step> {
         let is_revoked = self.is_revoked_in(HandlerState::Syncing);
@@ -928,7 +947,7 @@ impl RedisHandler {
             (_, None) => core.connection.end(ending),
             (Activity::Syncing(_), _) if is_revoked => core.connection.end(Ending::Revoked),
             (Activity::Syncing(transfer), _) => transfer.advance(core, now, ending),
-            // Until the cluster's users are known, anybody may seem to have all rights.
+            // Until the cluster's users are known, any client may appear to have full permissions.
             _ if !core.is_confirmed && !core.is_overdue(now) => Some(Step::Wait),
             (activity, Some(request)) => {
                 *activity = Activity::Syncing(RdbTransfer::begin(core, now, request)?.into());
@@ -937,7 +956,8 @@ impl RedisHandler {
         }
     }
 
-    /// Closes a listening client of an isolated port, so that it looks for another one.
+    /// Disconnects a client that is passively waiting at an isolated port, so that it looks for
+    /// another port.
     #[cold]
     fn check_isolation(&mut self) {
         let listens = self.rules().any(|rules| rules.outage == OnOutage::CloseIfIsolated);
@@ -946,7 +966,8 @@ impl RedisHandler {
         }
     }
 
-    /// Prepares the move, with a command that still `waits`. Returns whether the handler can move.
+    /// Prepares to move the connection to the next process, together with any blocking command that
+    /// still `waits`. Returns whether it can move.
     fn try_to_move(&mut self, now: Duration, waits: Option<&Blocking>) -> bool {
         let may_move = self.core.connection.has_successor()
             && self.rules().all(|rules| rules.restart == OnRestart::Move);

@@ -1,5 +1,5 @@
-//! Asks for the [calls of scripts](model::transaction::ScriptCalls) while the node has a monitor, and
-//! takes them out of the replies.
+//! Requests the [calls made by scripts](model::transaction::ScriptCalls) while the node has a
+//! monitor, and extracts them from the replies.
 
 use std::sync::{Arc, Weak};
 
@@ -11,10 +11,10 @@ use crate::commands::RedisDecoder;
 use crate::handler::core::Core;
 use crate::introspection::Registration;
 
-/// The origin of a batch with monitored scripts.
+/// Wraps the origin of a batch with monitored scripts, and sends their calls to the monitors.
 struct Showing {
     origin: Arc<dyn Finish>,
-    /// A batch may outlive its connection.
+    /// A weak reference, because a batch may outlive its connection.
     node: Weak<Registration>,
 }
 
@@ -35,15 +35,17 @@ impl Finish for Showing {
     }
 }
 
-/// The part of a handler that does so.
+/// The part of a handler that requests script calls for `MONITOR`.
 #[derive(Default)]
 pub(super) struct Monitored {
-    /// Whether it has ever asked. Such a request may be sent again after the last monitor has left.
+    /// Whether the handler has ever requested script calls. Such a request may be retried after the
+    /// last monitor has left, and its reply must still be unwrapped.
     has_asked: bool,
 }
 
 impl Monitored {
-    /// Prepares the requests that are about to leave, and returns their new origin.
+    /// Marks the scripts among the requests about to be sent, and returns the origin to use for
+    /// their batch.
     #[inline]
     pub(super) fn send(
         &mut self,

@@ -1,19 +1,19 @@
-//! What a Redis client sees of an outage: a pause, and at worst what it would see if Redis were
-//! down.
+//! Hides outages from Redis clients. A client sees a pause or, at worst, what it would see if Redis
+//! were down.
 //!
-//! The service refuses a batch after a few seconds without a leader. The handler hides the refusal
-//! from its client, and retries what was not executed. Only writes that may have been executed stay
-//! with their forwarder, which retries them under their ids ([`Batch::overtime`]).
+//! The service refuses a batch after a few seconds without a leader. The handler hides that refusal
+//! and retries the requests that were not executed. Writes that may have been executed stay with
+//! their forwarder instead, which retries them under their original ids ([`Batch::overtime`]).
 //!
-//! | the pause ends, because | the client gets |
+//! | the pause ends because | the client gets |
 //! | --- | --- |
 //! | there is a leader | its replies |
-//! | the client leaves | nothing, and none of its requests is sent any more |
-//! | the pause reaches its limit, or the port stops | `LOADING` if nothing of the pipeline took effect; otherwise the connection closes |
+//! | the client disconnects | nothing, and its requests are not sent again |
+//! | the pause reaches its limit, or the port stops | `LOADING` if no part of the pipeline took effect; otherwise a closed connection |
 //! | the port is [isolated](crate::Isolation), and there is another port | a closed connection |
 //!
-//! Invariant, which the simulator checks: after `LOADING`, nothing of the same pipeline runs. So a
-//! client may retry the whole pipeline.
+//! The simulator checks that after `LOADING`, nothing from the same pipeline runs. A client may
+//! therefore retry the entire pipeline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,36 +41,39 @@ use crate::isolation::Reach;
 /// The minimum time between two attempts to send a refused batch.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
-/// Once a batch has been in flight this long, its connection resumes reading, to notice if the
-/// client leaves.
+/// Once a batch has been in flight this long, its connection resumes reading to detect a
+/// disconnect.
 const READS_ON_AFTER: Duration = Duration::from_millis(100);
 
-/// With a backlog of this many bytes, a connection resumes reading only after this longer time,
-/// which covers a short failover.
+/// A backlog size, and the longer delay before reading resumes once the backlog has reached that
+/// size. The delay covers a short failover.
 const LONG_BACKLOG: (usize, Duration) = (1024 * 1024, Duration::from_secs(1));
 
 /// A client that closes its side within this time of its request has only half-closed, and still
 /// waits for replies. A client that closes later has given up.
 pub(super) const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 
-/// The longest pause for a client. `None` if it gets refusals as they come.
+/// Returns how long a client may be paused during an outage, or `None` if it gets refusals
+/// immediately.
 #[inline]
 pub(super) fn max_pause(core: &Core<RedisDecoder>) -> Option<Duration> {
     core.connection.config.max_pause
 }
 
-/// What a handler knows about how long its client has waited, and whether it still waits.
+/// Tracks how long a client has waited through an outage, and whether it is still waiting.
 pub(super) struct Pause {
     /// Forwarders send the client's batches as long as this `Arc` lives. `None` once the client has
     /// left, or must leave.
     presence: Option<Arc<()>>,
-    /// Since when the decoded requests wait for the cluster, if they were held back or refused.
+    /// When the decoded requests started waiting for the cluster, if they were held back or
+    /// refused.
     since: Option<Duration>,
     repeat_at: Duration,
-    /// Whether the pipeline has got `LOADING` and may have more requests, which must be refused
-    /// too.
+    /// Whether the pipeline has received `LOADING` and may have more requests, which must be
+    /// refused too.
     refuses_rest: bool,
-    /// Set by a poll that keeps reading while requests wait: the time since which they wait.
+    /// Set by a poll that keeps reading while requests are waiting. Holds the time at which they
+    /// started waiting.
     pub(super) reads_on: Option<Duration>,
     /// When the next input arrived, if that was while the service had a batch.
     readable_at: Option<Duration>,
@@ -120,7 +123,7 @@ impl Pause {
         }
     }
 
-    /// Stops sending the client's requests, for good.
+    /// Permanently stops sending the client's requests.
     pub(super) fn abandon(&mut self) {
         self.presence = None;
     }
@@ -141,7 +144,8 @@ impl Pause {
         self.refuses_rest
     }
 
-    /// Lets forwarders keep the batch through an outage, while its client waits.
+    /// Allows forwarders to keep retrying `batch` through an outage, for as long as its client
+    /// waits.
     #[inline]
     pub(super) fn lend_patience(
         &self,
@@ -155,7 +159,7 @@ impl Pause {
         }
     }
 
-    /// Watches the client while the service has its batch.
+    /// Monitors the client for a disconnect while its batch is in flight.
     #[inline]
     pub(super) fn await_batch(&mut self, core: &mut Core<RedisDecoder>, now: Duration) -> Step {
         if max_pause(core).is_none() {
@@ -178,7 +182,7 @@ impl Pause {
         Step::Wait
     }
 
-    /// Whether the client is still connected, and has met no outage or delay.
+    /// Returns whether the client is still connected and has not encountered an outage or delay.
     pub(super) fn is_calm(&self) -> bool {
         self.presence.is_some()
             && !self.has_begun()
@@ -187,7 +191,7 @@ impl Pause {
             && self.arrivals.is_none()
     }
 
-    /// Whether [`Outage::hold_batch`] has anything to decide.
+    /// Returns whether [`Outage::hold_batch`] needs to be called.
     #[inline]
     pub(super) fn may_hold_batch(&self, core: &Core<RedisDecoder>) -> bool {
         self.has_begun()
@@ -198,8 +202,8 @@ impl Pause {
             || core.connection.config.isolation.period().is_some()
     }
 
-    /// Waits for the cluster on behalf of a request that is not at the service. Returns whether the
-    /// wait that began at `since` has run out, or the client has left.
+    /// Waits for the cluster on behalf of a request that has not been sent to the service. Returns
+    /// true once the wait that began at `since` has timed out or the client has disconnected.
     #[cold]
     pub(super) fn has_waited_in_vain(
         &mut self,
@@ -216,8 +220,9 @@ impl Pause {
             || core.connection.is_due(now, since + most)
     }
 
-    /// Whether a client that waits for messages or elements may stay at an isolated port. A client
-    /// that connected during this isolation may, unless clients can surely find another port.
+    /// Returns whether a client that is waiting for messages or elements may stay at an isolated
+    /// port. A client that connected during the current isolation may stay, unless clients are
+    /// known to be able to find another port.
     pub(super) fn may_stay(&self, config: &PortConfig) -> bool {
         let isolation = &config.isolation;
         config.max_pause.is_none()
@@ -225,20 +230,20 @@ impl Pause {
     }
 }
 
-/// Decides about requests that an outage holds up, or has refused. It borrows these parts of a
-/// handler.
+/// Handles requests that an outage has delayed or refused. Borrows the parts of the handler that it
+/// needs.
 pub(super) struct Outage<'a> {
     pub(super) core: &'a mut Core<RedisDecoder>,
     pub(super) pause: &'a mut Pause,
     pub(super) pipeline: &'a mut Pipeline,
-    /// Whether the handler does not need the replies to its current batch, so that another process
-    /// could send the batch.
+    /// True if the handler does not need to inspect the replies to its current batch, so that
+    /// another process could send it instead.
     pub(super) is_plain: bool,
 }
 
 impl Outage<'_> {
-    /// Decides whether to hold back the decoded requests. `None` lets them go to the service.
-    /// `Some` has the result of this transition.
+    /// Decides whether to hold back the decoded requests. Returns `None` to let them go to the
+    /// service, and otherwise the result of this transition.
     #[inline(never)]
     pub(super) fn hold_batch(&mut self, now: Duration) -> Option<Option<Step>> {
         let most = max_pause(self.core)?;
@@ -260,7 +265,8 @@ impl Outage<'_> {
             return Some(None);
         }
         if self.core.is_confirmed && !self.pause.has_begun() {
-            // A large batch may have to wait for its turn. Further requests stay in the socket.
+            // A large batch may have to wait for its turn. Watch for a disconnect, but leave
+            // further requests in the socket.
             self.pause.reads_on =
                 self.core.connection.inbox.is_empty().then_some(self.core.connection.read_at);
             return None;
@@ -287,10 +293,10 @@ impl Outage<'_> {
         None
     }
 
-    /// Takes a batch that has come back with refusals.
+    /// Handles a batch that returned with refusals, by scheduling a retry or giving up.
     ///
     /// # Errors
-    /// Returns the replies if the client gets them as they are.
+    /// Returns the replies if the client should get them unchanged.
     #[cold]
     pub(super) fn pause_refused(
         &mut self,
@@ -367,14 +373,15 @@ impl Outage<'_> {
         );
     }
 
-    /// Answers `INFO` with what the node knows by itself. Returns false for any other batch.
+    /// Answers `INFO` from the node's local knowledge. Returns false if the batch is anything else.
     fn answer_info(&mut self, now: Duration) -> bool {
         let Some(info) = self.core.batcher.decoder.info_without_cluster() else { return false };
         self.pause.end();
         self.core.batcher.requests.clear();
         self.core.exchange.is_rest = false;
         self.deliver_worded(now, info);
-        // Close the connection: ioredis would stay at this port until the loading has ended.
+        // Close the connection, because ioredis would otherwise stay at this port until loading
+        // ends.
         if self.core.connection.config.isolation.reach() == Reach::OthersMay {
             self.core.connection.ending.get_or_insert(Ending::Lingering);
         }
@@ -399,8 +406,8 @@ impl Outage<'_> {
         self.core.batcher.requests = requests;
     }
 
-    /// Whether the next process could take over these requests: they are plain commands, and
-    /// nothing behind them is decoded.
+    /// Returns whether the next process could take over `requests`. They must be plain commands,
+    /// with nothing decoded after them.
     fn may_move_with(&self, requests: &[Request]) -> bool {
         let is_plain =
             |it: &Request| it.transaction().is_some_and(|it| it.parts().shape == Shape::Single);
@@ -414,7 +421,7 @@ impl Outage<'_> {
             && requests.iter().all(is_plain)
     }
 
-    /// Puts plain commands back into the input, which moves with the connection.
+    /// Encodes the decoded commands back into the input, which moves with the connection.
     fn undecode(&mut self) {
         let mut input = BytesMut::new();
         for request in self.core.batcher.requests.drain(..) {
@@ -425,7 +432,8 @@ impl Outage<'_> {
         self.core.exchange.is_rest = false;
     }
 
-    /// Delivers replies whose refusals are already worded for the client.
+    /// Delivers replies whose refusals have already been converted to the errors that the client
+    /// should see.
     fn deliver_worded(&mut self, now: Duration, out: Replies) {
         self.core.connection.read_at = now;
         if !out.is_empty() {

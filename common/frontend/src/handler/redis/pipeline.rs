@@ -1,17 +1,18 @@
-//! Keeps refusals from making a Redis client repeat what was executed.
+//! Prevents refusals from making a Redis client repeat commands that were executed.
 //!
-//! This is for ports with `--answer-within`, whose clients get no pause in an outage (`outage.rs`).
+//! This applies to ports with `--answer-within`, whose clients are not paused during an outage
+//! (`outage.rs`).
 //!
-//! go-redis sends a whole pipeline again if its first reply is `TRYAGAIN`, or if its replies take
-//! three seconds. Nothing in RESP marks the end of a pipeline. So there are two rules:
+//! go-redis resends an entire pipeline if its first reply is `TRYAGAIN`, or if its replies take
+//! three seconds. Nothing in RESP marks the end of a pipeline, so there are two rules:
 //!
-//! - `TRYAGAIN` is said only if the batch is the whole pipeline, and none of its writes may have
-//!   taken effect. Otherwise the code is `ERR`, on which no client acts.
-//! - If a batch fails after a long wait, the rest of its pipeline is refused at once. It would
-//!   otherwise wait, too, and run after its client has given up and sent it again.
+//! - `TRYAGAIN` is sent only if the batch is the entire pipeline and none of its writes can have
+//!   taken effect. Otherwise the error code is `ERR`, which no client retries.
+//! - If a batch fails after a long wait, the rest of its pipeline is refused immediately. It would
+//!   otherwise wait too, and run after the client has given up and resent it.
 //!
-//! For both, replies may be withheld for a moment. What arrives meanwhile was sent without waiting for
-//! them, so it belongs to the same pipeline.
+//! Both rules may withhold replies briefly. Input that arrives in that time was sent without
+//! waiting for the replies, so it belongs to the same pipeline.
 
 use std::time::Duration;
 
@@ -23,33 +24,34 @@ use crate::commands::RedisDecoder;
 use crate::connection::{Connection, UNSPLIT_BYTES, WITHHOLD};
 use crate::handler::core::{Core, Delivery};
 
-/// What a client has sent since it last had all of its replies.
+/// Tracks what a client has sent since it last received all of its replies.
 #[derive(Default)]
 pub(super) struct Pipeline {
     pub(super) bytes: usize,
     pub(super) batches: usize,
-    /// No reply leaves before this time.
+    /// No reply is written before this time.
     pub(super) withheld_until: Option<Duration>,
-    /// The refusal of one long command, until it is known whether another follows.
+    /// The refusal of a single large command, held until it is known whether another command
+    /// follows.
     undecided: Option<Replies>,
     refuses_rest: bool,
 }
 
 impl Pipeline {
-    /// The client has all of its replies, and has sent nothing more.
+    /// Starts a new pipeline, after the client has received all replies and sent nothing more.
     #[inline]
     pub(super) fn end(&mut self) {
         self.bytes = 0;
         self.batches = 0;
     }
 
-    /// Whether requests for data must be refused now.
+    /// Returns whether data requests must currently be refused.
     #[inline]
     pub(super) fn refuses_rest(&self) -> bool {
         self.refuses_rest
     }
 
-    /// Passes the replies to these requests on, unless the client wants none.
+    /// Queues the replies to `requests`, unless the client has turned replies off.
     #[inline]
     pub(super) fn deliver(
         &mut self,
@@ -78,8 +80,8 @@ impl Pipeline {
         }
     }
 
-    /// Takes replies with a refusal among them. Returns them as the client may see them, or leaves
-    /// that to [`Pipeline::poll`].
+    /// Handles replies that include a refusal. Returns them in the form that the client may see, or
+    /// `None` if the decision is left to [`Pipeline::poll`].
     fn refused(
         &mut self,
         now: Duration,
@@ -107,7 +109,8 @@ impl Pipeline {
         Some(resp::without_try_again(replies))
     }
 
-    /// Ends the withholding in time. Returns the undecided refusal once it is decided.
+    /// Stops withholding replies once the time is up. Returns the held refusal as soon as its error
+    /// code can be decided.
     pub(super) fn poll(&mut self, now: Duration, has_more: bool) -> Option<Replies> {
         let is_over = self.withheld_until.take_if(|until| now >= *until).is_some();
         self.refuses_rest &= !is_over;

@@ -1,5 +1,5 @@
-//! Notes in `ACL LOG` the scripts that have ended with a denied call. They run at the leader, so the
-//! client's node learns of that only from their replies.
+//! Records scripts that ended with a denied call in `ACL LOG`. Scripts run on the leader, so the
+//! client's node learns of a denial only from the reply.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl Finish for Logging {
     }
 }
 
-/// The origin for the next batch.
+/// Wraps `origin` to log denials if the next batch contains a script of a restricted user.
 #[inline(never)]
 pub(super) fn logged(batcher: &Batcher<RedisDecoder>, origin: Arc<dyn Finish>) -> Arc<dyn Finish> {
     let mut transactions = batcher.requests.iter().filter_map(Request::transaction);

@@ -1,50 +1,50 @@
-//! The states of a Redis handler, and what an outage, a restart of its node and a changed login do
-//! in each. A handler can be in several: with RESP3, a subscriber may also block. The strictest
-//! rule wins.
+//! The states of a Redis handler, and how an outage, a restart of its node and a changed login
+//! affect each. A handler can be in several states at once. For example, a RESP3 subscriber may
+//! also block. The strictest rule wins.
 
-/// What a client is in the middle of.
+/// An activity that a client has in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HandlerState {
     /// The client sends commands, and may have sent `WATCH`. Every handler is in this state.
     Commands,
     /// The client is between `MULTI` and `EXEC`.
     Queuing,
-    /// The client's blocking command has no reply yet.
+    /// The client's blocking command has not been answered yet.
     Blocked,
-    /// The client's `XREAD` waits for the changes of a prefix.
+    /// The client's `XREAD` is waiting for changes under a prefix.
     Watching,
-    /// The client has subscriptions, or waits for its first.
+    /// The client has subscriptions or is waiting for its first.
     Subscribed,
-    /// The client has a cache. It is told to empty it after a restart, and when its user's prefix
-    /// changes.
+    /// The client has a cache. It is told to flush the cache after a restart, and when its user's
+    /// prefix changes.
     Tracking,
     /// The client has sent `MONITOR`.
     Monitoring,
-    /// The client receives an RDB file.
+    /// The client is receiving an RDB file.
     Syncing,
 }
 
-/// What the lack of a leader does to a handler.
+/// How a handler reacts to the lack of a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OnOutage {
-    /// Requests wait, and get `LOADING` at the end: see `outage.rs`.
+    /// Requests wait, and get `LOADING` if the pause times out. See `outage.rs`.
     Pause,
     /// Like `Pause`, but an isolated port closes the connection. The client could not otherwise
     /// notice that it is cut off.
     CloseIfIsolated,
 }
 
-/// What a restart of the node does to a handler. A connection with TLS always closes: see
-/// `connection/draining.rs`.
+/// How a handler reacts to a restart of its node. A TLS connection always closes (see
+/// `connection/draining.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OnRestart {
-    /// The connection goes on in the next process, and its client notices nothing.
+    /// The connection continues in the next process, and its client notices nothing.
     Move,
     /// The connection closes, unless the handler leaves this state in time.
     Close,
 }
 
-/// What another login, or a change of the user, does to a handler. Deleting a user closes all its
+/// How a handler reacts to a new login or a change to its user. Deleting a user closes all of its
 /// connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OnLogin {

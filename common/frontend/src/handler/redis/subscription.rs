@@ -1,5 +1,5 @@
-//! A handler with subscriptions. Its mail joins the output while the service has no batch, so a
-//! message never comes before the reply to the command that has published it.
+//! The Pub/Sub state of a handler. Messages (*mail*) are added to the output only while no batch is
+//! in flight, so a message never precedes the reply to the command that published it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,22 +17,24 @@ use crate::introspection::Counters;
 use crate::polls::channels::pending::PendingSubscription;
 use crate::polls::channels::{Departure, Dismissal, Mail, Subscriber};
 
-/// The hub is in the middle of a message only for moments.
+/// The retry interval for leaving the hub. The hub is only ever partway through a message very
+/// briefly.
 const DEPART_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
-/// A client that counts as a subscriber of its port until this is dropped.
+/// A client's membership in the hub. The client counts as a subscriber of its port until this is
+/// dropped.
 struct Subscribed {
     subscriber: Subscriber,
     counters: Arc<Counters>,
-    /// The prefix by which its messages are chosen.
+    /// The user's prefix, which filters the client's messages.
     prefix: Bytes,
-    /// The number of commands that wait for a change, if one is under way.
+    /// The number of commands waiting for a pending change, if there is one.
     changing: Option<usize>,
-    /// False until this process has checked the rights of a client that has moved here.
+    /// False until this process has checked the permissions of an inherited client.
     is_admitted: bool,
-    /// The bytes of large messages that its client may not have read yet.
+    /// The total size of the large messages that the client may not have read yet.
     large_bytes: usize,
-    /// The limit for its unread messages that the hub knows.
+    /// The limit on unread messages that was last passed to the hub.
     max_unread_bytes: usize,
 }
 
@@ -58,33 +60,34 @@ impl Drop for Subscribed {
     }
 }
 
-/// A handler's place at the hub of its port.
+/// A handler's connection to its port's Pub/Sub hub.
 #[derive(Default)]
 pub(super) struct Subscription {
     subscribed: Option<Box<Subscribed>>,
-    /// The topics that the client is subscribing to.
+    /// The topics that the client is in the process of subscribing to.
     subscribing: BTreeMap<Topic, PendingSubscription>,
 }
 
 impl Subscription {
-    /// `waker` is woken when messages have come.
+    /// Sets the waker that is woken when messages arrive.
     pub(super) fn set_waker(&self, waker: &Waker) {
         self.subscribed.iter().for_each(|it| it.subscriber.set_waker(waker.clone()));
     }
 
-    /// Whether the client has subscriptions, or others wait for one of its own.
+    /// Returns whether the client has subscriptions, or pending ones that other clients may be
+    /// waiting for.
     #[inline]
     pub(super) fn is_in_use(&self) -> bool {
         self.is_subscribed() || !self.subscribing.is_empty()
     }
 
-    /// Other clients may wait for this one's subscriptions. So of those up to `newest`, it waits only for
-    /// the ones before its own.
+    /// Lowers `newest` to the last pending subscription before this client's own. Other clients may
+    /// be waiting for this client's subscriptions, so it must wait only for earlier ones.
     pub(super) fn before_own(&self, newest: u64) -> u64 {
         self.subscribing.values().map(|it| it.number - 1).fold(newest, u64::min)
     }
 
-    /// Whether the client has subscriptions, or waits for its first.
+    /// Returns whether the client has subscriptions or is waiting for its first.
     #[inline]
     pub(super) fn is_subscribed(&self) -> bool {
         self.subscribed.is_some()
@@ -95,7 +98,7 @@ impl Subscription {
         self.subscribed.as_ref().is_some_and(|it| it.changing.is_some())
     }
 
-    /// Begins the change that the last batch has asked for.
+    /// Starts the subscription change that the last batch requested.
     #[cold]
     pub(super) fn change(&mut self, core: &mut Core<RedisDecoder>, now: Duration, change: Change) {
         if self.subscribed.is_none() && change.topics.is_empty() {
@@ -113,7 +116,8 @@ impl Subscription {
         subscribed.subscriber.change(change);
     }
 
-    /// Tells the port which topics this client is subscribing to. Nobody must wait for one that `is_stuck`.
+    /// Tells the port which topics this client is about to subscribe to. If the client `is_stuck`,
+    /// they are withdrawn so that nobody waits for them.
     #[inline(never)]
     pub(super) fn update_pending(&mut self, core: &Core<RedisDecoder>, is_stuck: bool) {
         if is_stuck {
@@ -129,8 +133,8 @@ impl Subscription {
         }
     }
 
-    /// Takes the subscriptions out of the hub, for the next process. If the client is still subscribed
-    /// afterwards, it cannot move yet.
+    /// Removes the subscriptions from the hub for handover to the next process. If the client is
+    /// still subscribed afterwards, it cannot move yet.
     pub(super) fn depart(
         &mut self,
         core: &mut Core<RedisDecoder>,
@@ -149,7 +153,7 @@ impl Subscription {
         Some(departure)
     }
 
-    /// Goes on with the subscriptions from the process before this one.
+    /// Restores the subscriptions inherited from the previous process.
     pub(super) fn resume(
         &mut self,
         core: &mut Core<RedisDecoder>,
@@ -163,34 +167,37 @@ impl Subscription {
         self.subscribed = Some(subscribed);
     }
 
-    /// Whether mail may be taken: the client stays, and its rights are known.
+    /// Returns whether messages may be taken, which requires that the client is staying and that
+    /// its permissions are known.
     pub(super) fn expects_mail(&mut self, core: &Core<RedisDecoder>) -> bool {
         let has_quit = core.batcher.ending.is_some() && !core.batcher.has_requests();
         self.subscribed
             .take_if(|it| core.connection.ending.is_some() || (has_quit && it.changing.is_none()));
-        // In this order: settings are in force before they count as confirmed.
+        // Check the confirmation first. Settings are applied before they are marked as confirmed,
+        // so this order cannot miss their rules.
         self.subscribed
             .as_ref()
             .is_some_and(|it| it.is_admitted || core.connection.config.access.is_confirmed())
             && !core.batcher.gate.is_outdated()
     }
 
-    /// Whether its messages are chosen by another `prefix` than that of the client's user.
+    /// Returns whether the client's messages are filtered by a prefix other than its user's current
+    /// `prefix`.
     pub(super) fn has_other_prefix(&self, prefix: Option<Bytes>) -> bool {
         self.subscribed
             .as_ref()
             .is_some_and(|it| prefix.map_or(!it.is_admitted, |prefix| prefix != it.prefix))
     }
 
-    /// Leaves the hub. Returns the number of commands that have waited for a change.
+    /// Leaves the hub. Returns the number of commands that were waiting for a change.
     pub(super) fn leave(&mut self) -> usize {
         self.subscribed.take().and_then(|it| it.changing).unwrap_or(0)
     }
 
-    /// The next messages, with the replies to a change among them.
+    /// Takes the pending messages, interleaved with the replies to any change.
     ///
     /// # Errors
-    /// The client would miss a message.
+    /// Fails if the client would miss a message and must be disconnected.
     pub(super) fn take_mail(
         &mut self,
         core: &mut Core<RedisDecoder>,
@@ -229,8 +236,9 @@ impl Subscription {
     }
 }
 
-/// The size of a subscriber's unread messages above which it is dismissed. The user can raise the
-/// default by `client-output-buffer-limit pubsub`. `handler/limits.rs` enforces lower limits.
+/// Returns the size of unread messages above which a subscriber is disconnected. The user can raise
+/// the default with `client-output-buffer-limit pubsub`. Lower limits are enforced by
+/// `handler/limits.rs`.
 fn max_unread_bytes(config: &PortConfig) -> usize {
     let limit = config.access.directives.client_limits().and_then(|limits| limits.pubsub);
     let bytes = match limit.map(|limit| limit.hard_bytes) {

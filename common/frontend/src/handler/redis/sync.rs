@@ -1,7 +1,8 @@
-//! Passes an RDB file on to a client that has sent `SYNC`, and then ends the connection.
+//! Streams an RDB file to a client that has sent `SYNC`, and then ends the connection.
 //!
-//! The next piece is taken only when the last one has left, so the client sets the pace. Whatever
-//! ends a connection also ends its file, and the client sees that by the framing.
+//! The next piece is taken only after the previous one has been written, so the client sets the
+//! pace. Anything that ends the connection also aborts the transfer, which the client detects from
+//! the framing.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,17 +16,18 @@ use crate::commands::RedisDecoder;
 use crate::connection::{Ending, Step};
 use crate::handler::core::Core;
 
-/// Until the reply begins, the client gets a line feed so often, as from Redis.
+/// The interval at which the client gets a newline until the file starts, as it does from Redis.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
-/// An RDB file on its way to a client.
+/// An RDB transfer in progress.
 pub(super) struct RdbTransfer {
     pieces: Receiver<Bytes>,
     has_begun: bool,
 }
 
 impl RdbTransfer {
-    /// Begins the transfer. Otherwise the client gets an error, and its connection ends.
+    /// Starts the transfer. If that is not possible, queues an error, ends the connection and
+    /// returns `None`.
     pub(super) fn begin(
         core: &mut Core<RedisDecoder>,
         now: Duration,
@@ -49,7 +51,7 @@ impl RdbTransfer {
         None
     }
 
-    /// Makes one transition. After the last piece, the connection has this `ending`.
+    /// Makes one transition. After the last piece, the connection ends with `ending`.
     pub(super) fn advance(
         &mut self,
         core: &mut Core<RedisDecoder>,

@@ -1,5 +1,6 @@
-//! Follows the ring, and keeps the cluster's counts up to date. At most one poll and one registration
-//! are under way. Both are repeated for as long as it takes.
+//! The hub's state machine. It follows the cluster's ring buffer of messages, and keeps the
+//! cluster's subscriber counts up to date. At most one poll and one registration are in flight, and
+//! both are retried indefinitely.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -16,33 +17,34 @@ use super::subscribers::{Departure, Dismissal, Mail, STEP_BYTES, Subscribers};
 use crate::batch::Finished;
 use crate::polls::poller::{Call, Outcome, Poller};
 
-/// The process before this one has sent fewer further registrations after a subscriber has left it.
+/// An upper bound on the number of registrations that the previous process can send after a
+/// subscriber has left it. The new process skips this many numbers.
 const REGISTRATIONS_IN_A_DRAIN: u64 = 1 << 24;
 
-/// The two requests of a hub.
+/// The two kinds of request that a hub sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HubRequest {
-    /// It tells the cluster the counts of subscribers.
+    /// Reports the port's subscriber counts to the cluster.
     Registration,
-    /// It asks for messages.
+    /// Asks for new messages.
     Poll,
 }
 
-/// A registration whose marker has not come yet.
+/// A registration whose marker has not appeared in the ring yet.
 struct Registering {
     transaction: Transaction,
     poller: Poller,
-    /// Whether it has the last counts of the admitted changes.
+    /// Whether this registration carries the last counts of the admitted changes.
     is_last: bool,
     replaces: bool,
 }
 
 struct Cursor {
-    /// The last message that was received.
+    /// The id of the last message received.
     after: EventId,
-    /// The received messages that are not delivered yet.
+    /// The messages that were received but not delivered yet.
     undelivered: Bytes,
-    /// The pattern at which the delivery of the first of them resumes.
+    /// The pattern at which delivery of the first undelivered message resumes.
     next_pattern: Option<Bytes>,
     cluster: Option<Bytes>,
     poller: Poller,
@@ -54,7 +56,8 @@ impl Cursor {
         Cursor { after, undelivered: Bytes::new(), next_pattern: None, cluster: None, poller }
     }
 
-    /// The place up to which all subscribers have their messages, unless one is half delivered.
+    /// Returns the position up to which all subscribers have their messages, or `None` if a message
+    /// is partly delivered.
     fn delivered(&self) -> Option<EventId> {
         let before = |EventId { revision, number }| match number {
             0 => EventId::end_of(revision - 1),
@@ -67,15 +70,16 @@ impl Cursor {
 
 pub(super) struct Hub {
     pub(super) subscribers: Subscribers,
-    /// Wakes its owner.
+    /// Wakes the task that drives the hub.
     pub(super) waker: Waker,
     port: Bytes,
-    /// The number of the last registration.
+    /// The sequence number of the last registration.
     number: u64,
-    /// Whether the cluster has the earlier counts, so that the next one carries only changes.
+    /// Whether the cluster has the earlier counts, so that the next registration needs to carry
+    /// only changes.
     is_registered: bool,
-    /// Whether the registry may lack subscriptions at the place of the cursor. The ring may then omit
-    /// their messages.
+    /// Whether the cluster's registry may be missing some of this port's subscriptions at the
+    /// cursor's position. The ring may then omit their messages.
     is_unlisted: bool,
     registering: Option<Registering>,
     cursor: Option<Cursor>,
@@ -95,12 +99,12 @@ impl Hub {
         }
     }
 
-    /// Whether it has no subscribers, and the cluster knows that.
+    /// Returns whether the hub has no subscribers and the cluster knows that.
     fn is_idle(&self) -> bool {
         self.is_done() && !self.subscribers.has_departed()
     }
 
-    /// The same, except for the subscribers that the next process takes over.
+    /// Like `is_idle`, but ignores the subscribers that the next process takes over.
     pub(super) fn is_done(&self) -> bool {
         self.registering.is_none() && self.subscribers.is_empty()
     }
@@ -169,7 +173,7 @@ impl Hub {
                 cursor.undelivered = next.encoded;
                 cursor.cluster = Some(next.cluster);
             }
-            // No subscription has begun, so nobody has missed a message.
+            // No subscription has taken effect yet, so nobody has missed a message.
             Answer::Missed if cursor.cluster.is_none() => {
                 self.cursor = None;
                 self.register_anew();
@@ -191,7 +195,7 @@ impl Hub {
             {
                 self.fail(Dismissal::NotUpgraded);
             }
-            // The poller repeats it.
+            // The poller retries the registration.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}
         }
     }
@@ -252,7 +256,8 @@ impl Hub {
         }
     }
 
-    /// The leader has taken this port for dead.
+    /// Starts over with a full registration, for example after the leader has presumed this port
+    /// dead.
     fn register_anew(&mut self) {
         self.is_registered = false;
         self.registering = None;
@@ -264,7 +269,7 @@ impl Hub {
         self.stop();
     }
 
-    /// Without polls, the leader soon drops what is left of this port.
+    /// Stops polling. The leader soon drops the remaining state of a port that does not poll.
     fn stop(&mut self) {
         self.is_registered = false;
         self.is_unlisted = false;

@@ -1,4 +1,9 @@
-//! The subscribers of a port. They share one *hub*, a state machine without a socket or a clock.
+//! Pub/Sub for a port. All of its subscribers share one *hub*, a state machine without a socket or
+//! a clock.
+//!
+//! The cluster appends published messages to a ring buffer (the *ring*), which the hub polls. The
+//! hub reports its subscriber counts in *registrations*, each of which puts a *marker* into the
+//! ring. The output for a subscriber is its *mail*.
 //!
 //! ```text
 //! connection -- change --> hub -- registration --> leader --> log --> ring
@@ -7,17 +12,18 @@
 //!
 //! **Invariants.**
 //!
-//! - The hub's cursor passes each message of the ring once. If it cannot, all subscribers are
-//!   [dismissed](Dismissal).
-//! - A change takes effect when the cursor passes the marker of its registration. So a subscriber
-//!   gets every message that was published after its reply, and none from before its command.
-//! - Who may have wanted a message that the ring has omitted is dismissed, and nobody else.
-//! - Without subscribers, the hub sends nothing.
+//! - The hub's cursor passes each message of the ring exactly once. If it cannot, all subscribers
+//!   are [dismissed](Dismissal).
+//! - A subscription change takes effect when the cursor passes the marker of its registration. A
+//!   subscriber therefore gets every message published after its reply, and none published before
+//!   its command.
+//! - If the ring omits a message, only the subscribers that may have wanted it are dismissed.
+//! - A hub without subscribers sends nothing.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
 //! | `hub` | the cursor, and the requests to the leader |
-//! | `subscribers` | who has subscribed to what, and what the cluster must be told |
+//! | `subscribers` | who has subscribed to what, and what must be reported to the cluster |
 //! | `pending` | requests that must not overtake a subscription |
 
 mod hub;
@@ -46,35 +52,39 @@ pub use hub::HubRequest;
 pub use protocol::{Change, Topic};
 pub use subscribers::{Departure, Dismissal, Mail};
 
-/// The hub of a port. Clones share it. Its times count from any fixed moment.
+/// A handle to a port's Pub/Sub hub. Clones share the hub. Times are measured from an arbitrary
+/// fixed instant.
 #[derive(Clone)]
 pub struct Channels(Arc<Mutex<Hub>>);
 
 impl Channels {
-    /// A hub with an id that no other hub of the cluster has ever had.
+    /// Creates a hub. `id` must never have been used by another hub of the cluster.
     pub fn new(id: u64) -> Self {
         Channels(Arc::new(Mutex::new(Hub::new(format!("{id:016x}").into()))))
     }
 
-    /// Adds a client of a user with this prefix. `waker` is woken when it has mail.
+    /// Adds a client whose user has the given `prefix`. `waker` is woken when the client has mail.
     pub fn join(&self, prefix: Bytes, waker: Waker) -> Subscriber {
         Subscriber { id: self.hub().subscribers.join(prefix, waker), channels: self.clone() }
     }
 
-    /// Adds a subscriber of the process before this one. All of them come before the first poll, and
-    /// before any other client. The departure stays valid for yet another process.
+    /// Adds a subscriber inherited from the previous process. All such subscribers must be added
+    /// before the first poll and before any other client. `departure` remains valid for handover to
+    /// yet another process.
     pub fn adopt(&self, departure: &mut Departure) -> Subscriber {
         Subscriber { id: self.hub().adopt(departure), channels: self.clone() }
     }
 
-    /// Delivers some messages, and returns the next request for the service, which needs a batch of
-    /// its own. Call it until there is none: after each answer, each [change](Subscriber::change),
-    /// each dropped subscriber, and at the [timeout](Channels::timeout).
+    /// Delivers some messages and returns the next request for the service, which needs a batch of
+    /// its own. Call this until it returns `None` after each reply, each
+    /// [change](Subscriber::change), each dropped subscriber, and at the
+    /// [timeout](Channels::timeout).
     pub fn poll(&self, now: Duration) -> Option<(HubRequest, Call)> {
         self.hub().poll(now)
     }
 
-    /// Takes the answer to the latest call for `request`. Drop the answers to earlier ones.
+    /// Handles the reply to the latest call for `request`. The caller must discard replies to
+    /// earlier calls.
     pub fn handle_answer(&self, now: Duration, request: HubRequest, finished: Finished) {
         match request {
             HubRequest::Registration => self.hub().handle_registered(now, finished),
@@ -82,7 +92,7 @@ impl Channels {
         }
     }
 
-    /// When to poll again at the latest. It may be in the past.
+    /// Returns the latest time at which `poll` must be called again. It may be in the past.
     pub fn timeout(&self) -> Option<Duration> {
         self.hub().timeout()
     }
@@ -93,7 +103,7 @@ impl Channels {
 }
 
 impl Default for Channels {
-    /// A hub with a random id.
+    /// Creates a hub with a random id.
     fn default() -> Self {
         Channels::new(RandomState::new().hash_one(()))
     }
@@ -105,7 +115,7 @@ impl std::fmt::Debug for Channels {
     }
 }
 
-/// A client of a hub. Its subscriptions end when this is dropped.
+/// A client of a hub. Dropping it ends its subscriptions.
 #[derive(Debug)]
 pub struct Subscriber {
     channels: Channels,
@@ -113,7 +123,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Asks for a change. The last one must have [taken effect](Mail::is_changing).
+    /// Requests a subscription change. The previous change must have [taken
+    /// effect](Mail::is_changing).
     pub fn change(&self, change: Change) {
         let mut hub = self.channels.hub();
         hub.subscribers.change(self.id, change);
@@ -123,7 +134,7 @@ impl Subscriber {
     /// Takes the client's pending output.
     ///
     /// # Errors
-    /// The subscriber was dropped.
+    /// Returns the reason if the hub has dismissed the subscriber.
     pub fn take(&self) -> Result<Mail, Dismissal> {
         self.channels.hub().subscribers.take(self.id)
     }
@@ -133,13 +144,14 @@ impl Subscriber {
         self.channels.hub().subscribers.clients[self.id].max_unread_bytes = Some(bytes);
     }
 
-    /// From now on, `waker` is woken when it has mail.
+    /// Sets the waker that is woken when the subscriber has mail.
     pub fn set_waker(&self, waker: Waker) {
         self.channels.hub().subscribers.clients[self.id].waker = Some(waker);
     }
 
-    /// Takes its last mail, and leaves its subscriptions to the next process. `None` while a change or
-    /// a message is only half done, or if it was dismissed.
+    /// Takes the subscriber's remaining mail and releases its subscriptions for handover to the
+    /// next process. Returns `None` if a change is pending, a message is partly delivered, or the
+    /// subscriber was dismissed.
     pub fn depart(&self) -> Option<(Mail, Departure)> {
         self.channels.hub().depart(self.id)
     }
@@ -153,9 +165,9 @@ impl Drop for Subscriber {
     }
 }
 
-// The task that runs a hub: it takes the requests to the service, and keeps the time.
+// The task that drives a hub. It passes the hub's requests to the service and runs its timer.
 
-/// Runs until `stop` is cancelled and the hub has nothing left to tell the cluster.
+/// Drives the hub until `stop` is cancelled and the hub has nothing left to report to the cluster.
 pub(crate) async fn run_hub(
     channels: Channels,
     service: Arc<dyn Service>,

@@ -1,17 +1,19 @@
-//! Subscriptions that a port has received, and that have not taken effect yet.
+//! Subscriptions that a port has received but that have not taken effect yet.
 //!
-//! redis-py does not wait for the reply to `SUBSCRIBE`, and its users publish on another connection at
-//! once. Celery reads the key of the same name: if that read overtook the subscription, a result that
-//! came between the two would be missed by both.
+//! redis-py does not wait for the reply to `SUBSCRIBE`, and its users immediately publish on
+//! another connection. Celery subscribes and then reads the key of the same name. If that read
+//! overtook the subscription, both would miss a result that arrived between them. Requests
+//! therefore wait for earlier subscriptions:
 //!
 //! | a request that | waits for the pending subscriptions to |
 //! | --- | --- |
-//! | has any word | the channel of that name |
+//! | has any argument | the channel of that name |
 //! | publishes | patterns |
 //! | runs a script | anything |
 //! | writes | keyspace notifications |
 //!
-//! **Invariant.** It never waits for later ones, so no two connections wait for each other.
+//! **Invariant.** A request never waits for later subscriptions, so two connections cannot wait for
+//! each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,16 +26,17 @@ use model::operation::TopicKind;
 use model::transaction::Transaction;
 use protocol::Topic;
 
-/// Those of one port. They are numbered from 1, in the order of their arrival.
+/// The pending subscriptions of one port, numbered from 1 in order of arrival.
 #[derive(Default, Debug)]
 pub struct PendingSubscriptions {
     table: Mutex<Table>,
-    /// Every batch reads this, so it is outside of the lock.
+    /// The number of the newest subscription. Every batch reads this, so it is kept outside the
+    /// lock.
     newest: AtomicU64,
     stems: OnceLock<Box<Stems>>,
 }
 
-/// A Bloom filter of how the names of all channels so far begin.
+/// A Bloom filter of the first four bytes of every topic subscribed to so far.
 #[derive(Debug)]
 struct Stems([AtomicBool; 4096]);
 
@@ -47,14 +50,14 @@ impl Stems {
 #[derive(Default, Debug)]
 struct Table {
     arrivals: u64,
-    /// The connections that wait for each.
+    /// The wakers of the connections that are waiting for each pending subscription.
     waiting: BTreeMap<u64, Vec<Waker>>,
     channels: BTreeMap<Bytes, BTreeSet<u64>>,
     patterns: BTreeSet<u64>,
     notifications: BTreeSet<u64>,
 }
 
-/// A subscription is pending until this is dropped.
+/// A guard that keeps a subscription pending until it is dropped.
 pub(crate) struct PendingSubscription {
     all: Arc<PendingSubscriptions>,
     name: Bytes,
@@ -62,7 +65,7 @@ pub(crate) struct PendingSubscription {
 }
 
 impl Table {
-    /// A subscription with a number up to `newest` that a transaction must wait for.
+    /// Returns a pending subscription, numbered up to `newest`, that `transaction` must wait for.
     fn obstacle(&self, transaction: &Transaction, newest: u64) -> Option<u64> {
         if transaction.needs().interpreter {
             return self.waiting.range(..=newest).next_back().map(|(number, _)| *number);
@@ -99,8 +102,9 @@ impl PendingSubscriptions {
         PendingSubscription { all: Arc::clone(self), name, number }
     }
 
-    /// Whether a transaction only reads, and its first key begins like a channel of this port. Then it
-    /// is worth a look for subscriptions that are still in their sockets.
+    /// Returns whether `transaction` is read-only and its first key starts like one of this port's
+    /// channels. If so, it is worth checking for subscriptions that are still unread in their
+    /// sockets.
     #[inline]
     pub(crate) fn may_name_channel(&self, transaction: &Transaction) -> bool {
         let Some(stems) = self.stems.get().filter(|_| !transaction.needs().entry) else {
@@ -110,14 +114,14 @@ impl PendingSubscriptions {
         key.is_some_and(|key| stems.of(key).load(Ordering::Relaxed))
     }
 
-    /// The number of the last arrival, or 0 if nothing is pending.
+    /// Returns the number of the newest subscription, or 0 if none is pending.
     #[inline]
     pub(crate) fn newest(&self) -> u64 {
         self.newest.load(Ordering::Acquire)
     }
 
-    /// Whether a transaction must wait for a subscription with a number up to `newest`. If so, `waker`
-    /// is woken when that is no longer pending.
+    /// Returns whether a transaction must wait for a subscription numbered up to `newest`. If so,
+    /// `waker` is woken when that subscription is no longer pending.
     pub(crate) fn blocks(&self, it: &Transaction, newest: u64, waker: &Waker) -> bool {
         let mut table = locked(&self.table);
         let Some(number) = table.obstacle(it, newest) else { return false };

@@ -1,7 +1,8 @@
-//! The subscribers of a hub. Their changes go in rounds, so that many share one entry of the log:
+//! The subscribers of a hub. Their changes are processed in rounds, so that many share one log
+//! entry:
 //!
 //! ```text
-//! waiting --> admitted: it is counted --> confirmed: messages follow it, and its replies leave
+//! waiting --> admitted (counted in a registration) --> confirmed (routed, and its replies are sent)
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,30 +18,31 @@ use protocol::resp::encode::put_message_head;
 use protocol::{Change, Topic};
 use serde::{Deserialize, Serialize};
 
-/// Most counts of one registration. With usual names, the leader runs it within one turn.
+/// The maximum number of counts in one registration. With typical names, the leader processes that
+/// many in one turn of its loop.
 const MOST_COUNTS: usize = 256;
 
-/// Why a subscriber was dropped.
+/// The reason why a hub dropped a subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Dismissal {
-    /// Its mail has reached a bound.
+    /// The subscriber has too many unread messages.
     #[error("it has too many unread messages: read faster, or publish less")]
     Behind,
-    /// The ring no longer has the next message for its port.
+    /// The ring no longer holds the port's next message.
     #[error(
         "the cluster no longer has the next messages for this node: check the link between them"
     )]
     PortBehind,
-    /// The ring has omitted messages for it.
+    /// The ring omitted messages that were meant for the subscriber.
     #[error("one transaction has published too much for it: publish less at once")]
     Flooded,
-    /// The subscriptions of its port have reached their bound.
+    /// The port has reached its limit on subscriptions.
     #[error("this node has too many subscriptions: use patterns, or more load balancers")]
     PortFull,
-    /// The prefixes of `CLIENT TRACKING` at its port have reached their bound.
+    /// The port has reached its limit on `CLIENT TRACKING` prefixes.
     #[error("this node tracks too many prefixes: use fewer, or more load balancers")]
     TooManyPrefixes,
-    /// A server has an earlier release.
+    /// A server runs an earlier release without Pub/Sub support.
     #[error("channels need the new release on all servers, not executed: finish the upgrade")]
     NotUpgraded,
 }
@@ -50,11 +52,11 @@ pub enum Dismissal {
 pub struct Mail {
     /// Encoded messages and replies, which other clients may share.
     pub pieces: Vec<Bytes>,
-    /// This client's share of their memory.
+    /// This client's share of the memory used by `pieces`.
     pub share_bytes: usize,
-    /// Whether a change has not taken effect yet.
+    /// Whether a subscription change is still pending.
     pub is_changing: bool,
-    /// Whether it has any subscription, unless it is changing.
+    /// Whether the client has any subscription. Meaningful only if no change is pending.
     pub is_subscribed: bool,
 }
 
@@ -62,7 +64,7 @@ pub struct Mail {
 pub(super) struct Client {
     pub(super) prefix: Bytes,
     pub(super) is_resp3: bool,
-    /// Its subscriptions, including those that are admitted and not confirmed yet.
+    /// The client's subscriptions, including those that are admitted but not confirmed yet.
     topics: BTreeSet<Topic>,
     mail: Mail,
     unread_bytes: usize,
@@ -70,7 +72,7 @@ pub(super) struct Client {
     pub(super) max_unread_bytes: Option<usize>,
     pub(super) dismissal: Option<Dismissal>,
     pub(super) waker: Option<Waker>,
-    /// The process before this one has given it the messages up to this place.
+    /// The position up to which the previous process delivered this client's messages.
     pub(super) after: EventId,
 }
 
@@ -101,13 +103,13 @@ impl Client {
     }
 }
 
-/// The subscribers of each field in the registry.
+/// The number of subscribers for each field of the cluster's registry.
 #[derive(Default)]
 struct Counts {
     all: BTreeMap<(TopicKind, Bytes), usize>,
-    /// The counts that have changed since they were registered.
+    /// The fields whose counts have changed since they were last registered.
     dirty: BTreeSet<(TopicKind, Bytes)>,
-    /// The size of all subscriptions.
+    /// The total size of all subscriptions.
     bytes: usize,
 }
 
@@ -125,17 +127,17 @@ impl Counts {
 
 #[derive(Default)]
 pub(super) struct Subscribers {
-    /// By their ids.
+    /// The clients, indexed by id.
     pub(super) clients: Vec<Client>,
     free_ids: Vec<usize>,
-    /// For each kind of topic, who gets the messages of each name.
+    /// For each kind of topic, the clients that receive the messages for each name.
     pub(super) routes: [BTreeMap<Bytes, BTreeSet<usize>>; 3],
     counts: Counts,
     waiting: BTreeMap<usize, Change>,
     admitted: BTreeMap<usize, Change>,
-    /// The latest place of a client from the process before this one.
+    /// The latest position of any client inherited from the previous process.
     pub(super) latest_arrival: EventId,
-    /// The size of the subscriptions that the next process takes over. They still count.
+    /// The size of the subscriptions that the next process takes over. They remain in the counts.
     departed_bytes: usize,
 }
 
@@ -175,13 +177,13 @@ impl Subscribers {
         self.free_ids.push(id);
     }
 
-    /// The mail of a client whose subscriptions are all in force.
+    /// Takes a client's mail, provided that it has no pending change and was not dismissed.
     pub(super) fn take_last(&mut self, id: usize) -> Option<Mail> {
         let is_changing = self.waiting.contains_key(&id) || self.admitted.contains_key(&id);
         if is_changing { None } else { self.take(id).ok() }
     }
 
-    /// Ends the messages for a client, and returns its subscriptions.
+    /// Stops routing messages to a client and returns its subscriptions.
     pub(super) fn depart(&mut self, id: usize) -> BTreeSet<Topic> {
         let topics = std::mem::take(&mut self.clients[id].topics);
         for topic in &topics {
@@ -204,7 +206,8 @@ impl Subscribers {
         id
     }
 
-    /// Dismisses those who miss messages at this place. If the port `is_unlisted`, anybody may.
+    /// Dismisses the clients that miss messages because of the omission at position `at`. If the
+    /// port `is_unlisted`, that may be any of them.
     pub(super) fn handle_omission(&mut self, at: EventId, it: Omission<'_>, is_unlisted: bool) {
         let Subscribers { clients, routes, .. } = self;
         let mut dismiss = |ids: &BTreeSet<usize>, prefix: Option<&[u8]>, why| {
@@ -239,7 +242,7 @@ impl Subscribers {
         self.departed_bytes > 0
     }
 
-    /// Whether no client here has a subscription, and there is nothing to register.
+    /// Returns whether no remaining client has a subscription and there is nothing to register.
     pub(super) fn is_empty(&self) -> bool {
         let has_changes = !self.waiting.is_empty() || !self.admitted.is_empty();
         self.counts.bytes == self.departed_bytes && self.is_clean() && !has_changes
@@ -249,12 +252,12 @@ impl Subscribers {
         self.counts.dirty.is_empty()
     }
 
-    /// The cluster has forgotten all counts.
+    /// Marks all counts for registration, after the cluster has forgotten them.
     pub(super) fn mark_all_dirty(&mut self) {
         self.counts.dirty = self.counts.all.keys().cloned().collect();
     }
 
-    /// The counts for the next registration, if one is needed.
+    /// Returns the counts for the next registration, if one is needed.
     pub(super) fn next_counts(&mut self) -> Option<Vec<(TopicKind, Bytes, usize)>> {
         if self.admitted.is_empty() && self.counts.dirty.len() <= MOST_COUNTS {
             std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
@@ -270,7 +273,7 @@ impl Subscribers {
         Some(counts.take(MOST_COUNTS).collect())
     }
 
-    /// The admitted changes take effect.
+    /// Makes the admitted changes take effect, and sends their replies.
     pub(super) fn confirm(&mut self) {
         for (id, Change { topics, is_resp3, replies, .. }) in std::mem::take(&mut self.admitted) {
             topics.into_iter().for_each(|(topic, is_wanted)| self.route(id, topic, is_wanted));
@@ -308,39 +311,39 @@ impl Subscribers {
     }
 }
 
-// A subscriber on its way to the next process of its node.
+// Handing a subscriber over to the node's next process.
 //
-// That process's hub takes over the name of the port. So the cluster counts the subscriber all the
-// time, and the ring keeps its messages. The hub begins at the earliest place of all who arrive, and
-// gives each only the messages after its own.
+// The new process's hub takes over the port's name, so the cluster counts the subscriber throughout
+// and the ring keeps its messages. The new hub starts at the earliest position of all inherited
+// subscribers, and gives each only the messages after its own position.
 
-/// The next process reads this as JSON.
+/// The saved state of a subscriber, which the next process reads as JSON.
 #[derive(Serialize, Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Departure {
     pub(super) port: Vec<u8>,
-    /// The number of that port's last registration.
+    /// The sequence number of the port's last registration.
     pub(super) number: u64,
     pub(super) cluster: Option<Vec<u8>>,
-    /// Whether the registry may lack subscriptions of the port.
+    /// Whether the cluster's registry may be missing some of the port's subscriptions.
     pub(super) is_unlisted: bool,
-    /// The place up to which it has its messages.
+    /// The position up to which the subscriber has received its messages.
     pub(super) after: (u64, u32),
     pub(super) prefix: Vec<u8>,
     pub(super) is_resp3: bool,
-    /// The names of each kind.
+    /// The subscribed names, indexed by `TopicKind`.
     pub(super) names: [Vec<Vec<u8>>; 3],
 }
 
 impl Departure {
-    /// Its subscriptions.
+    /// Returns the subscriber's topics.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         TopicKind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {
             names.iter().map(move |name| Topic { kind, name: Bytes::copy_from_slice(name) })
         })
     }
 
-    /// The prefix by which its messages are chosen.
+    /// Returns the user's prefix, which filters the subscriber's messages.
     pub fn prefix(&self) -> Bytes {
         Bytes::copy_from_slice(&self.prefix)
     }
@@ -350,24 +353,26 @@ impl Departure {
     }
 }
 
-// Turns messages into mail. Consecutive messages of one channel are a *run*. That is encoded once for
-// each protocol, and all of its subscribers share the bytes.
+// Delivery of messages to subscribers. Consecutive messages of one channel form a *run*, which is
+// encoded once per RESP version and shared by all of the channel's subscribers.
 
-/// The work of one step of delivery, as bytes that could be copied in that time.
+/// The work budget of one delivery step, expressed as the number of bytes that could be copied in
+/// the same time.
 pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
 
-/// A run ends after so many bytes.
+/// The size at which a run is cut off.
 const RUN_BYTES: usize = 128 * 1024;
 
-/// A lookup, or a piece for one client, takes about as long as copying so many bytes.
+/// The cost of one lookup, or of posting one piece to one client, expressed in copied bytes.
 const PIECE_BYTES: usize = 64;
 
-/// The most that the protocol adds to a message.
+/// The maximum framing overhead that RESP adds to a message.
 const FRAMING_BYTES: usize = 48;
 
 impl Subscribers {
-    /// Delivers a message, and those of `later` that belong to its run. Returns the work in bytes.
-    /// If the patterns take more than a step, `next_pattern` says where to go on with the same message.
+    /// Delivers `first` and the messages of `later` that belong to its run. Returns the work done,
+    /// in bytes. If matching the patterns exceeds one step, `next_pattern` records where to resume
+    /// with the same message.
     pub(super) fn fan_out<'a>(
         &mut self,
         encoded: &'a Bytes,
@@ -394,7 +399,8 @@ impl Subscribers {
                 work_bytes += first.channel.len() + first.payload.len();
             }
         }
-        // A client on several routes gets all copies of one message before the next.
+        // With several matching routes, deliver one message at a time, so that a client gets all
+        // copies of a message before the next.
         let run = match routes.len() {
             0 => return work_bytes,
             1 if from.is_none() && next_pattern.is_none() && first.id > self.latest_arrival => {
@@ -433,7 +439,7 @@ fn take_run<'a>(first: Message<'a>, later: &mut Messages<'a>) -> Vec<Message<'a>
     run
 }
 
-/// The bytes for the subscribers. They share large payloads with the `encoded` messages.
+/// Encodes a run for its subscribers. Large payloads are shared with `encoded` instead of copied.
 fn encode(
     encoded: &Bytes,
     run: &[Message<'_>],

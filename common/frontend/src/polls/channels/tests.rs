@@ -1,4 +1,4 @@
-//! A hub whose leader is played by the test.
+//! Tests of the hub, in which the test plays the leader.
 
 use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
@@ -17,7 +17,7 @@ struct World {
     now: Duration,
     index: u64,
     poll: Option<(Call, MessagesPoll)>,
-    /// With its words from the number on.
+    /// The pending registration, with its arguments starting at the sequence number.
     registration: Option<(Call, String)>,
 }
 
@@ -83,7 +83,8 @@ impl World {
         poll.after.revision
     }
 
-    /// The messages to [`PORT`] are markers, and those without a channel are omissions.
+    /// Answers the pending poll with `messages`. Those sent to [`PORT`] are markers, and those
+    /// without a channel are omissions.
     fn deliver(&mut self, messages: &[(&str, &str)]) {
         let before = self.index;
         let mut encoded = Vec::new();
@@ -100,7 +101,7 @@ impl World {
     }
 }
 
-/// The words of its mail.
+/// Takes the subscriber's mail and returns it as space-separated words.
 fn read(subscriber: &Subscriber) -> String {
     let text = String::from_utf8(subscriber.take().unwrap().pieces.concat()).unwrap();
     let words = text.lines().filter(|line| !line.starts_with(['*', '$']) && *line != "message");

@@ -1,8 +1,9 @@
 //! Turns footprints and changes into invalidations.
 //!
-//! The change of a tracking client arrives twice: in its footprint, and by the cursor. The first one
-//! counts. A footprint names the earliest entry that can be its own. If that was another's after all, the
-//! cursor brings its own change later. So a wrong guess adds an invalidation, and never loses one.
+//! A change made by a tracking client arrives twice, once in its footprint and once through the
+//! cursor, and only the first arrival counts. A footprint identifies the earliest log entry that
+//! could be the client's own. If that entry turns out to be another client's, the cursor delivers
+//! the real change later. A wrong guess therefore adds an invalidation but never loses one.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -18,31 +19,33 @@ use protocol::{TrackingMode, TrackingOptions};
 use super::mailboxes::Mailboxes;
 use crate::introspection::Counters;
 
-/// The length of [`Caches::latest`]. Keys that share a slot may get a needless invalidation, if one
-/// changes while the other is being read.
+/// The length of [`Caches::latest`]. Keys that share a slot may get an unnecessary invalidation if
+/// one changes while the other is being read.
 const SLOTS: usize = 64 * 1024;
 
-/// Most changes in [`Caches::announced`]. Further ones are told twice.
+/// The maximum size of [`Caches::announced`]. Changes beyond it are reported twice.
 const MOST_ANNOUNCED: usize = 256 * 1024;
 
-/// If a deleted prefix has so many tracked keys, everything is invalidated instead.
+/// If a deleted prefix covers this many tracked keys, everything is invalidated instead.
 const MANY_KEYS: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) table: Table,
     pub(super) mailboxes: Mailboxes,
-    /// The number of logs so far. The indexes below are those of the last one.
+    /// The number of logs followed so far. The indexes below refer to the current log.
     logs: u64,
-    /// The index of the last change, by the hash of its key. Empty while there is no log.
+    /// The index of the last change, indexed by the hash of its key. Empty while no log is being
+    /// followed.
     latest: Vec<u64>,
-    /// Any key may have changed up to this index.
+    /// The index up to which any key may have changed.
     floor: u64,
-    /// Everything was invalidated after the entry at this index.
+    /// The index of the entry after which everything was last invalidated.
     flushed: u64,
-    /// The cursor has passed all changes up to this index.
+    /// The index up to which the cursor has delivered all changes.
     passed: u64,
-    /// The later changes that footprints have told, each with the hash of its key.
+    /// The changes after `passed` that footprints have already reported, as pairs of index and key
+    /// hash.
     announced: BTreeSet<(u64, u64)>,
 }
 
@@ -51,7 +54,7 @@ impl Caches {
         (!self.latest.is_empty()).then_some(self.logs)
     }
 
-    /// From now on, it learns of all changes after `index`.
+    /// Starts following a log, from which all changes after `index` will be delivered.
     pub(super) fn enter_log(&mut self, index: u64) {
         self.logs += 1;
         self.latest = vec![0; SLOTS];
@@ -90,7 +93,7 @@ impl Caches {
         self.mailboxes.close(id);
     }
 
-    /// Takes a change from the cursor. Returns the number of invalidations.
+    /// Handles a change from the cursor. Returns the number of invalidations.
     pub(super) fn handle_change(
         &mut self,
         Changed { index, key, is_prefix }: Changed<'_>,
@@ -109,12 +112,13 @@ impl Caches {
             self.invalidate_everything();
             return keys.len();
         }
-        // Nobody knows all of its keys.
+        // The individual keys under the prefix are unknown, so flush the caches of broadcast
+        // clients that follow it.
         self.mailboxes.post_everything_if(|it| it.follows_any(key));
         keys.iter().map(|key| self.invalidate(index, key, None)).sum()
     }
 
-    /// The cursor has passed all changes up to this index.
+    /// Records that the cursor has delivered all changes up to `index`.
     pub(super) fn pass(&mut self, index: u64) {
         self.passed = self.passed.max(index);
         while self.announced.first().is_some_and(|first| first.0 <= index) {
@@ -122,7 +126,8 @@ impl Caches {
         }
     }
 
-    /// Whether all changes up to this index are posted. Without a log, caches keep nothing.
+    /// Returns whether the invalidations for all changes up to `index` have been posted. Always
+    /// true without a log, because caches then keep nothing.
     pub(super) fn has_passed(&self, index: u64) -> bool {
         index <= self.passed || self.epoch().is_none()
     }
@@ -148,7 +153,7 @@ impl Caches {
                 self.add_read(Reader { id, since }, &options, key);
             }
         }
-        // The cursor may have come first.
+        // The cursor may already have posted the client's own changes, so remove them.
         if !skipped.is_empty() {
             self.mailboxes
                 .of(id)
@@ -180,7 +185,7 @@ impl Caches {
         }
     }
 
-    /// Takes a change from a footprint.
+    /// Handles a change reported by a footprint.
     fn announce(&mut self, index: u64, key: &[u8], spared: Option<u64>) {
         if index > self.passed {
             self.invalidate(index, key, spared);
@@ -188,7 +193,8 @@ impl Caches {
                 self.announced.insert((index, hash(key)));
             }
         } else {
-            // Readers are left only if the guess was wrong.
+            // The cursor has passed this index, so older readers remain only if the footprint
+            // guessed the wrong entry.
             let is_older = |it: &Reader| it.since < index && Some(it.id) != spared;
             self.mailboxes.post(&self.table.take_readers(key, is_older), index, key);
         }
@@ -212,39 +218,40 @@ fn slot(key: &[u8]) -> usize {
     hash(key) as usize % SLOTS
 }
 
-// Who has read which key, and who follows which prefix.
+// The table of which clients have read which keys, and which follow which prefixes.
 //
-// As in Redis, the reads of a client that has left stay until their keys change or must make room. So a
-// client with a million keys leaves as fast as any other.
+// As in Redis, the reads of a disconnected client remain until their keys change or are evicted. A
+// client with a million keys therefore disconnects as quickly as any other.
 
-/// The most memory for reads, and for prefixes.
+/// The memory limit for tracked reads. The next constant is the limit for tracked prefixes.
 const MOST_READ_BYTES: usize = 128 * 1024 * 1024;
 const MOST_PREFIX_BYTES: usize = 64 * 1024 * 1024;
 
-/// The memory for a key besides its bytes, and for each of its readers.
+/// The memory overhead of a key, in addition to its length. The next constant is the overhead per
+/// reader.
 const KEY_BYTES: usize = 128;
 const READER_BYTES: usize = 2 * size_of::<Reader>();
 
-/// So many keys are freed in one step.
+/// The number of keys freed in one step.
 const FREED_AT_ONCE: usize = 8 * 1024;
 
 /// A client that has read a key.
 pub(super) struct Reader {
     pub(super) id: u64,
-    /// Its oldest reply has seen the entries up to this index.
+    /// The log index that the client's oldest reply for this key reflects.
     pub(super) since: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Table {
-    /// The readers of a key are in the order of their ids.
+    /// The readers of each key, sorted by id.
     reads: BTreeMap<Bytes, Vec<Reader>>,
     key_bytes: usize,
     readers: usize,
-    /// Keys make room in their order. This was the last.
+    /// The last key evicted. Keys are evicted in sorted order.
     evicted: Bytes,
     garbage: Vec<btree_map::IntoIter<Bytes, Vec<Reader>>>,
-    /// The clients of each prefix, by its length.
+    /// The clients that follow each prefix, grouped by prefix length.
     prefixes: BTreeMap<usize, BTreeMap<Vec<u8>, BTreeSet<u64>>>,
     prefix_count: usize,
     prefix_bytes: usize,
@@ -284,7 +291,7 @@ impl Table {
         ids
     }
 
-    /// The next key that must make room, if one must.
+    /// Returns the next key to evict if the table is over its memory limit.
     fn next_victim(&mut self) -> Option<Bytes> {
         if self.key_bytes + self.readers * READER_BYTES <= MOST_READ_BYTES {
             return None;
@@ -294,7 +301,7 @@ impl Table {
         Some(self.evicted.clone())
     }
 
-    /// Up to `most` keys with this prefix that somebody has read.
+    /// Returns up to `most` tracked keys that start with `prefix`.
     fn keys_with(&self, prefix: &[u8], most: usize) -> Vec<Bytes> {
         let later = self.reads.range::<[u8], _>((Included(prefix), Unbounded)).map(|(key, _)| key);
         later.take_while(|key| key.starts_with(prefix)).take(most).cloned().collect()
@@ -315,7 +322,7 @@ impl Table {
         self.garbage.pop_if(|keys| keys.nth(FREED_AT_ONCE).is_none());
     }
 
-    /// Returns false if there is no room for them.
+    /// Registers the prefixes of a client. Returns false if they would exceed the memory limit.
     fn add_prefixes(&mut self, id: u64, options: &TrackingOptions) -> bool {
         if self.prefix_bytes + options.bytes() > MOST_PREFIX_BYTES {
             return false;
@@ -342,7 +349,7 @@ impl Table {
         self.prefixes.retain(|_, alike| !alike.is_empty());
     }
 
-    /// The clients that follow a prefix of this key.
+    /// Returns the clients that follow a prefix of `key`.
     pub(super) fn followers(&self, key: &[u8]) -> impl Iterator<Item = u64> {
         let lengths = self.prefixes.range(..=key.len());
         lengths.filter_map(move |(length, alike)| alike.get(&key[..*length])).flatten().copied()

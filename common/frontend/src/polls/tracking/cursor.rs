@@ -1,4 +1,5 @@
-//! Follows the changed keys. One poll is under way at a time, and is repeated for as long as it takes.
+//! Follows the stream of changed keys at the leader. One poll is in flight at a time, and it is
+//! retried indefinitely.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -12,22 +13,23 @@ use super::caches::Caches;
 use crate::batch::Finished;
 use crate::polls::poller::{Call, Outcome, Poller};
 
-/// Each time that a port has had no answer from a leader for this long, it invalidates everything.
-/// Others may be writing meanwhile. A failover takes less.
+/// The interval after which a port that has not heard from a leader invalidates all caches, because
+/// other clients may be writing meanwhile. This repeats while the silence lasts. A failover takes
+/// less time.
 pub const SILENCE: Duration = Duration::from_secs(5);
 
-/// The pause between two polls to a cluster that is not upgraded yet.
+/// The interval between polls to a cluster that has not been upgraded yet.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// One step ends after so many changes and invalidations.
+/// The maximum number of changes and invalidations processed in one step.
 const STEP: usize = 4096;
 
 pub(super) struct Cursor {
     poller: Poller,
-    /// The last answer, without the changes that are passed on.
+    /// The last reply, minus the changes that have already been processed.
     last: Option<ChangesAnswer>,
     silent_since: Duration,
-    /// Whether clients still wait for the first answer.
+    /// Whether clients are still waiting for the cursor's first reply.
     pub(super) is_starting: bool,
 }
 
@@ -37,7 +39,7 @@ impl Cursor {
         Cursor { poller, last: None, silent_since: now, is_starting: true }
     }
 
-    /// Whether a poll is under way, and not overdue.
+    /// Returns whether a poll is in flight and not overdue.
     pub(super) fn is_awaited(&self, now: Duration) -> bool {
         self.poller.is_sent() && now < self.timeout()
     }
@@ -46,7 +48,7 @@ impl Cursor {
         self.poller.due_at().unwrap_or(Duration::MAX).min(self.silent_since + SILENCE)
     }
 
-    /// The name of the log that it follows.
+    /// Returns the name of the log that the cursor follows.
     pub(super) fn log(&self) -> &[u8] {
         self.last.as_ref().map_or(&[], |last| &last.log)
     }
@@ -77,7 +79,7 @@ impl Cursor {
         match self.poller.handle_answer(now, finished) {
             Outcome::Answered(Answer::Changes(next)) => self.advance(now, next, caches),
             Outcome::Refused(why) if why != Refusal::NotUpgraded => return,
-            // A server has an earlier release.
+            // A server runs an earlier release.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {
                 self.poller.repeat(now + ASK_AGAIN_AFTER);
                 if self.last.take().is_some() {
@@ -110,7 +112,7 @@ impl Cursor {
     }
 }
 
-/// Passes on the changes of one step, and returns the others.
+/// Processes one step's worth of the `encoded` changes, and returns the rest.
 fn pass_on(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
     let mut rest = &encoded[..];
     let mut work = 0;
@@ -125,32 +127,35 @@ fn pass_on(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
     encoded.slice_ref(rest)
 }
 
-// Tells when the tracker has all changes up to an entry, or up to a moment.
+// Fences, which signal when the tracker has seen all changes up to a given entry or moment.
 //
-// The cursor's poll waits at the leader while nothing changes, so its silence proves nothing. A *probe*
-// asks the leader for the place of the newest change. One probe serves all fences before it.
+// The cursor's poll waits at the leader while nothing changes, so its silence proves nothing.
+// Instead, a *probe* asks the leader for the position of the newest change. One probe serves all
+// fences created before it was sent.
 
-/// The point in the changes for which some output waits.
+/// A position in the stream of changes that some output is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fence {
-    /// The number of the first probe that leaves after it.
+    /// The number of the first probe sent after this fence was created.
     probe: u64,
-    /// Its entry, or the greatest index if that is not known.
+    /// The index of the awaited entry, or `u64::MAX` if it is unknown.
     index: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Fences {
-    /// The numbers of the last probe that was sent, and of the last whose changes are posted.
+    /// The number of the last probe sent. `passed` is the last probe whose changes have all been
+    /// posted.
     sent: u64,
     passed: u64,
-    /// The newest change by the last probe, and the leader's last entry, until the cursor is there.
+    /// The newest change and the leader's last entry, as reported by the last probe. Cleared once
+    /// the cursor reaches that change.
     awaited: Option<(EventId, u64)>,
     waiting: Vec<(Fence, Waker)>,
 }
 
 impl Fences {
-    /// A new fence. `waker` is woken when it is passed, unless it is already.
+    /// Creates a fence. Unless it has already been passed, `waker` is woken when it is.
     pub(super) fn add(&mut self, index: Option<u64>, waker: &Waker, caches: &Caches) -> Fence {
         let fence = Fence { probe: self.sent + 1, index: index.unwrap_or(u64::MAX) };
         if caches.has_passed(fence.index) {
@@ -164,7 +169,7 @@ impl Fences {
         fence.probe <= self.passed || caches.has_passed(fence.index)
     }
 
-    /// Wakes those whose fences are passed, and returns the next probe if others remain.
+    /// Wakes the owners of passed fences, and returns the next probe if other fences remain.
     pub(super) fn poll(&mut self, caches: &mut Caches) -> Option<Call> {
         if let Some((_, index)) = self.awaited.take_if(|it| caches.has_passed(it.0.revision)) {
             caches.pass(index);
@@ -182,7 +187,7 @@ impl Fences {
         })
     }
 
-    /// Takes the answer to the latest probe. `log` is the one that the cursor follows.
+    /// Handles the reply to the latest probe. `log` is the log that the cursor follows.
     pub(super) fn handle_answer(&mut self, finished: Finished, log: &[u8], caches: &mut Caches) {
         if self.passed == self.sent {
             return;
@@ -193,7 +198,8 @@ impl Fences {
             .and_then(|it| Answer::of(PollKind::Changes, &it))
         {
             Some(Answer::Changes(answer)) if answer.log == log => {
-                // A leader of format 5 does not tell, so nothing waits.
+                // A leader with format version 5 does not report the newest change, so there is
+                // nothing to wait for.
                 let awaited = answer.newest.map(|newest| (newest, answer.through.revision));
                 self.awaited = Some(awaited.unwrap_or_default());
             }
@@ -206,7 +212,8 @@ impl Fences {
         }
     }
 
-    /// Everything was invalidated, so no fence has anything to wait for.
+    /// Passes all fences. Call this after everything was invalidated, which leaves nothing to wait
+    /// for.
     fn pass_all(&mut self) {
         self.sent += 1;
         self.passed = self.sent;

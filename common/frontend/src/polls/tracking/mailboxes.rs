@@ -1,4 +1,5 @@
-//! The invalidations that wait for each client. Beyond a bound, one for everything replaces them.
+//! The queue of pending invalidations for each client. A queue that exceeds its limit is replaced
+//! by a single invalidation of everything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +10,14 @@ use model::commands::acl::KeyUse;
 use model::transaction::Scope;
 use protocol::{Invalidation, TrackingOptions};
 
-/// The bound for all clients of a port.
+/// The size limit for the queues of all clients of a port together.
 const MOST_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Mailbox {
     pub(super) options: Arc<TrackingOptions>,
-    /// The rights of its user.
+    /// The permissions of the client's user.
     pub(super) scope: Scope,
-    /// Each key with the index of its change, or 0.
+    /// The invalidated keys, each with the log index of its change, or 0 if there is none.
     pub(super) keys: Vec<(u64, Bytes)>,
     has_everything: bool,
     bytes: usize,
@@ -24,7 +25,7 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Whether it follows keys with this prefix that its user may read.
+    /// Returns whether the client follows any keys under `prefix` that its user may read.
     pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
         let overlaps = self.scope.narrow(prefix).is_some();
         overlaps && self.options.overlap(prefix).is_some()
@@ -34,7 +35,7 @@ impl Mailbox {
 #[derive(Default)]
 pub(super) struct Mailboxes {
     all: BTreeMap<u64, Mailbox>,
-    /// No id is used twice.
+    /// The last id assigned. Ids are never reused.
     last_id: u64,
     bytes: usize,
 }
@@ -70,7 +71,7 @@ impl Mailboxes {
         self.all.values().for_each(|mailbox| mailbox.waker.wake_by_ref());
     }
 
-    /// Tells these clients of a key. Some may have left.
+    /// Queues an invalidation of `key` for the clients `ids`, skipping any that have disconnected.
     pub(super) fn post(&mut self, ids: &[u64], index: u64, key: &[u8]) {
         let bytes = key.len() + Invalidation::KEY_BYTES;
         let mut shared = None;
@@ -79,7 +80,8 @@ impl Mailboxes {
             if mailbox.has_everything || !mailbox.scope.has_key(key, KeyUse::default()) {
                 continue;
             }
-            // Those who do not read must not empty the caches of those who do.
+            // Spare small queues, so that clients that do not read cannot cause a flush for those
+            // that do.
             let is_crowded = self.bytes > MOST_BYTES && mailbox.bytes > 1024;
             if is_crowded || mailbox.bytes > Invalidation::MOST_UNREAD_BYTES {
                 self.post_everything(*id);
@@ -108,14 +110,14 @@ impl Mailboxes {
         ids.into_iter().for_each(|id| self.post_everything(id));
     }
 
-    /// Takes the invalidations of the clients that redirect to this connection.
+    /// Takes the invalidations of all clients that redirect to the connection `target`.
     pub(super) fn take_redirected(&mut self, target: u64) -> Vec<Invalidation> {
         let sources = self.all.iter().filter(|(_, it)| it.options.redirect == Some(target));
         let ids = Vec::from_iter(sources.map(|(id, _)| *id));
         ids.into_iter().flat_map(|id| self.take(id)).collect()
     }
 
-    /// Takes the invalidations of a client, and leaves the changes that `stays` chooses.
+    /// Takes a client's invalidations, except those for which `stays` returns true.
     pub(super) fn take_except(
         &mut self,
         id: u64,
@@ -128,7 +130,8 @@ impl Mailboxes {
         taken
     }
 
-    /// As in Redis, each key that was read has a message of its own, and those of a prefix share one.
+    /// Takes a client's invalidations. As in Redis, each key that was read gets its own message,
+    /// and the keys of one prefix share a message.
     fn take(&mut self, id: u64) -> Vec<Invalidation> {
         let mut keys = self.take_keys(id);
         let Mailbox { options, has_everything, .. } = self.of(id);

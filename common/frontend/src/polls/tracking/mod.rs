@@ -1,5 +1,7 @@
-//! The clients of a port that keep caches. They share one *tracker*, a state machine without a socket or
-//! a clock. Servers keep nothing for them.
+//! Invalidation for client-side caching. The tracking clients of a port share one *tracker*, a
+//! state machine without a socket or a clock. Servers keep no state for them. Instead, each reply
+//! carries a *footprint* with the keys it used and the log index it reflects, and the tracker polls
+//! the leader for changed keys:
 //!
 //! ```text
 //! GET a       <-- "1", and the footprint: a was read at entry 41      the tracker notes a since 41
@@ -7,20 +9,21 @@
 //! its poll    <-- a has changed at 43                                 the client gets "invalidate a"
 //! ```
 //!
-//! Replies and polls overtake each other. If the change at 43 comes first, the footprint shows that the
-//! reply is older, and the invalidation follows the reply at once.
+//! Replies and polls can overtake each other. If the change at 43 arrives first, the footprint
+//! shows that the reply is older, and the invalidation immediately follows the reply.
 //!
 //! **Invariants.**
 //!
-//! - If a key changes after a tracked read, its client gets an invalidation behind that reply.
-//! - The invalidations for a client's own changes leave together with their replies.
-//! - What the tracker cannot know or keep, it invalidates. So no cache is stale for much longer than
-//!   [`SILENCE`].
-//! - Without such clients, it sends nothing and holds no memory.
+//! - If a key changes after a tracked read, the client gets an invalidation after the reply to that
+//!   read.
+//! - The invalidations for a client's own changes are sent together with their replies.
+//! - Whatever the tracker cannot know or store, it invalidates, so no cache stays stale for much
+//!   longer than [`SILENCE`].
+//! - Without tracking clients, the tracker sends nothing and holds no memory.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | `mailboxes` | the invalidations that wait for each client |
+//! | `mailboxes` | the pending invalidations of each client |
 //! | `caches` | turns footprints and changes into invalidations |
 //! | `cursor` | follows the changes at the leader |
 
@@ -52,23 +55,25 @@ use cursor::{Cursor, Fences};
 pub(crate) use cursor::Fence;
 pub use cursor::SILENCE;
 
-/// The tracker of a port. Clones share it. Its times count from any fixed moment.
+/// A handle to a port's tracker. Clones share the tracker. Times are measured from an arbitrary
+/// fixed instant.
 #[derive(Clone, Default)]
 pub struct Tracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Default)]
 struct TrackerState {
     caches: Caches,
-    /// `None` while nobody tracks.
+    /// `None` while no client has tracking enabled.
     cursor: Option<Cursor>,
     fences: Fences,
-    /// Wakes its owner.
+    /// Wakes the task that drives the tracker.
     waker: Option<Waker>,
     counters: Option<Arc<Counters>>,
 }
 
 impl Tracker {
-    /// Adds a client. `waker` is woken when it has invalidations, and when the tracker has started.
+    /// Adds a client. `waker` is woken when the client has invalidations, and when the tracker has
+    /// started.
     pub(crate) fn join(&self, waker: Waker, counters: &Arc<Counters>) -> Cache {
         let mut state = locked(&self.0);
         state.counters.get_or_insert_with(|| Arc::clone(counters));
@@ -76,15 +81,16 @@ impl Tracker {
         Cache { id: state.caches.mailboxes.open(waker), tracker: self.clone() }
     }
 
-    /// Does a step of work, and returns the next poll for the service, if one is due. Call it after
-    /// each answer and each new client, and at the [timeout](Tracker::timeout).
+    /// Performs one step of work and returns the next poll for the service, if one is due. Call
+    /// this after each reply, after each new client, and at the [timeout](Tracker::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
         self.change(|TrackerState { caches, cursor, fences, .. }| {
             caches.table.free_some();
             if !caches.mailboxes.is_empty() {
                 return cursor.get_or_insert_with(|| Cursor::new(now)).poll(now, caches, fences);
             }
-            // A client that comes before the last poll returns need not wait for a start.
+            // Keep the cursor until its last poll returns, so that a client arriving before then
+            // need not wait for a restart.
             if cursor.take_if(|cursor| !cursor.is_awaited(now)).is_some() {
                 caches.leave_log();
             }
@@ -92,7 +98,7 @@ impl Tracker {
         })
     }
 
-    /// Takes the answer to the latest poll. Drop the answers to earlier ones.
+    /// Handles the reply to the latest poll. The caller must discard replies to earlier polls.
     pub fn handle_answer(&self, now: Duration, finished: Finished) {
         self.change(|TrackerState { caches, cursor, .. }| {
             if let Some(cursor) = cursor {
@@ -101,19 +107,21 @@ impl Tracker {
         });
     }
 
-    /// The next probe for the service, if a fence needs one. Call it after each [`Tracker::poll`].
+    /// Returns the next probe for the service, if a fence needs one. Call this after each
+    /// [`Tracker::poll`].
     pub fn poll_probe(&self) -> Option<Call> {
         self.change(|state| state.fences.poll(&mut state.caches))
     }
 
-    /// Takes the answer to the latest probe. Drop the answers to earlier ones.
+    /// Handles the reply to the latest probe. The caller must discard replies to earlier probes.
     pub fn handle_probed(&self, finished: Finished) {
         self.change(|TrackerState { caches, cursor, fences, .. }| {
             fences.handle_answer(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
         });
     }
 
-    /// A fence behind the entry at `index`, or else behind all writes that were acknowledged by now.
+    /// Creates a fence after the entry at `index` or, if that is `None`, after all writes
+    /// acknowledged so far.
     pub(crate) fn fence(&self, index: Option<u64>, waker: &Waker) -> Fence {
         let TrackerState { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
         let fence = fences.add(index, waker, caches);
@@ -121,25 +129,26 @@ impl Tracker {
         fence
     }
 
-    /// Whether the invalidations for all changes before the fence are posted.
+    /// Returns whether the invalidations for all changes before `fence` have been posted.
     pub(crate) fn has_passed(&self, fence: Fence) -> bool {
         let state = locked(&self.0);
         state.fences.has_passed(fence, &state.caches)
     }
 
-    /// Takes the invalidations of the clients that redirect to the connection with this id.
+    /// Takes the invalidations of all clients that redirect to the connection `target`.
     pub(crate) fn take_redirected(&self, target: u64) -> Vec<Invalidation> {
         locked(&self.0).caches.mailboxes.take_redirected(target)
     }
 
-    /// When to poll again at the latest. It may be in the past.
+    /// Returns the latest time at which `poll` must be called again. It may be in the past.
     pub fn timeout(&self) -> Option<Duration> {
         let state = locked(&self.0);
         let frees = state.caches.table.has_garbage().then_some(Duration::ZERO);
         frees.or(state.cursor.as_ref().map(Cursor::timeout))
     }
 
-    /// Takes the polls to the service, and keeps the time, until `stop` is cancelled.
+    /// Drives the tracker until `stop` is cancelled, passing its polls to the service and running
+    /// its timer.
     pub(crate) async fn run(
         self,
         service: Arc<dyn Service>,
@@ -197,29 +206,33 @@ impl std::fmt::Debug for Tracker {
     }
 }
 
-/// A client of a tracker. It is tracked until this is dropped.
+/// A client's registration with a tracker. Dropping it ends tracking.
 pub(crate) struct Cache {
     tracker: Tracker,
     id: u64,
 }
 
 impl Cache {
-    /// Takes its options, and the prefix of its user. Returns false if the port has no room for them.
+    /// Sets the client's tracking options and permissions. Returns false if the port has no
+    /// capacity for its prefixes.
     pub(crate) fn configure(&self, options: &Arc<TrackingOptions>, scope: Scope) -> bool {
         self.tracker.change(|state| state.caches.configure(self.id, options, scope))
     }
 
-    /// Whether its requests should wait, because the tracker will soon know its place in the log.
+    /// Returns whether the client's requests should wait, because the tracker is about to learn its
+    /// position in the log.
     pub(crate) fn must_wait(&self) -> bool {
         locked(&self.tracker.0).cursor.as_ref().is_none_or(|cursor| cursor.is_starting)
     }
 
-    /// The number of the log that the tracker follows. Without one, servers may not know footprints.
+    /// Returns the number of the log that the tracker follows. If there is none, servers may not
+    /// support footprints.
     pub(crate) fn epoch(&self) -> Option<u64> {
         locked(&self.tracker.0).caches.epoch()
     }
 
-    /// Takes the footprints of a batch that was sent in this epoch. Its replies must be in the output.
+    /// Handles the footprints of a batch that was sent in `epoch`. The batch's replies must already
+    /// be in the output.
     pub(crate) fn handle_replies(&self, epoch: Option<u64>, footprints: &[Footprint]) {
         self.tracker.change(|TrackerState { caches, .. }| {
             match epoch.is_some() && epoch == caches.epoch() {
@@ -229,18 +242,20 @@ impl Cache {
         });
     }
 
-    /// It may have changed this key, by a command without a footprint.
+    /// Records that the client may have changed `key` with a command that has no footprint.
     pub(crate) fn handle_write(&self, key: &[u8]) {
         self.tracker.change(|state| state.caches.handle_write(self.id, key));
     }
 
-    /// It may have keys of which it would not hear.
+    /// Queues an invalidation of everything, for a client that may have cached keys that are not
+    /// being tracked.
     pub(crate) fn invalidate_everything(&self) {
         locked(&self.tracker.0).caches.mailboxes.post_everything(self.id);
     }
 
-    /// Gives the invalidations that wait to `deliver`, except the changes that `stays` chooses. The tracker
-    /// is locked meanwhile, so a target finds them either here or in its own queue.
+    /// Passes the pending invalidations to `deliver`, except those for which `stays` returns true.
+    /// The tracker stays locked during the call, so a redirect target always finds them either here
+    /// or in its own queue.
     pub(crate) fn take_except<T>(
         &self,
         stays: impl Fn(u64, &[u8]) -> bool,

@@ -1,4 +1,4 @@
-//! A tracker whose leader and connections are played by the test.
+//! Tests of the tracker, in which the test plays the leader and the connections.
 
 use bytes::Bytes;
 use model::operation::EventId;
@@ -20,7 +20,7 @@ struct World {
 }
 
 impl World {
-    /// The tracker has started at the entry 10.
+    /// Creates a tracker that has started at entry 10, with one client for each set of options.
     fn with<const N: usize>(clients: [TrackingOptions; N]) -> (World, [Cache; N]) {
         let mut world = World::default();
         let caches = clients.map(|options| world.join(options));
@@ -52,7 +52,7 @@ impl World {
         self.wait(Duration::ZERO);
     }
 
-    /// A key that ends with `*` is a prefix.
+    /// Delivers changes to `keys` at `index`. A key that ends with `*` is a prefix.
     fn change(&mut self, index: u64, keys: &[&str]) {
         let mut encoded = Vec::new();
         for name in keys {
@@ -89,7 +89,7 @@ fn reply(cache: &Cache, index: u64, read: &[&str], changed: &[&str]) {
     cache.handle_replies(cache.epoch(), &[footprint]);
 }
 
-/// Messages are separated by blanks, and their keys by commas.
+/// Takes the client's invalidations as text, with spaces between messages and commas between keys.
 fn told(cache: &Cache) -> String {
     let text = |it| match it {
         Invalidation::Keys(keys) => String::from_utf8(keys.join(&b',')).unwrap(),
