@@ -28,14 +28,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// A guard against hangs. It is below [`MAX_PAUSE`], after which a waiting connection ends anyway.
+/// A timeout that guards against hangs. It is below [`MAX_PAUSE`], after which a waiting connection
+/// ends anyway.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A store in memory. It answers at once, or when the test lets it.
+/// An in-memory service that answers batches either immediately or when the test tells it to.
 #[derive(Default)]
 pub(crate) struct Memory {
     values: Mutex<HashMap<Bytes, Bytes>>,
-    /// Batches wait here instead of being answered.
+    /// If set, batches are queued here instead of being answered.
     held: Option<Mutex<VecDeque<Batch>>>,
     arrived: Notify,
 }
@@ -87,7 +88,7 @@ impl Memory {
         batch.finish();
     }
 
-    /// The next batch that the service got.
+    /// Waits for the next held batch and takes it.
     async fn take(&self) -> Batch {
         let held = self.held.as_ref().expect("a holding service");
         loop {
@@ -129,7 +130,7 @@ pub(crate) async fn start_with(service: Memory, config: PortConfig) -> Running {
     listen("127.0.0.1:0", service, config).await
 }
 
-/// Starts a port, and leaves the clock as it is.
+/// Starts a port without switching to the virtual clock.
 async fn listen(address: &str, service: Memory, config: PortConfig) -> Running {
     let listener = TcpListener::bind(address).await.expect("a free port");
     let address = listener.local_addr().expect("bound");
@@ -145,7 +146,7 @@ impl Running {
         TcpStream::connect(self.address).await.expect("a connection")
     }
 
-    /// Lets other tasks run until the condition holds.
+    /// Lets other tasks run until `condition` holds.
     pub(crate) async fn until(&self, condition: impl Fn(&Counters) -> bool) {
         let wait = async {
             while !condition(&self.counters) {
@@ -171,11 +172,11 @@ async fn expect(client: &mut (impl AsyncRead + Unpin), reply: &str) {
     assert_eq!(String::from_utf8_lossy(&bytes), reply);
 }
 
-/// Expects that the other side closes without sending more.
+/// Asserts that the other side closes the connection without sending more.
 pub(crate) async fn expect_end(client: &mut (impl AsyncRead + Unpin)) {
     let mut bytes = Vec::new();
     let read = tokio::time::timeout(PATIENCE, client.read_to_end(&mut bytes)).await;
-    // If something was left unread, the end is a reset.
+    // If the other side left input unread, the connection ends with a reset.
     let _ = read.expect("in time");
     assert_eq!(String::from_utf8_lossy(&bytes), "");
 }
@@ -267,7 +268,7 @@ async fn a_batch_is_one_run_of_named_writes_or_names_none() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     let set = |token: &str| format!("set k 0 0 1 {token}\r\nv\r\n");
-    // Each line is one batch: the session, the first sequence, and `done_below`.
+    // Each row is one batch, with its expected session, first sequence number and `done_below`.
     let runs = [
         ((0, 0, 0), vec![set(""), "version\r\n".to_owned(), set("")]),
         ((5, 1, 3), vec![set("@5.1.1"), set("@5.2.1"), set("@5.3.3")]),
@@ -307,7 +308,8 @@ async fn nothing_is_read_while_a_batch_is_out() {
     client.write_all(b"get a\r\n").await.expect("sent");
     let first = running.service.take().await;
     client.write_all(b"get b\r\n").await.expect("sent");
-    // Serving another connection twice gives the first one enough time.
+    // Serving another connection twice gives the first one enough time to read, if it were going
+    // to.
     let mut other = running.connect().await;
     for _ in 0..2 {
         other.write_all(b"get c\r\n").await.expect("sent");
@@ -390,7 +392,7 @@ async fn a_dump_is_asked_for_alone_and_page_by_page() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     client.write_all(b"version\r\nlru_crawler mgdump all\r\nversion\r\n").await.expect("sent");
-    // From another server, that is one piece.
+    // A page relayed from another server arrives as one shared piece.
     let keys = "mg a\r\n".repeat(2000);
     for (after, answer) in [
         (None, "1\r\n"),
@@ -454,7 +456,7 @@ async fn large_values_pass_and_larger_ones_are_refused() {
 #[tokio::test]
 async fn shutdown_waits_for_batches_that_are_out() {
     test_clock::start();
-    // No other test listens on this address, so the port stays closed once it is.
+    // No other test listens on this address, so nothing reopens the port after it closes.
     let running = listen("127.0.0.2:0", Memory::holding(), PortConfig::default()).await;
     let mut idle = running.connect().await;
     let mut busy = running.connect().await;

@@ -1,4 +1,4 @@
-//! What a Redis client sees while its node has no leader.
+//! Tests of what a Redis client sees while its node has no leader.
 
 use cluster::forward::Failure;
 use model::limits::{MAX_BATCH_REQUESTS, REQUEST_DEADLINE};
@@ -26,8 +26,8 @@ fn client(requests: &str) -> Driven {
 }
 
 impl Driven {
-    /// Refuses all that the connection asks, each time at its deadline, until it has something for
-    /// its client or `time` has passed.
+    /// Simulates an outage by refusing each request at its deadline, until the connection has
+    /// output, closes, or `time` has passed.
     fn outage(&mut self, time: Duration) {
         let until = self.now + time;
         while self.now < until {
@@ -109,7 +109,7 @@ fn after_the_bound_a_pipeline_without_effect_gets_loading() {
             ["+OK\r\n", LOADING, LOADING, aborted].concat(),
             false,
         ),
-        // More of these may be on their way.
+        // More requests of these pipelines may still be in transit, so the connection closes.
         (format!("SET a {}\n", "v".repeat(1000)), LOADING.into(), true),
         ("INCR a\n".repeat(1000), LOADING.repeat(1000), true),
     ] {
@@ -121,7 +121,7 @@ fn after_the_bound_a_pipeline_without_effect_gets_loading() {
     }
 }
 
-/// After how many milliseconds of an outage this command gets `LOADING`.
+/// Returns how many milliseconds into an outage `request` gets `LOADING`.
 fn lapse_ms(port: &PortConfig, request: &str) -> u128 {
     let mut driven = client_at(port, request);
     assert!(matches!(driven.poll(), Step::Ask));
@@ -207,7 +207,7 @@ fn nothing_is_sent_for_a_client_that_has_given_up_but_one_may_close_its_half() {
         driven.now += closes_after;
         driven.handler.connection_mut().handle_readable();
         driven.poll();
-        // However late the connection reads it.
+        // The outcome must not depend on how late the connection reads the EOF.
         driven.now += SECOND;
         driven.send("");
         assert_eq!(batch.0.is_abandoned(), has_left);

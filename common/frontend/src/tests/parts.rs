@@ -1,4 +1,4 @@
-//! Answers in parts, and errors in place of items.
+//! Tests of replies that are sent in parts, and of errors that could be mistaken for items.
 
 use cluster::forward::Failure;
 use model::request::Left;
@@ -14,7 +14,7 @@ async fn what_a_service_leaves_comes_again_once_the_rest_is_read() {
     let mut client = running.connect().await;
     client.write_all(b"version\r\nget a b c d\r\nget e\r\n").await.expect("sent");
     let answers = [
-        // Of the first `get`, two keys are left.
+        // Two keys of the first `get` are left for later.
         ("1\r\n(a)(b)", Left { requests: 2, keys: 2 }),
         ("(c)", Left { requests: 2, keys: 1 }),
         ("(d)", Left { requests: 1, keys: 0 }),
@@ -46,7 +46,7 @@ async fn no_error_follows_the_first_half_of_an_answer() {
     expect_end(&mut client).await;
 }
 
-/// The keys of the next batch, which is a `gat`. It is answered with them.
+/// Answers the next batch, which must be a `gat`, by echoing its keys, and returns them.
 async fn answer_gat(running: &Running) -> String {
     let mut batch = running.service.take().await;
     let [Request::Write { operation: Operation::Touch(touch), .. }] = &batch.requests[..] else {
@@ -54,7 +54,7 @@ async fn answer_gat(running: &Running) -> String {
     };
     let keys: Vec<_> = touch.keys().map(String::from_utf8_lossy).collect();
     let keys = keys.join(" ");
-    // This node answers some parts, and another node the others.
+    // Some parts are answered locally, and the others are relayed from another node.
     if keys.starts_with('a') {
         batch.relay(bytes::Bytes::from(format!("({keys})END\r\n")).into());
     } else {
@@ -79,8 +79,8 @@ async fn a_gat_is_cut_where_large_values_would_not_fit_into_an_answer() {
     running.service.answer(running.service.take().await);
     expect(&mut client, &[&versions, "(a b)(c d)(e)END\r\n", &versions].concat()).await;
 
-    // An error in place of the first part is the answer to all of it. Later, it would look like an
-    // item.
+    // An error in the first part answers the entire request. In a later part it would be mistaken
+    // for an item, so the connection closes.
     client.write_all(b"gats 9 a b c\r\n").await.expect("sent");
     running.fail_next().await;
     expect(&mut client, ERROR).await;
@@ -113,7 +113,7 @@ async fn a_get_that_fails_closes_the_connection_where_clients_take_errors_for_mi
         running.fail_next().await;
         expect_end(&mut client).await;
     }
-    // The answer to a write in the same batch must arrive.
+    // These get an error, because the reply to a write in the same batch must be delivered.
     for request in ["mg k v\r\n", "gat 0 k\r\n", "delete k\r\n", "get k\r\ndelete k\r\n"] {
         let mut client = running.connect().await;
         client.write_all(request.as_bytes()).await.expect("sent");

@@ -1,4 +1,4 @@
-//! Clients that write a whole pipeline before they read.
+//! Tests of clients that write an entire pipeline before they read.
 
 use cluster::forward::Failure;
 use model::limits::{MAX_BATCH_REQUESTS, REQUEST_DEADLINE};
@@ -15,7 +15,7 @@ const TRY_AGAIN: &str = "-TRYAGAIN no leader, not executed\r\n";
 const REFUSED: &str = "-ERR no leader, not executed\r\n";
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Requests of 10 kB in each protocol, with replies of the same size.
+/// Returns a 10 kB request for each protocol, with its reply of the same size.
 fn echoes() -> [(String, String); 2] {
     let value = format!("10000\r\n{}\r\n", "v".repeat(10_000));
     [
@@ -56,7 +56,7 @@ async fn past_the_bound_of_a_connection_or_of_the_port_the_client_is_cut_off() {
     }
 }
 
-/// A connection without a socket.
+/// A handler that the test drives directly, without a socket.
 pub(super) struct Driven {
     pub(super) handler: Handler,
     pub(super) now: Duration,
@@ -64,7 +64,7 @@ pub(super) struct Driven {
 }
 
 impl Driven {
-    /// At a port with `--answer-within`, which passes refusals on.
+    /// Creates a handler for a port with `--answer-within`, which passes refusals on to the client.
     fn idle() -> Self {
         Driven::at(PortConfig { max_pause: None, ..PortConfig::default() })
     }
@@ -90,14 +90,16 @@ impl Driven {
         self.receive(requests);
     }
 
-    /// The bytes arrive before the connection sees the time.
+    /// Delivers `requests` without polling first, so they arrive before the handler sees the
+    /// current time.
     fn receive(&mut self, requests: &str) {
         assert!(self.handler.wants_input());
         self.handler.connection_mut().input_buffer().extend_from_slice(requests.as_bytes());
         self.handler.handle_input(self.now, requests.len());
     }
 
-    /// Answers the next batch `after` some time, and refuses the requests at some positions.
+    /// Answers the next batch after the delay `after`, refusing the requests at the positions in
+    /// `refused`.
     pub(super) fn answer(&mut self, after: Duration, refused: std::ops::Range<usize>) {
         assert!(matches!(self.poll(), Step::Call(_)));
         let (origin, back) = return_channel();
@@ -118,7 +120,7 @@ impl Driven {
         self.handler.handle_finished(self.now, finished, delivery);
     }
 
-    /// Executes all that comes, and returns the replies that leave by now.
+    /// Executes all pending batches, and returns the replies that can be written by now.
     pub(super) fn replies(&mut self) -> String {
         let mut text = String::new();
         loop {
@@ -230,8 +232,8 @@ fn time_behind_other_batches_counts_only_if_those_fail() {
     }
 }
 
-/// Drains a connection whose client sends at these milliseconds. Returns when it gets how many
-/// replies, and when it is closed.
+/// Drains a connection whose client sends input at the given milliseconds. Returns the time and
+/// number of replies of each write, and the time at which the connection closes.
 fn drain(sent: &[(u64, &str)]) -> (Vec<(u64, usize)>, u64) {
     let mut driven = Driven::idle();
     driven.handler.connection_mut().handle_drain(Duration::ZERO, false);
@@ -270,7 +272,7 @@ fn only_requests_that_name_its_channel_wait_for_an_earlier_subscription() {
     let mut subscriber = client("SUBSCRIBE first\r\n");
     assert_eq!(client("GET first\r\n").poll(), Step::Wait);
     subscriber.answer(Duration::ZERO, 0..0);
-    // These wait undecoded behind the first change.
+    // These commands wait undecoded until the first change takes effect.
     subscriber.send("UNSUBSCRIBE first\r\n*2\r\n$9\r\nSUBSCRIBE\r\n$4\r\nnext\r\n");
     assert_eq!(subscriber.poll(), Step::Wait);
     assert!(matches!(client("GET other\r\n").poll(), Step::Call(_)));

@@ -1,4 +1,4 @@
-//! What a port does for clients that speak RESP.
+//! Tests of a port with clients that speak RESP.
 
 use model::request::Left;
 use model::response::Refusal;
@@ -78,7 +78,7 @@ async fn a_long_multi_is_cut_off_when_memory_is_short() {
     let mut slow = running.connect().await;
     let start = format!("MULTI\r\nSET k {}\r\n", "v".repeat(50_000));
     slow.write_all(start.as_bytes()).await.expect("sent");
-    // A trickle of commands does not save it.
+    // Sending a trickle of commands does not prevent the disconnect.
     let trickle = async {
         while slow.write_all(b"GET k\r\n").await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -106,7 +106,8 @@ async fn a_connection_above_the_limit_is_told_so_in_resp() {
     let running = start(Memory::default(), 1).await;
     let mut first = running.connect().await;
     exchange(&mut first, PING, "+PONG\r\n").await;
-    // The port does not run meanwhile, so the bytes are there when it accepts.
+    // The port cannot run during these blocking calls, so the bytes have arrived by the time it
+    // accepts.
     let mut second = std::net::TcpStream::connect(running.address).expect("a connection");
     std::io::Write::write_all(&mut second, PING.as_bytes()).expect("sent");
     second.set_nonblocking(true).expect("a socket");

@@ -1,4 +1,4 @@
-//! Requests that arrive before the cluster's settings.
+//! Tests of requests that arrive before the cluster's settings.
 
 use bytes::BytesMut;
 use model::commands::acl::User;
@@ -17,7 +17,8 @@ fn early(protocol: Protocol, input: &str) -> (Handler, PortConfig) {
     (Handler::admitted(protocol, client, gate, BytesMut::from(input), port.clone()), port)
 }
 
-/// The first request that the service gets, once the cluster's limit is known.
+/// Returns the first request that the service receives after the cluster's value size `limit`
+/// becomes known.
 fn under_limit(protocol: Protocol, input: &str, limit: usize) -> Request {
     let (mut handler, port) = early(protocol, input);
     assert_eq!(handler.poll(Duration::ZERO), Step::Wait);
@@ -53,7 +54,7 @@ fn a_client_keeps_its_connection_when_the_first_setting_of_a_cluster_is_a_passwo
     access.set_settings(&Arc::default(), false);
     access.set_settings(&Arc::default(), true);
     let (client, gate) = (ClientAddress::Unix { uid: None, pid: None }, access.gate());
-    // A load balancer hears of newer settings before it has them.
+    // A load balancer learns that newer settings exist before it receives them.
     access.set_settings(&Arc::default(), false);
     let rules = ["on", ">secret", "~*", "+@all"].map(str::as_bytes);
     let user = User::new(false).with_rules(rules, false).unwrap().stored();

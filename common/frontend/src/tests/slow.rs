@@ -1,4 +1,4 @@
-//! Clients that read slowly, send half a request, or ask for much.
+//! Tests of clients that read slowly, send incomplete requests, or request large replies.
 
 use super::*;
 
@@ -28,7 +28,7 @@ async fn a_client_that_does_not_read_blocks_only_itself() {
     exchange(&mut slow, "get none\r\n", "END\r\n").await;
 }
 
-/// A port where slow clients may take one byte.
+/// Starts a port whose buffer limit for slow clients is one byte.
 async fn start_short_of_memory() -> Running {
     let config = PortConfig { max_buffer_bytes: 1, ..PortConfig::default() };
     start_with(Memory::default(), config).await

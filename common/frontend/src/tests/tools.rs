@@ -1,4 +1,4 @@
-//! What a port tells Redis's tools. The tests take the part of the server.
+//! Tests of the introspection commands that Redis tools use. The tests play the role of the server.
 
 use model::response::Refusal;
 use model::transaction::Reply;
@@ -6,12 +6,13 @@ use model::transaction::Reply;
 use super::resp::answer;
 use super::*;
 
-/// Sends commands, which `;` separates.
+/// Sends the commands in `lines`, which are separated by `;`.
 async fn send(client: &mut TcpStream, lines: &str) {
     client.write_all((lines.replace(';', "\n") + "\n").as_bytes()).await.expect("sent");
 }
 
-/// The replies to these commands, on one line. The server gives its `responses` in their order.
+/// Sends `lines` and returns the replies on one line. The server answers transactions with
+/// `responses`, in order.
 async fn ask_with(
     running: &Running,
     client: &mut TcpStream,
@@ -202,7 +203,7 @@ async fn a_reset_of_info_leaves_the_counters_of_the_metrics() {
 #[tokio::test]
 async fn the_slow_log_keeps_the_start_of_the_newest_requests() {
     let config = PortConfig { log_slow: Some(Duration::from_nanos(1)), ..PortConfig::default() };
-    // Only on the real clock does every request take a nanosecond.
+    // Use the real clock, because only then does every request take at least a nanosecond.
     let running = listen("127.0.0.1:0", Memory::holding(), config).await;
     let mut client = running.connect().await;
     let line = format!("CLIENT SETNAME me;DEL {}{}", "k".repeat(130), " a".repeat(40));

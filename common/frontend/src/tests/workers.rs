@@ -1,8 +1,8 @@
-//! Connections on workers are served like the others.
+//! Tests that connections on worker threads behave like those on the loop's thread.
 
 use super::*;
 
-/// A port with workers, and more clients than stay on the loop's thread.
+/// Starts a port with workers, and connects more clients than fit on the loop's thread.
 async fn crowd(service: Memory) -> (Running, Vec<TcpStream>) {
     let config = PortConfig { threads: 3, ..PortConfig::default() };
     // Workers have their own runtime, whose clock is always real.
@@ -42,8 +42,8 @@ async fn a_shutdown_waits_for_the_batch_of_a_worker() {
     let (running, mut clients) = crowd(Memory::holding()).await;
     clients[7].write_all(b"get k\r\n").await.unwrap();
     let batch = running.service.take().await;
-    // The port's time limit must not end a stalled worker. A paused clock stands still while a
-    // blocking task runs.
+    // Keep the port's shutdown timeout from expiring if a worker stalls. A paused clock does not
+    // advance while a blocking task is running.
     let (_testing, ended) = std::sync::mpsc::channel::<()>();
     tokio::task::spawn_blocking(move || ended.recv_timeout(PATIENCE));
     tokio::time::pause();

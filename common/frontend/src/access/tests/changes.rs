@@ -1,4 +1,4 @@
-//! Connections while the users change, and the cost of passwords.
+//! Tests of open connections while the users change, and of password hashing.
 
 use std::num::NonZeroU32;
 
@@ -14,7 +14,7 @@ use super::*;
 const LOGIN: &str = "set _ 0 0 6\r\napp pw\r\n";
 const SET: &str = "set a 0 0 1\r\n1\r\n";
 
-/// A user as earlier releases have stored it.
+/// Returns a user with the cheap hash that earlier releases stored.
 fn user(name: &str, password: &str, writes: bool) -> String {
     let iterations = NonZeroU32::new(4096).unwrap();
     let password = PasswordHash::with_iterations(password.as_bytes(), &[writes.into()], iterations);
@@ -42,7 +42,7 @@ async fn a_connection_stays_as_long_as_it_would_be_let_in() {
     exchange(&mut client, SET, "STORED\r\n").await;
     set_users(&access, &[user("app", "pw", false)]);
     exchange(&mut client, SET, "CLIENT_ERROR not permitted\r\n").await;
-    // More rights under the same name are not for those with the old password.
+    // A client with the old password must not gain the new permissions of the same name.
     set_users(&access, &[user("app", "new", true)]);
     expect_end(&mut client).await;
 }
@@ -69,7 +69,7 @@ async fn the_rest_of_a_removed_users_pipeline_does_not_run() {
     exchange(&mut client, &large, "STORED\r\nSTORED\r\n").await;
     exchange(&mut client, &("get k\r\n".repeat(300) + SET), "VALUE").await;
     set_users(&access, &[user("other", "pw", true)]);
-    // The end may be a reset.
+    // The connection may end with a reset.
     let _ = client.read_to_end(&mut Vec::new()).await;
     set_users(&access, &[]);
     exchange(&mut running.connect().await, "get a\r\n", "END\r\n").await;
@@ -149,7 +149,8 @@ async fn turning_logins_on_keeps_a_client_whose_right_password_is_not_read_yet()
     }
     let [right, wrong, queued, none] = &mut clients[..] else { unreachable!() };
     exchange(queued, "MULTI\r\n", "+OK\r\n").await;
-    // Nothing yields in between, so the port reads these only under the new rules.
+    // Nothing yields between these writes and `set_users`, so the port reads them under the new
+    // rules.
     for (client, line) in
         [(&*right, "AUTH app pw"), (wrong, "AUTH app px"), (queued, "GET a"), (none, "GET a")]
     {
@@ -159,7 +160,7 @@ async fn turning_logins_on_keeps_a_client_whose_right_password_is_not_read_yet()
     exchange(right, "SET a 1\r\n", "+OK\r\n+PONG\r\n-NOPERM").await;
     for (client, last) in [(wrong, "-WRONGPASS"), (queued, ""), (none, "")] {
         let mut said = String::new();
-        // The end may be a reset.
+        // The connection may end with a reset.
         let _ = client.read_to_string(&mut said).await;
         assert_eq!(said.split(' ').next(), Some(last), "{said}");
         assert!(!said.contains("PONG"));

@@ -1,11 +1,11 @@
-//! How connections with TLS end. The client's socket stays open, as with `SSL_shutdown`.
+//! Tests of how TLS connections end. The client keeps its socket open, as with `SSL_shutdown`.
 
 use std::io::Write as _;
 
 use super::*;
 
-/// Sends `requests` and a close_notify in one write. Returns all that comes before the port's own
-/// close_notify, without which reading fails.
+/// Sends `requests` and a `close_notify` in one write. Returns everything received before the
+/// port's own `close_notify`, and panics if that is missing.
 async fn say_all(mut client: TlsStream<TcpStream>, requests: &str) -> String {
     let (socket, session) = client.get_mut();
     session.writer().write_all(requests.as_bytes()).unwrap();
@@ -36,7 +36,8 @@ async fn a_close_notify_that_comes_with_requests_ends_the_connection_after_their
         ("get a\r\nget half", "END\r\n"),
         (&"get a\r\n".repeat(3000)[..], &"END\r\n".repeat(3000)[..]),
     ] {
-        // On this thread, the port reads all of it together with the end of the handshake.
+        // The port runs on this thread, so it reads all of this together with the end of the
+        // handshake.
         let at_once = certificates.connect(&running, false).await;
         assert_eq!(say_all(at_once, requests).await, replies);
         let mut later = certificates.connect(&running, false).await;

@@ -1,4 +1,5 @@
-//! Logins of the text protocol. The answers are those of memcached 1.6.45.
+//! Tests of logins in memcached's text protocol. The expected replies are those of memcached
+//! 1.6.45.
 
 use super::*;
 
@@ -87,7 +88,7 @@ fn a_line_that_memcached_reads_otherwise_is_named_and_keeps_its_meaning() {
         assert!(!warning.contains("hunter") && !warning.contains("two"), "{warning}");
         let (users, _) = Users::parse(Path::new("users"), text.as_bytes()).unwrap();
         assert!(users.log_in(b"app", b"hunter").is_some());
-        // Whoever knows the password and the prefix must not get further than the prefix.
+        // Logging in with the password and prefix joined, as memcached would read them, must fail.
         assert!(users.log_in(b"app", &line.as_bytes()[4..]).is_none());
     }
     assert_eq!(warnings("a:pa:ss:rw\nb:pa\\:ss\nc:pw::r\nd:correct horse\n"), [""; 0]);

@@ -113,7 +113,7 @@ fn a_file_that_says_nothing_clear_is_refused_with_its_line() {
     }
 }
 
-/// An authority, a server with a certificate from it, and a client.
+/// A certificate authority, with a server certificate and a client certificate that it has issued.
 struct Certificates {
     dir: tempfile::TempDir,
     ca: rcgen::Certificate,
@@ -204,7 +204,7 @@ async fn requests_and_replies_of_any_size_go_through_tls() {
     }
     let many = 2000;
     exchange(&mut client, &"get none\r\n".repeat(many), &"END\r\n".repeat(many)).await;
-    // An orderly end is announced. Otherwise clients would suspect that data were cut off.
+    // The port must send `close_notify`, or clients would suspect that the data was truncated.
     client.write_all(b"quit\r\n").await.unwrap();
     assert_eq!(client.read(&mut [0; 10]).await.unwrap(), 0);
 }
@@ -254,7 +254,7 @@ async fn only_clients_with_a_certificate_get_in_where_one_is_wanted() {
     let (running, _) = start(certificates.files(true)).await;
     let mut client = certificates.connect(&running, true).await;
     exchange(&mut client, "get a\r\n", "END\r\n").await;
-    // In TLS 1.3 the client completes the handshake before it learns that it is refused.
+    // In TLS 1.3, the client completes the handshake before it learns that it was rejected.
     let mut stranger = certificates.connect(&running, false).await;
     let sent = stranger.write_all(b"get a\r\n").await;
     let answer = stranger.read(&mut [0; 10]).await;
@@ -280,7 +280,7 @@ async fn files_that_change_are_taken_up_and_broken_ones_are_not() {
     assert!(error.contains("does not go with"), "{error}");
 }
 
-/// Connects as a command that has this cluster key.
+/// Connects as a management command that has the cluster key `key`.
 async fn connect_by_key(running: &Running, key: &ClusterKey) -> io::Result<TlsStream<TcpStream>> {
     let mut socket = running.connect().await;
     socket.write_all(&[PROVES_KEY]).await?;
@@ -299,7 +299,7 @@ async fn the_cluster_key_opens_every_port() {
             access.set_key(&now);
             let mut command = connect_by_key(&running, &now).await.unwrap();
             exchange(&mut command, "get other\r\n", "END\r\n").await;
-            // To a command with another key, this port is a stranger's.
+            // A command with a different key does not trust this port.
             assert!(connect_by_key(&running, &other).await.is_err());
         }
     }
@@ -323,7 +323,7 @@ async fn text_clients_log_in_as_with_memcached() {
     assert!(started.elapsed() >= Duration::from_secs(1), "each of them takes its time");
     let large = format!("set x 0 0 5000\r\n{}\r\n", "x".repeat(5000));
     exchange(&mut client, &large, "CLIENT_ERROR auth token too long\r\n").await;
-    // The bytes after the login in the same packet are already a request.
+    // Bytes that follow the login in the same packet are treated as a request.
     exchange(&mut client, "set x 0 0 8\r\nshop pw1\r\nget shop/1\r\n", "STORED\r\nEND\r\n").await;
     let value = "x".repeat(5000);
     exchange(&mut client, &format!("set shop/1 0 0 5000\r\n{value}\r\n"), "STORED\r\n").await;
