@@ -1,13 +1,14 @@
-//! Congestion control: CUBIC, but on a long path a few lost packets are not taken for congestion.
+//! Congestion control: CUBIC, modified so that a few lost packets on a long path do not count as
+//! congestion.
 //!
-//! CUBIC shrinks its window at each loss. With a round trip of 100 ms and 1% loss, it sends about
-//! 200 kB/s, however fast the path is, and a standby in another region falls behind for good. A
-//! path that is really full shows that in one of two ways, and CUBIC is told of both:
+//! CUBIC shrinks its window on every loss. With a 100 ms round trip and 1% loss, it sends about 200
+//! kB/s however fast the path is, and a standby in another region falls permanently behind. Real
+//! congestion shows up in one of two ways, and both are still reported to CUBIC:
 //!
-//! | the queue before the bottleneck is | sign |
+//! | queue at the bottleneck | symptom |
 //! | --- | --- |
 //! | long | round trips take longer |
-//! | short | the share of lost packets grows with the rate |
+//! | short | the loss rate grows with the sending rate |
 
 use std::any::Any;
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use std::time::{Duration, Instant};
 use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-/// A path counts as long from this round trip on. On a shorter path, CUBIC is fast enough in spite
-/// of losses, and a queue is hard to tell from a busy CPU.
+/// The minimum round trip time of a long path. On a shorter path, CUBIC is fast enough despite
+/// losses, and queueing delay is hard to distinguish from a busy CPU.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
 
-/// Losing more than this share of the bytes means congestion.
+/// Losing more than this percentage of the bytes counts as congestion.
 const TOLERATED_PERCENT: u64 = 4;
 
-/// The share of lost bytes is measured over up to so many packets.
+/// The number of packets over which the loss rate is measured, at most.
 const HORIZON_PACKETS: u32 = 2_000;
 
-/// Makes the controller of each link.
+/// Creates the congestion controller of each link.
 pub(crate) struct LossTolerant(pub(crate) Arc<CubicConfig>);
 
 impl ControllerFactory for LossTolerant {
@@ -38,7 +39,7 @@ impl ControllerFactory for LossTolerant {
     }
 }
 
-/// The state of the path, as the latest packets show it.
+/// The state of the network path, estimated from recent packets.
 #[derive(Clone, Default)]
 struct Path {
     is_long_and_empty: bool,
@@ -125,7 +126,8 @@ impl Controller for Filtered {
 mod tests {
     use super::*;
 
-    /// Whether a loss means congestion, once one packet in `every` has been lost for a while.
+    /// Simulates losing one packet in `every` for a while, and returns whether the next loss counts
+    /// as congestion.
     fn is_congested(path: &mut Path, every: u32, round_trip_ms: u64, best_ms: u64) -> bool {
         for packet in 1..=5_000 {
             path.acked(1_400, Duration::from_millis(round_trip_ms), Duration::from_millis(best_ms));

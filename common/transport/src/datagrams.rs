@@ -1,27 +1,27 @@
-//! Datagrams beside QUIC, for small frames that may be lost.
+//! Encrypted datagrams that bypass QUIC, for small frames that may be lost.
 //!
-//! A single request waits for one message and its answer. QUIC would number both, keep them until
-//! they are acknowledged, set timers for them, and pass them through three tasks. That is a quarter
-//! of the time of a read. A datagram goes from the caller to the socket, and from the socket to the
-//! receiver.
+//! A single request waits for one message and its reply. QUIC would number both, buffer them until
+//! they are acknowledged, set timers for them, and pass them through three tasks, which accounts
+//! for a quarter of a read's latency. A datagram goes directly from the caller to the socket, and
+//! from the socket to the receiver.
 //!
 //! ```text
 //! id:8  number:u64  encrypted: the frame, kind:u8  tag:16
 //! ```
 //!
 //! Each direction of a link has its own id and key, which both sides export from the link's TLS
-//! session (RFC 8446, section 7.5). The cipher is ChaCha20-Poly1305, with the number as its nonce.
-//! Numbers only grow, so a datagram that is repeated or overtaken is dropped.
+//! session (RFC 8446, section 7.5). The cipher is ChaCha20-Poly1305, with the datagram's number as
+//! the nonce. Numbers only increase, so replayed and reordered datagrams are dropped.
 //!
-//! A frame goes as a datagram only shortly after another one has gone by its QUIC lane. So QUIC
-//! still measures the path and notices a restarted peer, and regular heartbeats are never lost.
-//! There is no congestion control: answers or a timer must limit how many datagrams a caller sends.
-//! QUIC repairs a loss sooner than the caller would, so a path that loses packets gets no
-//! datagrams.
+//! A frame is sent as a datagram only shortly after another one was sent on its QUIC lane. QUIC
+//! therefore still measures the path and detects a restarted peer, and regular heartbeats are never
+//! lost. There is no congestion control, so callers must use replies or a timer to limit how many
+//! datagrams they send. QUIC recovers from a loss faster than the caller would, so datagrams are
+//! not used on a lossy path.
 //!
-//! A path may carry QUIC and still drop datagrams, for example because they have no ECN mark. So a
-//! link that wants to use them sends *probes*, which the peer answers. Frames go as datagrams only
-//! while these answers come.
+//! A path may carry QUIC but drop these datagrams, for example because they have no ECN mark. A
+//! link that wants to use them therefore sends *probes*, which the peer answers. Frames are sent as
+//! datagrams only while those answers keep arriving.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -36,22 +36,23 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use super::lanes::Lane;
 use super::read::Receive;
 
-/// Frames may go as datagrams for this long after a frame has gone by its QUIC lane.
+/// How long frames may be sent as datagrams after one was sent on its QUIC lane.
 const AFTER_LANE: Duration = Duration::from_millis(20);
 
-/// No frame goes as a datagram for this long after QUIC has lost a packet, or a probe was lost.
+/// How long datagrams are disabled after QUIC has lost a packet or a probe was lost.
 const AFTER_LOSS: Duration = Duration::from_secs(10);
 
-/// The pause between two probes, while there are frames to send as datagrams.
+/// The interval between probes while there are frames to send as datagrams.
 const PROBE_EVERY: Duration = Duration::from_millis(50);
 
 /// An unanswered probe counts as lost after this time. A late answer still counts.
 const PROBE_LOST_AFTER: Duration = Duration::from_millis(50);
 
-/// The pause between two probes on a path that is not known to work.
+/// The interval between probes on a path that is not known to work.
 const PROBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Most datagrams that may fail authentication under one key (RFC 9001, section 6.6).
+/// The maximum number of datagrams that may fail authentication under one key (RFC 9001, section
+/// 6.6).
 const INTEGRITY_LIMIT: u64 = 1 << 36;
 
 /// The kinds of datagrams.
@@ -64,18 +65,18 @@ const HEADER_BYTES: usize = ID_BYTES + 8;
 
 type Id = [u8; ID_BYTES];
 
-/// Seals or opens the datagrams of one direction.
+/// Encrypts or decrypts the datagrams of one direction of a link.
 pub(crate) struct Cipher {
     id: Id,
     key: LessSafeKey,
     /// The number of the last datagram.
     last: u64,
-    /// How many datagrams have failed authentication.
+    /// The number of datagrams that have failed authentication.
     failures: u64,
 }
 
 impl Cipher {
-    /// The cipher for what `sender` sends over this connection.
+    /// Derives the cipher for the datagrams that `sender` sends over `connection`.
     pub(crate) fn of(connection: &Connection, sender: Side) -> Option<Cipher> {
         let (mut secret, side) = ([0; ID_BYTES + 32], [u8::from(sender.is_server())]);
         connection.export_keying_material(&mut secret, b"EXPORTER-store-datagrams", &side).ok()?;
@@ -128,12 +129,13 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// Decides whether a frame goes as a datagram.
+/// Decides whether a frame is sent as a datagram or on its QUIC lane.
 #[derive(Default)]
 struct Choice {
-    /// When a frame has last gone by its lane.
+    /// When a frame was last sent on its lane.
     by_lane_at: Option<Instant>,
-    /// The number of packets that QUIC had lost at `by_lane_at`, and when it was last seen to grow.
+    /// The number of packets that QUIC had lost at `by_lane_at`. `lost_at` is when that number was
+    /// last seen to grow.
     lost: u64,
     lost_at: Option<Instant>,
 }
@@ -157,13 +159,13 @@ impl Choice {
 struct Probes {
     /// When the last probe was sent.
     sent_at: Option<Instant>,
-    /// Whether the last probe was answered, and whether the one before it was.
+    /// Whether the last probe was answered. `was_answered` is the same for the probe before it.
     is_answered: bool,
     was_answered: bool,
 }
 
 impl Probes {
-    /// Whether a probe is due now. If so, records it as sent.
+    /// Returns whether a probe is due, and if so records it as sent.
     fn take_due(&mut self, now: Instant) -> bool {
         let pause = match (self.is_answered, self.was_answered) {
             (true, _) => PROBE_EVERY,
@@ -211,13 +213,14 @@ impl Sender {
         })
     }
 
-    /// Sends a frame as a datagram. After `false`, the caller must send it by its lane.
+    /// Tries to send a frame as a datagram. If this returns false, the caller must send it on its
+    /// lane.
     pub(crate) fn send(
         &mut self,
         connection: &Connection,
         encode: impl FnOnce(&mut BytesMut),
     ) -> bool {
-        // The runtime's clock, which QUIC also uses.
+        // Use the runtime's clock, as QUIC does.
         let now = tokio::time::Instant::now().into_std();
         if !self.choice.is_datagram(now, || connection.stats().path.lost_packets) {
             return false;
@@ -249,7 +252,7 @@ impl Sender {
     }
 }
 
-/// The link that datagrams belong to.
+/// The link that a stream of datagrams belongs to.
 pub(crate) trait Owner: Send + Sync {
     fn sender(&self) -> &Mutex<Option<Sender>>;
 
@@ -257,13 +260,13 @@ pub(crate) trait Owner: Send + Sync {
     fn end(&self, reason: &str);
 }
 
-/// The started links of a socket, by the ids of their incoming datagrams.
+/// The started links of a socket, indexed by the id of their incoming datagrams.
 #[derive(Default)]
 pub(crate) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
 
 type Receiver = (Cipher, Arc<dyn Owner>, Arc<dyn Receive>);
 
-/// A link receives datagrams until this is dropped.
+/// A guard that keeps a link registered for datagrams until it is dropped.
 pub(crate) struct Receiving<'a>(&'a Receivers, Id);
 
 impl Receivers {
@@ -278,8 +281,8 @@ impl Receivers {
         Receiving(self, id)
     }
 
-    /// Delivers a packet as a frame of [`Lane::Urgent`], if it is genuine and new. Returns whether
-    /// the packet starts with the datagram id of some link.
+    /// Delivers a packet as a frame of [`Lane::Urgent`] if it is authentic and not a replay.
+    /// Returns whether the packet starts with the datagram id of any link.
     pub(crate) fn deliver(&self, packet: &[u8]) -> bool {
         let mut links = locked(&self.0);
         let link = packet.first_chunk().and_then(|id| links.get_mut(id));
@@ -295,7 +298,8 @@ impl Receivers {
                     sender.handle(kind);
                 }
             }
-            // Ending the link replaces the worn-out key: the next link has new keys.
+            // The key has reached its integrity limit. Close the link, so that the next one gets
+            // fresh keys.
             None if cipher.is_used_up() => link.end("too many forged datagrams have arrived"),
             None => {}
         }
@@ -352,7 +356,8 @@ mod tests {
     fn frames_go_as_datagrams_only_while_probes_are_answered() {
         let start = Instant::now();
         let mut probes = Probes::default();
-        // Columns: the time, an answer has come, a probe is due, frames may go as datagrams.
+        // Columns: the time in ms, whether an answer has arrived, whether a probe is due, and
+        // whether datagrams may be used.
         for (ms, is_answered, is_due, works) in [
             (0, false, true, false),
             (999, false, false, false),

@@ -1,4 +1,4 @@
-//! The owner of the UDP socket. It dials, accepts, and closes all links at the end.
+//! The endpoint, which owns the UDP socket, dials and accepts links, and closes them at shutdown.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
@@ -24,13 +24,14 @@ use super::shared::{Identity, Shared};
 use super::socket::Socket;
 use super::tls::{self, SERVER_NAME};
 
-/// How long [`Endpoint::connect`] tries.
+/// How long [`Endpoint::connect`] keeps trying.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// How long [`Endpoint::close`] waits for the peers to notice.
+/// How long [`Endpoint::close`] waits for peers to learn of the close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The UDP side of one process. Cheap to clone. Dropping the last clone closes its links.
+/// The QUIC endpoint of one process. It is cheap to clone, and dropping the last clone closes its
+/// links.
 #[derive(Clone)]
 pub struct Endpoint(Arc<Owner>);
 
@@ -47,21 +48,21 @@ impl Drop for Owner {
 }
 
 impl Endpoint {
-    /// Takes over a socket that others reach where it is bound. Must be called within a tokio
-    /// runtime.
+    /// Creates an endpoint on `socket`, which peers reach at its bound address. Must be called
+    /// within a tokio runtime.
     ///
     /// # Errors
-    /// The system's error about the socket.
+    /// Fails if the socket cannot be queried or configured.
     pub fn new(socket: UdpSocket, key: &ClusterKey, hello: Hello) -> io::Result<Self> {
         let address = socket.local_addr()?;
         Self::reached_at(address, socket, key, hello)
     }
 
-    /// Like [`new`](Self::new), for a socket that others reach at `address`. Without a hello, it
-    /// opens no link until [`set_hello`](Self::set_hello) gives it one.
+    /// Like [`new`](Self::new), for a socket that peers reach at `address`. If `hello` is `None`,
+    /// no link opens until [`set_hello`](Self::set_hello) provides one.
     ///
     /// # Errors
-    /// The system's error about the socket.
+    /// Fails if the socket cannot be queried or configured.
     pub fn reached_at(
         address: SocketAddr,
         socket: UdpSocket,
@@ -91,11 +92,11 @@ impl Endpoint {
         Ok(Self(Arc::new(Owner { shared, key, accepted: tokio::sync::Mutex::new(accepted) })))
     }
 
-    /// The endpoint of a command, whose operator wants something from the node at `peer`. Must be
-    /// called within a tokio runtime.
+    /// Creates an endpoint on an ephemeral port for an operator's command that talks to the node at
+    /// `peer`. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The system's error about the socket.
+    /// Fails if the socket cannot be bound or configured.
     pub fn of_operator(peer: SocketAddr, key: &ClusterKey) -> io::Result<Self> {
         let from = match peer.ip() {
             ip if ip.is_loopback() => ip,
@@ -106,11 +107,12 @@ impl Endpoint {
         Self::new(UdpSocket::bind((from, 0))?, key, hello)
     }
 
-    /// Uses another cluster key for all later links. The others stay, unless their certificates are
-    /// revoked.
+    /// Uses a new cluster key for all future links. Existing links stay open unless their
+    /// certificates are revoked.
     ///
-    /// Resets of links to this process's successor still depend on the key of its start. So, once
-    /// after a change, peers notice a restart by its silence.
+    /// Stateless resets still depend on the key that this process started with, and its successor
+    /// will start with the new key. Peers therefore detect the first restart after a key change
+    /// only by timeout.
     pub fn set_key(&self, key: &ClusterKey) {
         let (client, server) = settings::sides(key);
         self.0.shared.quinn.set_server_config(Some(server.clone()));
@@ -118,7 +120,8 @@ impl Endpoint {
         *locked(&self.0.key) = key.clone();
     }
 
-    /// Lets the links that it dials from now on outlast a pause of some seconds.
+    /// Raises the idle timeout of links dialled from now on, so that they survive a pause of
+    /// several seconds.
     pub(crate) fn tolerate_pauses(&self) {
         let mut client = self.0.shared.identity().client.clone();
         client.transport_config(settings::transport(settings::LONG_SILENCE_LIMIT));
@@ -126,27 +129,27 @@ impl Endpoint {
         self.0.shared.identity.send_replace(Identity::of(&self.key(), client, server));
     }
 
-    /// Later links with `host` send fewer packets while they are idle. It is for nodes that share a process, which
-    /// cannot vanish for each other.
+    /// Makes future links with `host` send fewer keep-alive packets while idle. This is meant for
+    /// nodes that share a process, where neither can vanish without the other.
     pub fn quiet_within(&self, host: IpAddr) {
         let _ = self.0.shared.quiet_host.set(host);
     }
 
-    /// The cluster key for new links.
+    /// Returns the cluster key used for new links.
     pub fn key(&self) -> ClusterKey {
         locked(&self.0.key).clone()
     }
 
-    /// Sets the hello for all later links. With `None`, no link opens in either direction until the
-    /// next call. Open links go on.
+    /// Sets the hello message for all future links. With `None`, no link opens in either direction
+    /// until the next call. Open links are unaffected.
     pub fn set_hello(&self, hello: impl Into<Option<Hello>>) {
         self.0.shared.hello.send_replace(hello.into().map(Arc::new));
     }
 
-    /// The address of the socket.
+    /// Returns the local address of the socket.
     ///
     /// # Errors
-    /// The system's error about the socket.
+    /// Returns any error that the socket reports.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.shared.quinn.local_addr()
     }
@@ -154,15 +157,16 @@ impl Endpoint {
     /// Dials a peer for up to a second. Returns the link and the peer's hello.
     ///
     /// # Errors
-    /// [`ConnectError`]. The caller may try again after [`ConnectError::retry_after`].
+    /// Returns a [`ConnectError`] if no link could be established. The caller may retry after
+    /// [`ConnectError::retry_after`].
     pub async fn connect(&self, addr: SocketAddr) -> Result<(Link, Hello), ConnectError> {
         self.connect_with_timeout(addr, CONNECT_TIMEOUT).await
     }
 
-    /// Like [`connect`](Self::connect), with another timeout.
+    /// Like [`connect`](Self::connect), with a custom timeout.
     ///
     /// # Errors
-    /// [`ConnectError`]
+    /// Returns a [`ConnectError`] if no link could be established.
     pub async fn connect_with_timeout(
         &self,
         addr: SocketAddr,
@@ -171,12 +175,13 @@ impl Endpoint {
         dial(&self.0.shared, addr, timeout, ATTEMPT_INTERVAL).await
     }
 
-    /// Like [`connect`](Self::connect), for a caller that dials in a loop. The longer the peer has been
-    /// absent, the fewer handshakes start, down to one per call. QUIC repeats the first packet of that
-    /// one, so a peer that returns still gets a packet within half a second.
+    /// Like [`connect`](Self::connect), for a caller that dials in a loop. The longer the peer has
+    /// been absent, the fewer handshakes are started, down to one per call. QUIC retransmits the
+    /// first packet of that handshake, so a peer that returns still gets a packet within half a
+    /// second.
     ///
     /// # Errors
-    /// [`ConnectError`]
+    /// Returns a [`ConnectError`] if no link could be established.
     pub async fn reconnect(
         &self,
         addr: SocketAddr,
@@ -186,13 +191,13 @@ impl Endpoint {
         dial(&self.0.shared, addr, CONNECT_TIMEOUT, ATTEMPT_INTERVAL * (1 << doublings)).await
     }
 
-    /// Waits for the next peer that has dialled, proved its key and sent its hello. Returns `None`
-    /// once the endpoint is closed.
+    /// Waits for the next incoming link whose peer has authenticated and sent its hello. Returns
+    /// `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<(Link, Hello)> {
         self.0.accepted.lock().await.recv().await
     }
 
-    /// Closes all links, waits briefly until the peers have noticed, and frees the address.
+    /// Closes all links, waits briefly for the peers to learn of it, and releases the address.
     pub async fn close(&self) {
         self.0.shared.close();
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.0.shared.quinn.wait_idle()).await;
@@ -208,25 +213,26 @@ impl fmt::Debug for Endpoint {
 
 // Dialling peers.
 
-/// A new handshake starts at this interval until one is answered.
+/// The interval at which new handshakes are started until one is answered.
 ///
-/// QUIC itself repeats the first packet at growing intervals, and a handshake that was under way
-/// when the peer restarted is never answered. Each handshake's first repetition falls between two
-/// starts, so the peer gets a packet at least every 60 ms.
+/// QUIC retransmits the first packet at growing intervals, and a handshake that was in progress
+/// when the peer restarted is never answered. The first retransmission of each handshake falls
+/// between two starts, so the peer gets a packet at least every 60 ms.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// That interval doubles with each such time of a peer's absence, until it exceeds [`CONNECT_TIMEOUT`].
+/// `ATTEMPT_INTERVAL` doubles for each period of this length that a peer has been absent, until it
+/// exceeds [`CONNECT_TIMEOUT`].
 const BACKOFF_STEP_SECS: u64 = 2;
 const MAX_DOUBLINGS: u64 = 4;
 
-/// Most handshakes under way at the same time. This is how many start before the first one is given
-/// up.
+/// The maximum number of concurrent outgoing handshakes. This many start before the first one times
+/// out.
 const MAX_ATTEMPTS: usize = (SILENCE_LIMIT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
 
-/// The least time for the exchange of hellos after the handshake.
+/// The minimum time allowed for exchanging hellos after the handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Dials until there is a link or the time is over.
+/// Dials `addr` until a link is established or `timeout` expires.
 pub(crate) async fn dial(
     shared: &Shared,
     addr: SocketAddr,
@@ -245,8 +251,8 @@ pub(crate) async fn dial(
     result
 }
 
-/// Makes an authenticated QUIC connection. Attempts start one after the other, and the first to
-/// succeed wins. The peer never gives the others to its caller, because they have sent no hello.
+/// Opens an authenticated QUIC connection. Attempts start at intervals, and the first to succeed
+/// wins. The peer never passes the others to its caller, because they send no hello.
 async fn open_connection(
     shared: &Shared,
     addr: SocketAddr,
@@ -277,7 +283,8 @@ async fn open_connection(
                     Some(final_failure) => return Err(final_failure),
                     None => {}
                 },
-                // Never happens: no task is cancelled or panics before this.
+                // Unreachable, because these tasks neither panic nor are cancelled before this
+                // point.
                 Err(_) => {}
             },
             () = sleep_until(deadline) => {
@@ -287,7 +294,7 @@ async fn open_connection(
     }
 }
 
-/// Ends the slower attempts. Dropping those that are still under way also tells the peer.
+/// Closes the slower attempts. Dropping those that are still in progress also notifies the peer.
 fn supersede(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
     while let Some(done) = attempts.try_join_next() {
         if let Ok(Ok(connection)) = done {
@@ -318,7 +325,7 @@ async fn greet(
     }
 }
 
-/// Translates the end of a connection for the caller. `None` means that no peer answered.
+/// Converts a connection error to the error for the caller. Returns `None` if no peer answered.
 fn failure(shared: &Shared, addr: SocketAddr, error: &ConnectionError) -> Option<ConnectError> {
     if let Some(why) = tls::certificate_refusal(error) {
         return Some(ConnectError::Refused { addr, why: why.to_owned() });
@@ -344,24 +351,24 @@ fn unusable(addr: SocketAddr, error: &quinn::ConnectError) -> ConnectError {
     }
 }
 
-// Accepting links from peers that dial.
+// Accepting incoming links.
 
-/// Most links that are ready but not yet taken by the caller.
+/// The maximum number of established links that the caller has not accepted yet.
 pub(crate) const BACKLOG: usize = 64;
 
-/// Most handshakes at the same time. If there is another one, the oldest ends, so handshakes that
-/// stall keep nobody out. While half as many are under way, a peer must first show that it receives
-/// packets at its source address.
+/// The maximum number of concurrent incoming handshakes. A further one evicts the oldest, so
+/// stalled handshakes cannot lock out other peers. Once half this many are in progress, a peer must
+/// first prove that it can receive packets at its source address.
 pub(crate) const MAX_HANDSHAKES: usize = 64;
 
-/// Most connections at the same time, of all kinds.
+/// The maximum number of concurrent connections of any kind.
 const MAX_CONNECTIONS: usize = 1024;
 
-/// The time from the first packet until the caller has taken the link.
+/// The time limit from a peer's first packet until its link is queued for the caller.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// Accepts links until the endpoint is closed. Each handshake has its own task, so a peer that
-/// stops halfway delays no other.
+/// Accepts links until the endpoint is closed. Each handshake runs in its own task, so a peer that
+/// stalls does not delay the others.
 pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link, Hello)>) {
     let mut handshakes = UnauthenticatedTasks::default();
     while let Some(incoming) = shared.quinn.accept().await {
@@ -387,7 +394,7 @@ pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link,
     }
 }
 
-/// Performs the handshake with a peer, and gives the link to the caller.
+/// Performs the handshake with an incoming peer and queues the link for the caller.
 async fn take(
     _pending_auth: PendingAuth,
     shared: Arc<Shared>,
@@ -397,7 +404,7 @@ async fn take(
     let remote = incoming.remote_address();
     let done = async {
         if let Some(link) = answer(&shared, incoming).await {
-            // Fails only if the endpoint is gone, and the link with it.
+            // This fails only if the endpoint has been dropped, which closes the link anyway.
             let _ = links.send(link).await;
         }
     };
@@ -425,7 +432,7 @@ async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
             shared.refusals.warn(remote, &reason);
             None
         }
-        // The peer noticed first that the versions differ.
+        // The peer detected the version mismatch first.
         Err(Setback::Lost(ConnectionError::ApplicationClosed(close)))
             if close.error_code == CODE_VERSION =>
         {

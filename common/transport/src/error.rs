@@ -1,9 +1,9 @@
-//! The errors of the UDP side, in words for the operator.
+//! The errors of links, with messages written for operators.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The reason why there is no link.
+/// An error from establishing a link.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -12,10 +12,10 @@ pub enum ConnectError {
     Timeout {
         /// The dialled address.
         addr: SocketAddr,
-        /// How long it was dialled.
+        /// How long dialling was attempted.
         after: Duration,
     },
-    /// The peer has another cluster key.
+    /// The peer has a different cluster key.
     #[error(
         "{addr} has a different cluster.key (ours has fingerprint {fingerprint}): copy cluster.key from a host of the cluster to the one that is to join it"
     )]
@@ -25,12 +25,13 @@ pub enum ConnectError {
         /// The fingerprint of our own key.
         fingerprint: String,
     },
-    /// The peer has another protocol version, a certificate was refused, or the peer closed the link during its setup.
+    /// The peer has an incompatible protocol version, a certificate was rejected, or the peer
+    /// closed the link during setup.
     #[error("{addr} is no peer for us: {why}")]
     Refused {
         /// The dialled address.
         addr: SocketAddr,
-        /// The reason, in words.
+        /// A human-readable reason.
         why: String,
     },
     /// The peer answered, but the link broke during its setup.
@@ -38,25 +39,25 @@ pub enum ConnectError {
     Broken {
         /// The dialled address.
         addr: SocketAddr,
-        /// The reason, in words.
+        /// A human-readable reason.
         why: String,
     },
     /// This socket cannot dial the address.
     #[error("{addr} cannot be dialled: {why}")]
     Unusable {
-        /// The address.
+        /// The dialled address.
         addr: SocketAddr,
-        /// The reason, in words.
+        /// A human-readable reason.
         why: String,
     },
-    /// Our own endpoint is closed.
+    /// The local endpoint is closed.
     #[error("this process is closing its UDP side")]
     Closed,
 }
 
 impl ConnectError {
-    /// How long to wait before dialling again. It is zero if no peer answered: the time was already
-    /// spent on waiting, and the next attempt must not start late.
+    /// Returns how long to wait before dialling again. This is zero after a timeout, because the
+    /// time has already been spent waiting and the next attempt must not start late.
     #[must_use]
     pub fn retry_after(&self) -> Duration {
         match self {
@@ -70,11 +71,11 @@ impl ConnectError {
     }
 }
 
-/// The reason why a frame was refused. No part of it is sent.
+/// An error from queueing a frame. No part of the frame is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The queue is full: the peer receives more slowly than this side sends.
+    /// The lane's queue is full, because the peer receives more slowly than this side sends.
     #[error("the lane's queue is full: the peer is too slow, try again later or shed")]
     Full,
     /// The link is closed.
@@ -83,7 +84,7 @@ pub enum SendError {
     /// The frame is longer than [`MAX_FRAME_BYTES`](model::limits::MAX_FRAME_BYTES).
     #[error("a frame of {bytes} bytes is longer than a link carries: split it")]
     TooLong {
-        /// The length of the frame.
+        /// The length of the frame in bytes.
         bytes: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! Turns an authenticated QUIC connection into a link, by an exchange of hellos.
+//! Turns an authenticated QUIC connection into a link by exchanging hello messages.
 
 use std::pin::pin;
 
@@ -12,10 +12,10 @@ use super::link::{CODE_RULES, CODE_VERSION, Link};
 use super::read::{self, Fault};
 use super::shared::Shared;
 
-/// Longest hello in bytes.
+/// The maximum size of a hello, in bytes.
 const MAX_HELLO_BYTES: usize = 16 * 1024;
 
-/// The reason why two authenticated peers have no link.
+/// The reason why the exchange of hellos failed between two authenticated peers.
 pub(crate) enum Setback {
     /// The connection ended before the exchange was complete.
     Lost(ConnectionError),
@@ -23,12 +23,12 @@ pub(crate) enum Setback {
     Refused(String),
 }
 
-/// The reason for refusing the first release. Both sides log it.
+/// The reason given for rejecting a peer that runs the first release. Both sides log it.
 const FORMAT_0: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
     later ones: stop all nodes, then start all with the newer program; their data is kept \
     (docs/reference/upgrades.md)";
 
-/// The common part of the hellos of all versions.
+/// The part of a hello that can be parsed regardless of the sender's version.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum AnyHello {
@@ -41,13 +41,14 @@ enum AnyHello {
     },
 }
 
-/// A hello, with what only concerns the link.
+/// A hello together with the fields that concern only the link.
 #[derive(Serialize, Deserialize)]
 struct Greeting {
     #[serde(flatten)]
     hello: Hello,
-    /// Whether its sender takes datagrams, and answers probes. Release 1da5ec53 has no probes, and
-    /// says `datagrams`. So links to it have no datagrams in either direction.
+    /// Whether the sender accepts datagrams and answers probes. Release 1da5ec53 has no probes and
+    /// sends a field named `datagrams` instead, so links to it use no datagrams in either
+    /// direction.
     #[serde(default)]
     probes: bool,
 }
@@ -59,7 +60,8 @@ pub(crate) async fn exchange(
 ) -> Result<(Link, Hello), Setback> {
     let ours = &*shared.hello().await;
     let open = || async { connection.open_uni().await.map_err(Setback::Lost) };
-    // The order is that of `Lane::ALL`, because the peer uses the first stream for control.
+    // Open the streams in the order of `Lane::ALL`, because the peer treats the first as the
+    // control lane.
     let mut opening = pin!(async {
         let streams = [
             open().await?,
@@ -74,7 +76,8 @@ pub(crate) async fn exchange(
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
     let mut listening = pin!(listen(&connection, ours));
-    // A peer of another version may allow fewer streams. Its hello says why.
+    // Listen while opening the streams. A peer of another version may allow fewer streams, and its
+    // hello explains why.
     let (link, heard) = tokio::select! {
         biased;
         link = &mut opening => (Some(link?), listening.await),
@@ -116,7 +119,7 @@ impl From<Fault> for BadHello {
     }
 }
 
-/// Reads the peer's hello. Returns it with the stream that it came on.
+/// Reads the peer's hello, and returns it with the stream that it arrived on.
 async fn listen(connection: &Connection, ours: &Hello) -> Result<(Greeting, RecvStream), BadHello> {
     let mut control = connection.accept_uni().await.map_err(|_| Fault::Lost)?;
     let lane = read::lane(&mut control).await?;
@@ -127,7 +130,7 @@ async fn listen(connection: &Connection, ours: &Hello) -> Result<(Greeting, Recv
     let unreadable = |error: serde_json::Error| {
         BadHello::Fault(Fault::Rules(format!("the hello is unreadable: {error}")))
     };
-    // The versions are checked first, because another version's hello may have another form.
+    // Check the versions first, because the hello of another version may have a different format.
     let AnyHello::Range { versions } = serde_json::from_slice(&text).map_err(unreadable)? else {
         return Err(BadHello::Version(FORMAT_0.to_owned()));
     };

@@ -1,4 +1,5 @@
-//! Takes over a new cluster key while a process runs. `docs/reference/security.md` has the steps.
+//! Picks up a new cluster key while the process is running. `docs/reference/security.md` describes
+//! the rotation procedure.
 
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -11,8 +12,8 @@ use base::telemetry::audit;
 
 use super::Endpoint;
 
-/// Uses the keys in `file` for new links as they change. `key` are those that are in use
-/// now. If the file cannot be read or understood, nothing changes. Never returns.
+/// Watches `file` and uses its keys for new links whenever they change. `key` holds the keys
+/// currently in use. If the file cannot be read or parsed, the current keys remain. Never returns.
 pub async fn follow(
     file: PathBuf,
     key: ClusterKey,

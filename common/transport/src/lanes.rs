@@ -1,4 +1,4 @@
-//! The six lanes of a link, and the queue of each.
+//! The six lanes of a link, and their send queues.
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
@@ -14,8 +14,8 @@ use super::long_frames;
 /// The number of lanes.
 pub(crate) const LANES: usize = 6;
 
-/// The kind of a frame. Each lane is its own QUIC stream in each direction, so urgent frames never
-/// queue behind large ones.
+/// The traffic class of a frame. Each lane is a separate QUIC stream in each direction, so urgent
+/// frames never queue behind large ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lane {
     /// The hello, and the JSON messages between servers and load balancers.
@@ -24,27 +24,27 @@ pub enum Lane {
     Urgent,
     /// Log entries.
     Bulk,
-    /// Forwarded requests of clients, and their replies.
+    /// Forwarded client requests and their replies.
     Request,
-    /// Large replies. They take turns with [`Lane::Request`], packet by packet. From a load balancer:
-    /// reads whose datagrams may be lost.
+    /// Large replies, interleaved packet by packet with [`Lane::Request`]. A load balancer also
+    /// uses this lane for reads that may be sent as lossy datagrams.
     Large,
-    /// Chunks of snapshots, and pieces of long frames. All other lanes go first.
+    /// Snapshot chunks and pieces of long frames. All other lanes take priority.
     Snapshot,
 }
 
 impl Lane {
-    /// All lanes, in the order in which their streams are opened. Control is the first, because the
-    /// hello is the first frame.
+    /// All lanes, in the order in which their streams are opened. `Control` comes first, because it
+    /// carries the hello.
     pub const ALL: [Self; LANES] =
         [Self::Control, Self::Urgent, Self::Bulk, Self::Request, Self::Large, Self::Snapshot];
 
-    /// The position in [`Lane::ALL`].
+    /// Returns the lane's position in [`Lane::ALL`].
     pub(crate) fn index(self) -> usize {
         self as usize
     }
 
-    /// The first byte of the lane's stream.
+    /// Returns the byte that starts the lane's stream.
     pub(crate) fn tag(self) -> u8 {
         match self {
             Self::Control => b'C',
@@ -56,12 +56,12 @@ impl Lane {
         }
     }
 
-    /// The lane whose stream starts with this byte.
+    /// Returns the lane whose stream starts with `tag`.
     pub(crate) fn from_tag(tag: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|lane| lane.tag() == tag)
     }
 
-    /// The lane's priority. Of several waiting lanes, the one with the highest value goes first.
+    /// Returns the lane's priority. If several lanes have data, the highest value is sent first.
     pub(crate) fn priority(self) -> i32 {
         match self {
             Self::Urgent => 3,
@@ -73,24 +73,25 @@ impl Lane {
     }
 }
 
-/// The length of a frame's header, which contains the length of the frame.
+/// The size of a frame's header, which holds the frame's length.
 pub(crate) const HEADER_BYTES: usize = 4;
 
 /// A queue that has grown beyond this size frees its memory once it is empty.
 const KEPT_CAPACITY_BYTES: usize = 256 * 1024;
 
-/// The same, while frames are large. Getting memory from the system takes longer than filling it.
+/// Replaces `KEPT_CAPACITY_BYTES` while frames are large, because allocating memory from the OS
+/// takes longer than filling it.
 const KEPT_FOR_LARGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The queue of one lane's stream. It has the frames of this turn of the runtime and, if the peer
-/// is slow, those that QUIC has not accepted yet.
+/// The send queue of one lane's stream. It holds the frames queued since the writer last ran and,
+/// if the peer is slow, those that QUIC has not accepted yet.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     stream: SendStream,
-    /// The front of the queue, if it has shared parts, and their size.
+    /// The front of the queue, if it contains shared buffers. `part_bytes` is their total size.
     parts: VecDeque<Bytes>,
     part_bytes: usize,
-    /// The rest of the queue.
+    /// The rest of the queue, after `parts`.
     queue: BytesMut,
     long: long_frames::Queue,
     closed: bool,
@@ -98,7 +99,7 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     pub(crate) fn new(lane: Lane, stream: SendStream) -> Self {
-        // Fails only if the stream is finished, which a new one is not.
+        // This fails only for a finished stream, and this one is new.
         let _ = stream.set_priority(lane.priority());
         let queue = BytesMut::from(&[lane.tag()][..]);
         Self {
@@ -115,8 +116,8 @@ impl Outgoing {
         self.part_bytes + self.queue.len()
     }
 
-    /// Appends a frame. Returns whether the queue was empty before. If so, the caller must wake the
-    /// writer.
+    /// Appends a frame. Returns whether the queue was empty before, in which case the caller must
+    /// wake the writer.
     pub(crate) fn append(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<bool, SendError> {
         if self.closed {
             return Err(SendError::Closed);
@@ -134,7 +135,7 @@ impl Outgoing {
             self.queue.truncate(start);
             return Err(SendError::TooLong { bytes });
         }
-        // An empty queue accepts any frame, because this bound is above the longest frame.
+        // An empty queue accepts any frame, because this limit exceeds the maximum frame size.
         if self.len() > MAX_LANE_QUEUE_BYTES {
             self.queue.truncate(start);
             return Err(SendError::Full);
@@ -144,7 +145,7 @@ impl Outgoing {
         Ok(start == 0 && self.parts.is_empty())
     }
 
-    /// As [`Outgoing::append`], for a frame whose large parts need not be copied.
+    /// Like [`Outgoing::append`], but shares the large chunks of `frame` instead of copying them.
     pub(crate) fn share(&mut self, mut frame: impl Buf) -> Result<bool, SendError> {
         let (before, bytes) = (self.len(), frame.remaining());
         if self.closed {
@@ -157,7 +158,7 @@ impl Outgoing {
         self.queue.put_u32_le(u32::try_from(bytes).expect("the longest frame fits"));
         while let length @ 1.. = frame.chunk().len() {
             let is_shared = length >= SHARED_FROM_BYTES;
-            // A long queue in one piece would be copied whenever it grows.
+            // Split off a long queue, because a single buffer would be copied every time it grows.
             if is_shared || self.queue.len() >= KEPT_CAPACITY_BYTES {
                 let copied = self.queue.split().freeze();
                 self.add_part(copied);
@@ -170,7 +171,7 @@ impl Outgoing {
         Ok(before == 0)
     }
 
-    /// Queues a frame that travels in pieces. The caller must wake the writer.
+    /// Queues a long frame, which is sent in pieces. The caller must wake the writer.
     pub(crate) fn push_long(&mut self, frame: Box<dyn Buf + Send>) -> Result<(), SendError> {
         if self.closed { Err(SendError::Closed) } else { self.long.push(frame) }
     }
@@ -182,13 +183,13 @@ impl Outgoing {
         }
     }
 
-    /// Gives QUIC as much as it accepts. If something remains, QUIC calls the waker in `cx` once it
-    /// accepts more. An error means the end of the link, which also ends the writer.
+    /// Writes as much as QUIC accepts. If data remains, QUIC wakes `cx` once it accepts more. A
+    /// write error means that the link is closed, which also ends the writer task.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         self.write(cx);
         if !self.long.is_empty() && self.len() == 0 {
             self.long.cut(&mut self.queue);
-            // Other tasks run between two pieces.
+            // Yield between pieces so that other tasks can run.
             cx.waker().wake_by_ref();
         }
     }
@@ -225,15 +226,15 @@ impl Outgoing {
     }
 
     fn fail(&mut self, error: &WriteError) {
-        // Between peers of one version, only `ConnectionLost` happens. A stopped stream is as useless
-        // as a lost link.
+        // Between peers of the same version, only `ConnectionLost` occurs. A stopped stream is
+        // treated like a lost link.
         if !matches!(error, WriteError::ConnectionLost(_)) {
             tracing::debug!(%error, "a lane was stopped by the peer");
         }
         self.shut();
     }
 
-    /// Refuses all further frames, and drops the waiting ones.
+    /// Rejects all further frames and drops the queued ones.
     pub(crate) fn shut(&mut self) {
         self.closed = true;
         (self.parts, self.part_bytes, self.queue, self.long) = Default::default();

@@ -1,12 +1,12 @@
-//! The UDP side that faces other servers and load balancers: QUIC links, which both sides
-//! authenticate with the cluster key, or with certificates.
+//! Links between nodes. Servers and load balancers talk over QUIC, and both sides authenticate with
+//! the cluster key or with certificates.
 //!
-//! Each process has one [`Endpoint`] on one bound socket, which dials and accepts. Each [`Link`]
-//! carries frames in six [`Lane`]s. A lane is its own QUIC stream in each direction, so an
-//! acknowledgement never queues behind a snapshot. Incoming frames go to a [`Receive`], which is
-//! called on a task of the endpoint.
+//! Each process has one [`Endpoint`] on one bound UDP socket, which both dials and accepts. Each
+//! [`Link`] carries frames in six [`Lane`]s. A lane is a separate QUIC stream in each direction, so
+//! an acknowledgement never queues behind a snapshot. Incoming frames go to a [`Receive`], which is
+//! called on one of the endpoint's tasks.
 //!
-//! # Dialling, and dialling again
+//! # Connecting and reconnecting
 //!
 //! A caller that keeps a peer connected needs only this loop:
 //!
@@ -23,27 +23,28 @@
 //! ```
 //!
 //! [`Endpoint::connect`] starts a new QUIC handshake every 100 ms until one is answered. A single
-//! handshake would not do: if it began while the peer was down, its repetitions come at longer and
-//! longer intervals.
+//! handshake would be too slow, because if it starts while the peer is down, its retransmissions
+//! come at ever longer intervals.
 //!
-//! A restarted peer is noticed at the next send. Its new process cannot read the packets of the old
-//! link, and answers with a stateless reset. This side recognises the reset, because its key is
-//! derived from the cluster key and the address, and not drawn for each process. A peer that
-//! vanished is noticed by its silence, see [`SILENCE_LIMIT`].
+//! A restarted peer is detected at the next send. Its new process cannot decrypt the packets of the
+//! old link and responds with a stateless reset. This side recognizes the reset because the reset
+//! key is derived from the cluster key and the address, instead of being generated for each
+//! process. A peer that vanishes is detected by a timeout (see [`SILENCE_LIMIT`]).
 //!
-//! # On the wire
+//! # Wire format
 //!
-//! A stream starts with one byte that names its lane. Then frames follow: a little-endian `u32`
-//! with the length, then that many bytes. The first frame on [`Lane::Control`] is the sender's
-//! [`Hello`](cluster::control::Hello) as JSON. A [`Link`] exists once both hellos have been read and
-//! they share a version. If a hello has `"probes": true`, its sender also takes frames as
-//! datagrams (`datagrams.rs`). Frames of many megabytes travel in pieces (`long_frames.rs`).
+//! A stream starts with one byte that identifies its lane, followed by frames. Each frame is a
+//! little-endian `u32` length and that many bytes. The first frame on [`Lane::Control`] is the
+//! sender's [`Hello`](cluster::control::Hello) as JSON. A [`Link`] is established once both hellos
+//! have been read and they have a version in common. If a hello contains `"probes": true`, its
+//! sender also accepts frames as datagrams (`datagrams.rs`). Frames of many megabytes are sent in
+//! pieces (`long_frames.rs`).
 //!
-//! # What is not here
+//! # Unused QUIC features
 //!
-//! - No 0-RTT, because a replayed request would be executed twice.
-//! - No session resumption, because a restarted process could not resume anyway.
-//! - No migration to another address. If a peer's address changes, it is dialled again.
+//! - 0-RTT is disabled, because a replayed request would be executed twice.
+//! - Session resumption is disabled, because a restarted process could not resume anyway.
+//! - Connection migration is disabled. If a peer's address changes, it is dialled again.
 
 pub mod backups;
 mod congestion;

@@ -20,37 +20,38 @@ use super::read::{self, Fault, Receive};
 use super::settings::SILENCE_LIMIT;
 use super::socket::Socket;
 
-/// A normal close. These codes are for the peer's program; the text of the reason is for people.
+/// The code for a normal close. Close codes are meant for the peer's program, and the reason text
+/// for people.
 pub(crate) const CODE_CLOSED: VarInt = VarInt::from_u32(0);
-/// The peers have different versions.
+/// The peers have no protocol version in common.
 pub(crate) const CODE_VERSION: VarInt = VarInt::from_u32(1);
 /// The peer violated the protocol.
 pub(crate) const CODE_RULES: VarInt = VarInt::from_u32(2);
-/// Another handshake of the same dialling was faster.
+/// Another handshake of the same dial attempt completed first.
 pub(crate) const CODE_SUPERSEDED: VarInt = VarInt::from_u32(3);
-/// The peer must not take part under its claimed identity.
+/// The peer is not allowed to participate under the identity that it claims.
 pub(crate) const CODE_TURNED_AWAY: VarInt = VarInt::from_u32(4);
 
-/// The longest frame for [`Link::send_unreliably`].
+/// The maximum frame size for [`Link::send_unreliably`].
 pub const MAX_DATAGRAM_BYTES: usize = 1024;
 
-/// Measurements of a link. They start anew with each link.
+/// Measurements of a link's network path, counted since the link was established.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct PathStats {
-    /// The smoothed time from a packet to its acknowledgement.
+    /// The smoothed round trip time.
     pub round_trip: Duration,
-    /// The shortest such time so far.
+    /// The minimum round trip time so far.
     pub best_round_trip: Duration,
-    /// Packets that were sent.
+    /// The number of packets sent.
     pub sent: u64,
-    /// Those of them that were lost.
+    /// The number of packets lost.
     pub lost: u64,
 }
 
-/// One authenticated connection to a peer. Cheap to clone.
+/// An authenticated connection to a peer. It is cheap to clone.
 ///
-/// A started link lives until either side closes it. A link that was never started is closed when
-/// its last clone is dropped.
+/// A started link stays open until either side closes it. A link that was never started is closed
+/// when its last clone is dropped.
 #[derive(Clone)]
 pub struct Link(Arc<Handle>);
 
@@ -66,23 +67,24 @@ impl Drop for Handle {
 pub(crate) struct Inner {
     connection: Connection,
     remote: SocketAddr,
-    /// A handle of a closed link must not keep the port bound.
+    /// Weak, because a handle of a closed link must not keep the port bound.
     socket: Weak<Socket>,
-    /// Made only with the link. Dropped when that closes, or if the peer takes no datagrams.
+    /// The datagram sender, created once with the link. It is dropped when the link closes, or if
+    /// the peer does not accept datagrams.
     datagrams: Mutex<Option<datagrams::Sender>>,
     lanes: [Mutex<Outgoing>; LANES],
-    /// Wakes the writer's task. Set once that task has run.
+    /// Wakes the writer task. Set when that task first runs.
     writer: OnceLock<Waker>,
-    /// The peer's control stream after its hello, until the link is started.
+    /// The peer's control stream, held from the end of its hello until the link is started.
     control: Mutex<Option<RecvStream>>,
-    /// The lanes that the peer has opened, one bit each.
+    /// A bit set of the lanes that the peer has opened.
     opened: AtomicU8,
     /// The reason why this side closed the link.
     reason: OnceLock<String>,
 }
 
 impl Link {
-    /// Creates the link and sends the hello. Must be called within the runtime.
+    /// Creates the link and sends the hello. Must be called within a tokio runtime.
     pub(crate) fn new(
         connection: Connection,
         socket: Weak<Socket>,
@@ -105,14 +107,14 @@ impl Link {
             reason: OnceLock::new(),
         });
         let link = Self(Arc::new(Handle(inner.clone())));
-        // A new link accepts any frame. If the link is closed, the reader will notice.
+        // A new link accepts any frame. If the link is already closed, the reader will detect it.
         let _ = link.send(Lane::Control, hello);
         tokio::spawn(write(inner));
         link
     }
 
-    /// Starts to deliver frames to `receive`. Frames that arrived earlier were held back, not lost.
-    /// Only the first call has an effect. Must be called within the runtime.
+    /// Starts delivering frames to `receive`, including any that arrived earlier. Only the first
+    /// call has an effect. Must be called within a tokio runtime.
     pub fn start(&self, receive: Arc<dyn Receive>) {
         let Some(control) = locked(&self.0.0.control).take() else {
             return;
@@ -123,19 +125,19 @@ impl Link {
     /// Queues a frame. Never blocks.
     ///
     /// # Errors
-    /// [`SendError`]; no part of the frame is then sent.
+    /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send(&self, lane: Lane, frame: &[u8]) -> Result<(), SendError> {
         self.send_with(lane, |out| out.extend_from_slice(frame))
     }
 
-    /// Queues a frame that is encoded directly into the lane's buffer. Never blocks. `encode` may
+    /// Queues a frame that is encoded directly into the lane's buffer. Never blocks. `encode` must
     /// only append, because the buffer may already contain other frames.
     ///
-    /// The frame leaves at the end of this turn of the runtime, together with all others of the
-    /// same turn.
+    /// The frame is sent when the link's writer task next runs, together with all other frames
+    /// queued by then.
     ///
     /// # Errors
-    /// [`SendError`]; no part of the frame is then sent.
+    /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send_with(
         &self,
         lane: Lane,
@@ -146,22 +148,23 @@ impl Link {
         Ok(())
     }
 
-    /// Queues a frame. Its large chunks are not copied, if [`Buf::copy_to_bytes`] shares them. Never
-    /// blocks.
+    /// Queues a frame without copying its large chunks, provided that [`Buf::copy_to_bytes`] shares
+    /// them. Never blocks.
     ///
     /// # Errors
-    /// [`SendError`]; no part of the frame is then sent.
+    /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send_shared(&self, lane: Lane, frame: impl Buf) -> Result<(), SendError> {
         let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
         self.queued(was_idle);
         Ok(())
     }
 
-    /// As [`Link::send_shared`], for a frame that may exceed [`MAX_FRAME_BYTES`] if the peer speaks
-    /// version 4. It then travels behind all other traffic, and arrives on [`Lane::Request`].
+    /// Like [`Link::send_shared`], but the frame may exceed [`MAX_FRAME_BYTES`] if the peer
+    /// supports version 4. Such a frame has lower priority than all other traffic, and arrives on
+    /// [`Lane::Request`].
     ///
     /// # Errors
-    /// [`SendError`]; no part of the frame is then sent.
+    /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send_long(&self, lane: Lane, frame: impl Buf + Send + 'static) -> Result<(), SendError> {
         if frame.remaining() <= MAX_FRAME_BYTES {
             return self.send_shared(lane, frame);
@@ -171,14 +174,15 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a frame of at most [`MAX_DATAGRAM_BYTES`] that may be lost, and may overtake others.
+    /// Sends a frame of at most [`MAX_DATAGRAM_BYTES`] that may be lost or overtake other frames.
+    /// Never blocks.
     ///
-    /// If such frames follow each other closely, they take much less time than in `lane`, and
-    /// arrive as frames of [`Lane::Urgent`]. Answers or a timer must limit how many of them the
-    /// caller sends. Never blocks.
+    /// When such frames follow each other closely, they are sent as datagrams, which is much faster
+    /// than `lane`, and they arrive as frames of [`Lane::Urgent`]. The caller must use replies or a
+    /// timer to limit how many it sends.
     ///
     /// # Errors
-    /// [`SendError`]; no part of the frame is then sent.
+    /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send_unreliably(
         &self,
         lane: Lane,
@@ -192,31 +196,32 @@ impl Link {
     }
 
     fn queued(&self, was_idle: bool) {
-        // If the queue was not empty, the writer is already awake, or QUIC will wake it. If the
-        // writer has never run, it will look at all lanes when it does.
+        // If the queue was not empty, the writer is already awake or QUIC will wake it. If the
+        // writer has not run yet, it checks all lanes when it does.
         if was_idle && let Some(writer) = self.0.0.writer.get() {
             writer.wake_by_ref();
         }
     }
 
-    /// The peer's address.
+    /// Returns the peer's address.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.0.0.remote
     }
 
-    /// Closes the link at once. Queued frames and those under way may be lost. Both sides get the
-    /// reason in [`Receive::closed`].
+    /// Closes the link immediately. Frames that are queued or in flight may be lost. Both sides
+    /// receive `reason` in [`Receive::closed`].
     pub fn close(&self, reason: &str) {
         self.0.0.close(CODE_CLOSED, reason);
     }
 
-    /// Closes the link for good. The peer must stop with this reason; see [`Link::is_turned_away`].
+    /// Closes the link and rejects the peer permanently. The peer must shut down with `reason` (see
+    /// [`Link::is_turned_away`]).
     pub fn turn_away(&self, reason: &str) {
         self.0.0.close(CODE_TURNED_AWAY, reason);
     }
 
-    /// Whether the peer has closed the link by [`Link::turn_away`].
+    /// Returns whether the peer closed the link with [`Link::turn_away`].
     #[must_use]
     pub fn is_turned_away(&self) -> bool {
         let reason = self.0.0.connection.close_reason();
@@ -224,28 +229,28 @@ impl Link {
             if close.error_code == CODE_TURNED_AWAY)
     }
 
-    /// Waits until the link is closed. Returns the reason.
+    /// Waits until the link is closed, and returns the reason.
     pub async fn closed(&self) -> String {
         let inner = &*self.0.0;
         let error = inner.connection.closed().await;
         inner.reason_of(&error)
     }
 
-    /// Whether the link is closed.
+    /// Returns whether the link is closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.0.0.connection.close_reason().is_some()
     }
 
-    /// How many bytes this link has sent, including QUIC's overhead, without those that are known
-    /// to be lost.
+    /// Returns the number of bytes sent on this link, including QUIC's overhead and excluding bytes
+    /// known to be lost.
     #[must_use]
     pub fn bytes_sent(&self) -> u64 {
         let stats = self.0.0.connection.stats();
         stats.udp_tx.bytes.saturating_sub(stats.path.lost_bytes)
     }
 
-    /// What this link has measured on its way to the peer and back.
+    /// Returns the measurements of the network path to the peer.
     #[must_use]
     pub fn path(&self) -> PathStats {
         let path = self.0.0.connection.stats().path;
@@ -273,23 +278,23 @@ impl Inner {
         &self.connection
     }
 
-    /// Keeps the peer's control stream for [`Link::start`].
+    /// Stores the peer's control stream for [`Link::start`].
     pub(crate) fn keep_control(&self, stream: RecvStream) {
         *locked(&self.control) = Some(stream);
     }
 
-    /// Ends the sending of datagrams for good.
+    /// Permanently disables sending datagrams on this link.
     pub(crate) fn forbid_datagrams(&self) {
         locked(&self.datagrams).take();
     }
 
-    /// Whether this is the lane's first stream.
+    /// Records that the peer has opened a stream for `lane`, and returns whether it is the first.
     fn first_of(&self, lane: Lane) -> bool {
         let bit = 1 << lane.index();
         self.opened.fetch_or(bit, Ordering::Relaxed) & bit == 0
     }
 
-    /// Closes the connection. Only the first close counts, as in QUIC.
+    /// Closes the connection. As in QUIC, only the first close has an effect.
     pub(crate) fn close(&self, code: VarInt, reason: &str) {
         if self.connection.close_reason().is_none() {
             let reason = self.reason.get_or_init(|| reason.to_owned());
@@ -333,7 +338,7 @@ impl datagrams::Owner for Inner {
     }
 }
 
-/// The reason for the end of a link, in words.
+/// Returns a human-readable reason for the end of a link.
 pub(crate) fn describe(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
@@ -342,23 +347,23 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
         ConnectionError::TimedOut => {
             format!("nothing heard for {} ms or more", SILENCE_LIMIT.as_millis())
         }
-        // A reset carries no more than this. QUIC never sends a close if the window is full, and
-        // then the peer gets a reset instead.
+        // A reset carries no further detail. The peer also gets one when QUIC cannot send a close
+        // because its window is full.
         ConnectionError::Reset => "the peer no longer knows the link: it was restarted".to_owned(),
         other => other.to_string(),
     }
 }
 
-/// The task that gives the queues to QUIC.
+/// The writer task, which passes the lanes' queues to QUIC.
 ///
-/// The alternative is to write within `send`. Measurements show that this task is as fast for one
-/// frame, because QUIC's own task has to run in both cases. It takes a tenth less CPU time if a
-/// turn sends several frames, which become one write.
+/// The alternative would be to write directly in `send`. Measurements show that this task is just
+/// as fast for a single frame, because QUIC's own task must run in both cases. When several frames
+/// are queued together, they become one write, which uses a tenth less CPU time.
 async fn write(inner: Arc<Inner>) {
     let closed = inner.connection.clone();
     let mut closed = std::pin::pin!(closed.closed());
     poll_fn(|cx| {
-        // The waker stays the same for the task's whole life.
+        // The waker stays the same for the lifetime of the task.
         inner.writer.get_or_init(|| cx.waker().clone());
         if closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
@@ -398,7 +403,7 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     receive.closed(link.closed().await);
 }
 
-/// Delivers the frames of the next lane that the peer opens.
+/// Accepts the next lane that the peer opens, and delivers its frames.
 async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
     let Ok(mut stream) = inner.connection().accept_uni().await else {
         return Err(Fault::Lost);

@@ -1,16 +1,16 @@
-//! Frames over [`MAX_FRAME_BYTES`]: a large transaction, or the reply to a large read. Since
-//! version 4.
+//! Frames larger than [`MAX_FRAME_BYTES`], such as a large transaction or the reply to a large
+//! read. Supported since version 4.
 //!
-//! They travel in *pieces* on the lane of snapshots, so all other traffic goes first. The header of
-//! a piece has the bit [`PIECE`]:
+//! They are sent in *pieces* on the snapshot lane, so all other traffic takes priority. The header
+//! of a piece has the [`PIECE`] bit set:
 //!
 //! ```text
 //! piece   left:u32 bytes      `left` counts the frame's bytes from this piece on
 //! ```
 //!
-//! The sender cuts a piece only when QUIC has taken the one before. So QUIC's flow control paces
-//! it, and no step copies much. Long frames follow one another, so a receiver collects only one at
-//! a time.
+//! The sender produces a piece only after QUIC has accepted the previous one, so QUIC's flow
+//! control paces it and no single step copies much. Long frames are sent one after another, so a
+//! receiver reassembles only one at a time.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -23,12 +23,12 @@ use super::error::SendError;
 /// The bit in a header that marks a piece.
 pub(crate) const PIECE: usize = 1 << 31;
 
-/// Most bytes of a frame in one piece.
+/// The maximum payload of one piece.
 const PIECE_BYTES: usize = 128 * 1024;
 
 const _: () = assert!(PIECE_BYTES < MAX_FRAME_BYTES && MAX_LONG_FRAME_BYTES < PIECE);
 
-/// The long frames that wait for a link.
+/// The long frames that are waiting to be sent on a link.
 #[derive(Default)]
 pub(crate) struct Queue(VecDeque<Box<dyn Buf + Send>>);
 
@@ -77,8 +77,8 @@ pub(crate) struct Collector {
 }
 
 impl Collector {
-    /// Adds a piece. Returns the frame if that was its last one. The error says why the link must
-    /// be closed.
+    /// Adds a piece, and returns the frame if the piece completes it. An error holds the reason why
+    /// the link must be closed.
     pub(crate) fn push(&mut self, mut piece: &[u8]) -> Result<Option<Bytes>, String> {
         let left = piece.try_get_u32_le().unwrap_or(0) as usize;
         if self.missing == 0 && left <= MAX_LONG_FRAME_BYTES {

@@ -9,23 +9,23 @@ use quinn::{ReadError, ReadExactError, RecvStream};
 use super::lanes::{HEADER_BYTES, Lane};
 use super::long_frames::{Collector, PIECE};
 
-/// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
-/// The calls come from the endpoint's tasks, so they must not block.
+/// Receives the frames of a link. Within a lane, frames arrive in the order in which they were
+/// sent. The methods are called on the endpoint's tasks, so they must not block.
 pub trait Receive: Send + Sync {
-    /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
-    /// 64 KiB of memory. So copy what must be kept for long.
+    /// Handles a frame. It may be a slice of the receive buffer, and so keep up to 64 KiB of memory
+    /// alive. Copy any part that must be kept for long.
     fn frame(&self, lane: Lane, frame: Bytes);
 
-    /// Hears that another piece of a long frame has arrived.
+    /// Called when a piece of a long frame arrives that does not complete the frame.
     fn piece(&self) {}
 
-    /// Handles the end of the link. This is the last call, and happens once.
+    /// Called exactly once when the link closes, after all other calls.
     fn closed(&self, reason: String);
 }
 
 /// The error that ended a lane.
 pub(crate) enum Fault {
-    /// The link is closed, and has its own reason.
+    /// The link is closed. The connection records the reason.
     Lost,
     /// The peer violated the protocol. The link must be closed with this reason.
     Rules(String),
@@ -49,7 +49,7 @@ impl From<ReadExactError> for Fault {
     }
 }
 
-/// Reads the byte that names the lane of a stream.
+/// Reads the byte that identifies a stream's lane.
 pub(crate) async fn lane(stream: &mut RecvStream) -> Result<Lane, Fault> {
     let mut tag = [0];
     stream.read_exact(&mut tag).await?;
@@ -58,7 +58,7 @@ pub(crate) async fn lane(stream: &mut RecvStream) -> Result<Lane, Fault> {
     })
 }
 
-/// Reads one frame of at most `limit` bytes, and nothing after it.
+/// Reads exactly one frame of at most `limit` bytes.
 pub(crate) async fn frame(stream: &mut RecvStream, limit: usize) -> Result<Vec<u8>, Fault> {
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn frames(
 ) -> Result<(), Fault> {
     let mut frames = Frames::default();
     let mut long = Collector::default();
-    // Ordered reading: QUIC delivers the chunks in the order of sending, at the sizes in which they
+    // An ordered read yields the chunks in the order they were sent, in whatever sizes they
     // arrived.
     while let Some(chunk) = stream.read_chunk(usize::MAX, true).await? {
         frames.push(chunk.bytes, |frame| receive.frame(lane, frame))?;
@@ -106,26 +106,27 @@ fn check_length(length: usize, limit: usize) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Cuts the chunks of a stream into frames. A frame within one chunk is a slice of it. A frame that
-/// spans several chunks is copied once, into a buffer of its own size.
+/// Splits the chunks of a stream into frames. A frame within one chunk is a slice of that chunk. A
+/// frame that spans several chunks is copied once, into a buffer of exactly its size.
 #[derive(Default)]
 pub(crate) struct Frames {
-    /// The collected start of a frame: first its header, then its body.
+    /// The part of the current header or body that has been received so far.
     partial: BytesMut,
-    /// The length of the body that is being collected, once known.
+    /// The length of the body being received, once its header is complete.
     length: Option<usize>,
-    /// Whether that body is a piece of a long frame. Those are not delivered, but wait in `pieces`.
+    /// Whether the current body is a piece of a long frame. Pieces are queued in `pieces` instead
+    /// of being delivered.
     is_piece: bool,
     pieces: VecDeque<Bytes>,
 }
 
 impl Frames {
-    /// Whether a frame has begun but not ended.
+    /// Returns whether a frame has been only partly received.
     pub(crate) fn is_within_frame(&self) -> bool {
         self.length.is_some() || !self.partial.is_empty()
     }
 
-    /// Adds the next chunk, and delivers the frames that are complete with it.
+    /// Adds the next chunk and delivers the frames that it completes.
     pub(crate) fn push(
         &mut self,
         mut chunk: Bytes,

@@ -15,15 +15,15 @@ use crate::endpoint::Endpoint;
 use crate::lanes::Lane;
 use crate::read::Receive;
 
-/// How long to wait for the answer. The server syncs two files before it answers.
+/// How long to wait for the reply. The server syncs two files before it replies.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 type Answer = Result<OrderOutcome, String>;
 
-/// Asks the server at `peer` to save a file, and blocks until it answers.
+/// Asks the server at `peer` to save a file, and blocks until it replies.
 ///
 /// # Errors
-/// Why there is no answer.
+/// Returns the reason if no reply was received.
 pub fn ask_to_save(peer: SocketAddr, key: &ClusterKey, save: &Save) -> Answer {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(async {
@@ -46,7 +46,8 @@ async fn ask(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> Answer {
     answers.recv().await.ok_or("the link has ended")?
 }
 
-/// Passes the server's answer to the caller. The caller may have given up, so sending may fail.
+/// Passes the server's reply to the caller. Send errors are ignored, because the caller may have
+/// given up.
 struct Answers(UnboundedSender<Answer>);
 
 impl Receive for Answers {

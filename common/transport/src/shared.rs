@@ -20,17 +20,17 @@ pub(crate) struct Shared {
     pub(crate) socket: Weak<Socket>,
     pub(crate) refusals: LimitedLog,
     pub(crate) identity: watch::Sender<Arc<Identity>>,
-    /// Handshakes wait while there is none.
+    /// The hello for new links. Handshakes wait while it is `None`.
     pub(crate) hello: watch::Sender<Option<Arc<Hello>>>,
     /// Links with this host are [quiet](crate::Endpoint::quiet_within).
     pub(crate) quiet_host: OnceLock<IpAddr>,
 }
 
-/// What this side shows of the cluster key.
+/// The credentials and configurations derived from the current cluster key.
 pub(crate) struct Identity {
-    /// The settings for dialling.
+    /// The configuration for dialling.
     pub(crate) client: quinn::ClientConfig,
-    /// Those for accepting.
+    /// The configuration for accepting.
     pub(crate) server: quinn::ServerConfig,
     /// The fingerprint of the key.
     pub(crate) fingerprint: String,
@@ -59,7 +59,7 @@ impl Shared {
         self.identity.borrow().clone()
     }
 
-    /// The settings for a link that this side dials.
+    /// Returns the configuration for dialling `peer`.
     pub(crate) fn for_dialling(&self, peer: SocketAddr) -> quinn::ClientConfig {
         let mut config = self.identity().client.clone();
         if self.is_quiet(peer) {
@@ -68,7 +68,7 @@ impl Shared {
         config
     }
 
-    /// The settings for a link that it accepts.
+    /// Returns the configuration for accepting a link from `peer`.
     pub(crate) fn for_accepting(&self, peer: SocketAddr) -> Arc<quinn::ServerConfig> {
         let mut config = self.identity().server.clone();
         if self.is_quiet(peer) {
@@ -81,7 +81,7 @@ impl Shared {
         self.quiet_host.get() == Some(&peer.ip().to_canonical())
     }
 
-    /// Closes a new link whenever its peer's certificate is revoked.
+    /// Spawns a task that closes `link` if its peer's certificate is revoked, now or later.
     pub(crate) fn close_if_revoked(&self, link: &Link) {
         if self.identity().certificates.is_none() {
             return;

@@ -1,11 +1,12 @@
-//! The UDP socket below QUIC. It takes the place of quinn's own, to save system calls and memory.
+//! The UDP socket underneath QUIC. It replaces quinn's own in order to save system calls and
+//! memory.
 //!
-//! | a packet that is answered | quinn's socket | this one |
+//! | system calls to answer a packet | quinn's socket | this socket |
 //! | --- | --- | --- |
-//! | wait for it, and read it | 2 calls | 2 |
-//! | read again, and find nothing | 1 | the first read has shown that |
-//! | send the answer | 1 | 1 |
-//! | wake up, as there is room to send again | 1 | only after the socket was full |
+//! | wait for the packet and read it | 2 | 2 |
+//! | read again and find nothing | 1 | none, because the first read showed that |
+//! | send the reply | 1 | 1 |
+//! | wake up because the socket is writable | 1 | only after the socket was full |
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
@@ -25,27 +26,28 @@ use tokio::io::unix::AsyncFd;
 use super::datagrams::Receivers;
 use super::settings::MAX_PAYLOAD_BYTES;
 
-/// The kernel joins packets of one sender for a read, up to the size of one UDP datagram. quinn
-/// would make room for 64 of the largest packets instead, which takes 11 MiB more in each process.
+/// The most that the kernel coalesces from one sender into a single read (GRO), which is the
+/// maximum size of a UDP datagram. quinn would instead reserve space for 64 maximum-size packets,
+/// which takes 11 MiB more per process.
 const JOINED_BYTES: usize = u16::MAX as usize;
 
-/// The pause before another attempt to send, if the runtime cannot watch a full socket.
+/// The delay before retrying a send if the runtime cannot watch a full socket for writability.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
 
-/// A UDP socket that the runtime watches only for packets.
+/// A UDP socket that is registered with the runtime only for readability.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    /// `None` once it is closed.
+    /// The socket, or `None` once it is closed.
     readable: RwLock<Option<AsyncFd<OwnedFd>>>,
     state: UdpSocketState,
     address: SocketAddr,
-    /// A packet has found no room, and its sender does not wait yet.
+    /// Whether a send has failed with `WouldBlock` and its sender has not started waiting yet.
     is_full: AtomicBool,
     pub(crate) receivers: Arc<Receivers>,
 }
 
 impl Socket {
-    /// Takes over a bound socket. Must be called within the runtime.
+    /// Takes ownership of a bound socket. Must be called within a tokio runtime.
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         Ok(Socket {
             // This also makes the socket non-blocking.
@@ -57,7 +59,8 @@ impl Socket {
         })
     }
 
-    /// Frees the address, although links may still refer to this socket. All later packets are lost.
+    /// Releases the address, even if links still refer to this socket. All later packets are
+    /// dropped.
     pub(crate) fn close(&self) {
         *self.readable.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -66,7 +69,8 @@ impl Socket {
         self.readable.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Delivers the datagrams in a buffer. QUIC gets it only if it has other packets, too.
+    /// Delivers the non-QUIC datagrams in `buffer`. QUIC sees the buffer only if it also contains
+    /// other packets.
     fn take_datagrams(&self, buffer: &[u8], meta: &mut RecvMeta) {
         let packets = buffer[..meta.len].chunks(meta.stride.max(1));
         if packets.filter(|packet| !self.receivers.deliver(packet)).count() == 0 {
@@ -101,12 +105,12 @@ impl AsyncUdpSocket for Socket {
             let mut readiness = ready!(socket.poll_read_ready(cx))?;
             match self.state.recv(socket.into(), buffers, meta) {
                 Ok(count) => {
-                    // A read that leaves a buffer empty has taken all packets. A later one wakes
-                    // this task again.
+                    // A read that leaves a buffer unused has drained the socket. The next packet
+                    // wakes this task again.
                     if count < buffers.len().min(BATCH_SIZE) {
                         readiness.clear_ready();
                     }
-                    // A receiver may answer at once.
+                    // Release the lock, because a receiver may reply immediately.
                     drop(open);
                     for (buffer, meta) in buffers.iter().zip(meta).take(count) {
                         self.take_datagrams(buffer, meta);
@@ -114,7 +118,8 @@ impl AsyncUdpSocket for Socket {
                     return Poll::Ready(Ok(count));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.clear_ready(),
-                // The error concerns one packet. quinn would close all links for it.
+                // Ignore the error, which concerns only one packet. quinn would close all links
+                // because of it.
                 Err(error) => tracing::trace!(%error, "a packet cannot be read"),
             }
         }
@@ -140,13 +145,13 @@ impl AsyncUdpSocket for Socket {
 /// Tells one link when it may send.
 struct Sender {
     socket: Arc<Socket>,
-    /// Ends when the full socket has room again.
+    /// Completes when the full socket becomes writable again.
     writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl UdpPoller for Sender {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A link asks right after its packet has found no room.
+        // A link polls right after its send has failed with `WouldBlock`.
         if self.writable.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
             let copy = self.socket.readable().as_ref().map(|it| it.as_fd().try_clone_to_owned());
             if let Some(copy) = copy {
@@ -167,8 +172,9 @@ impl std::fmt::Debug for Sender {
     }
 }
 
-/// Waits until a socket has room. `copy` is a second descriptor of it, because the runtime watches
-/// each descriptor only once. A process that has run out of descriptors waits a moment instead.
+/// Waits until a socket is writable. `copy` is a duplicate of its descriptor, because the runtime
+/// can register each descriptor only once. A process that has run out of descriptors sleeps briefly
+/// instead.
 async fn until_writable(copy: io::Result<OwnedFd>) {
     match copy.and_then(|copy| watch(copy, Interest::WRITABLE)) {
         Ok(copy) if copy.writable().await.is_ok() => {}
@@ -177,8 +183,9 @@ async fn until_writable(copy: io::Result<OwnedFd>) {
 }
 
 fn watch(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
-    // tokio warns of descriptors that are closed or replaced while it watches them. An owned one
-    // that is only lent out cannot be. The newer call is `unsafe`, which this project forbids.
+    // tokio warns against descriptors that are closed or replaced while registered, which cannot
+    // happen to an owned descriptor that is only borrowed. The replacement API is `unsafe`, which
+    // this project forbids.
     #[allow(deprecated)]
     AsyncFd::with_interest(socket, interest)
 }
@@ -198,7 +205,7 @@ mod tests {
         Transmit { destination: to.address, ecn: None, contents, segment_size: None, src_ip: None }
     }
 
-    /// Reads once, into buffers of the size that quinn makes.
+    /// Reads once, into buffers of the size that quinn allocates.
     async fn read(socket: &Socket) -> Vec<u8> {
         let each = socket.max_receive_segments() * usize::from(MAX_PAYLOAD_BYTES);
         let mut memory = vec![0; each * BATCH_SIZE];
@@ -239,7 +246,7 @@ mod tests {
         expect(&to, &sent).await;
     }
 
-    /// UDP over loopback always has room, so a Unix socket stands in for one that has none.
+    /// A loopback UDP socket never fills up, so a Unix socket stands in for a full one.
     #[tokio::test]
     async fn a_link_waits_while_the_socket_is_full_and_only_then() {
         let (ours, peer) = UnixDatagram::pair().unwrap();

@@ -1,4 +1,5 @@
-//! The [cluster key's handshake](base::auth::cluster_key) over QUIC, and why one has failed.
+//! The [cluster key's handshake](base::auth::cluster_key) over QUIC, and the diagnosis of failed
+//! handshakes.
 
 use std::sync::Arc;
 
@@ -10,18 +11,18 @@ use rustls::AlertDescription;
 /// Distinguishes our handshakes from those of other protocols over QUIC.
 const ALPN: &[u8] = b"store";
 
-/// The server name of every process. The key decides, not the name.
+/// The server name that every process uses. Authentication depends only on the key.
 pub(crate) const SERVER_NAME: &str = "store";
 
 /// The alert that [`Pin`] sends when it refuses the other side's key.
 const REFUSAL: AlertDescription = AlertDescription::AccessDenied;
 
-/// The TLS configurations over QUIC, for dialling and for accepting.
+/// Returns the TLS configurations for dialling and for accepting over QUIC.
 pub(crate) fn configs(key: &ClusterKey) -> (Arc<QuicClientConfig>, Arc<QuicServerConfig>) {
     configs_verified_by(key, |pin| (Arc::new(pin.clone()), Arc::new(pin)))
 }
 
-/// Like [`configs`], with other verifiers than the pinned key.
+/// Like [`configs`], but with custom verifiers instead of the pinned key.
 pub(crate) fn configs_verified_by(
     key: &ClusterKey,
     verifiers: impl FnOnce(Pin) -> Verifiers,
@@ -32,12 +33,12 @@ pub(crate) fn configs_verified_by(
     (Arc::new(client), Arc::new(server))
 }
 
-/// Whether a handshake ended because one side refused the other's key.
+/// Returns whether a handshake failed because one side rejected the other's key.
 pub(crate) fn is_key_refusal(error: &quinn::ConnectionError) -> bool {
     alert(error) == Some(u8::from(REFUSAL))
 }
 
-/// Why a handshake ended, if that was because of a certificate of either side.
+/// Returns an explanation if a handshake failed because of either side's certificate.
 pub(crate) fn certificate_refusal(error: &quinn::ConnectionError) -> Option<&'static str> {
     Some(match AlertDescription::from(alert(error)?) {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
@@ -54,7 +55,7 @@ pub(crate) fn certificate_refusal(error: &quinn::ConnectionError) -> Option<&'st
     })
 }
 
-/// The TLS alert that ended a handshake, sent by either side.
+/// Returns the TLS alert that ended a handshake, whichever side sent it.
 pub(crate) fn alert(error: &quinn::ConnectionError) -> Option<u8> {
     let code = match error {
         quinn::ConnectionError::TransportError(error) => error.code,

@@ -1,4 +1,4 @@
-//! The operator's side of a backup.
+//! The client side of a backup, used by an operator's command.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -20,55 +20,55 @@ use crate::lanes::Lane;
 use crate::link::Link;
 use crate::read::Receive;
 
-/// A backup ends with an error after this time without data from the server.
+/// A backup fails after this long without data from the server.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// Longest time to wait while the server has no leader.
+/// How long to keep retrying while the server has no leader.
 const LEADERLESS: Duration = Duration::from_secs(10);
 
-/// The command asks for more data in steps of this size.
+/// The command grants the server more credit in steps of this size.
 const ROOM_STEP_BYTES: u64 = (WINDOW_BYTES / 4) as u64;
 
-/// The reason why there is no backup.
+/// An error from fetching a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The server cannot be reached, or the connection was lost.
+    /// The server is unreachable, or the connection was lost.
     #[error("{peer}: {why}")]
     Lost {
-        /// The server.
+        /// The server's peer address.
         peer: SocketAddr,
-        /// The reason.
+        /// Why the connection failed.
         why: String,
     },
-    /// The server refuses.
+    /// The server refused the request.
     #[error("{peer} gives no backup: {why}")]
     Refused {
-        /// The server.
+        /// The server's peer address.
         peer: SocketAddr,
-        /// Its reason.
+        /// The reason that the server gave.
         why: String,
     },
     /// The received data is incomplete or damaged.
     #[error("what {peer} sent is not complete: {why}; try again")]
     Incomplete {
-        /// The server.
+        /// The server's peer address.
         peer: SocketAddr,
-        /// The kind of damage.
+        /// What is wrong with the data.
         why: String,
     },
-    /// The output cannot be written.
+    /// Writing to the output failed.
     #[error("cannot write the backup: {0}")]
     Output(#[from] io::Error),
 }
 
-/// A backup, as far as it was written.
+/// The metadata and progress of a backup that is being fetched.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched<About> {
-    /// The origin of the backup.
+    /// The backup's header, which describes its origin.
     pub about: About,
-    /// Set if it is an RDB file.
+    /// The details of the RDB file, if the backup is one.
     pub rdb: Option<AboutRdb>,
-    /// Its length.
+    /// The number of bytes written so far.
     pub bytes: u64,
 }
 
@@ -77,12 +77,12 @@ enum FromServer {
     Closed(String),
 }
 
-/// Asks the server at `peer` for a backup and writes it to `out`. Calls `progress` before the first
-/// write, and after each. The backup has everything that was acknowledged before this call. Blocks
-/// until it is complete.
+/// Fetches a backup from the server at `peer` and writes it to `out`, blocking until it is
+/// complete. The backup contains every write that was acknowledged before this call. `progress` is
+/// called before the first write and after each one.
 ///
 /// # Errors
-/// [`FetchError`]. The bytes written so far cannot be used then.
+/// Returns a [`FetchError`] if the transfer fails. The bytes written so far are then unusable.
 pub fn fetch<About: DeserializeOwned>(
     peer: SocketAddr,
     key: &ClusterKey,
@@ -94,13 +94,14 @@ pub fn fetch<About: DeserializeOwned>(
     let (events_in, events) = channel();
     let (asks, asks_out) = unbounded_channel();
     let key = key.clone();
-    // This runs on its own thread, so that a slow disk does not look like a dead operator.
+    // Run the link on its own thread, so that a slow disk does not make this side look dead to the
+    // server.
     let thread = std::thread::spawn(move || converse(peer, &key, wanted, &events_in, asks_out));
     let until = Instant::now() + LEADERLESS;
     let mut room = WINDOW_BYTES as u64;
     let result = loop {
         let room = std::mem::take(&mut room);
-        // If the link is gone, the next event says so.
+        // If the link is gone, the next event reports that.
         let _ = asks.send(match wanted {
             Wanted::Backup => ToMember::Backup { room },
             Wanted::Functions => ToMember::Functions { room },
@@ -160,7 +161,7 @@ fn receive<About: DeserializeOwned>(
                 room += data.len() as u64;
                 progress(fetched);
                 if room >= ROOM_STEP_BYTES {
-                    // If the link is gone, the next event says so.
+                    // If the link is gone, the next event reports that.
                     let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut room) });
                 }
             }
@@ -189,8 +190,8 @@ fn receive<About: DeserializeOwned>(
     }
 }
 
-/// The thread of the link. It passes messages from `asks` to the server, and from the server to
-/// `events`.
+/// Runs the link on the calling thread. Forwards messages from `asks` to the server, and frames
+/// from the server to `events`.
 fn converse(
     peer: SocketAddr,
     key: &ClusterKey,
@@ -230,7 +231,7 @@ fn converse(
     })
 }
 
-/// Sends the messages from `asks`, until there are no more or the link is gone.
+/// Sends the messages from `asks` until that channel or the link is closed.
 async fn ask(link: &Link, events: Sender<FromServer>, mut asks: UnboundedReceiver<ToMember>) {
     link.start(Arc::new(Events(events)));
     loop {
@@ -261,11 +262,11 @@ impl Receive for Events {
     }
 }
 
-/// Chooses the server with that name, or all live servers. Followers that are furthest along come
-/// first, because the leader has the most to do.
+/// Returns the address of the server `name` or, without a name, of all live servers in order of
+/// preference. The most up-to-date followers come first, because the leader is the busiest.
 ///
 /// # Errors
-/// No such server is live.
+/// Fails if the named server is unknown or not live, or if no server is live.
 pub fn choose(status: &Status, name: Option<&str>) -> Result<Vec<SocketAddr>, String> {
     if let Some(name) = name {
         return match status.servers.get(name) {

@@ -1,100 +1,100 @@
 //! The messages between an operator's command and a server during a backup.
 //!
-//! The operator sends JSON on [`Lane::Control`](crate::Lane::Control). The server answers on
-//! [`Lane::Bulk`](crate::Lane::Bulk), so data and messages stay in order. The first byte of a
-//! frame says which of the two it is. The server sends only as many bytes as the operator has asked
-//! for. So a slow operator delays only its own backup.
+//! The command sends JSON on [`Lane::Control`](crate::Lane::Control). The server sends both data
+//! and messages on [`Lane::Bulk`](crate::Lane::Bulk), so that they stay in order, and the first
+//! byte of each frame distinguishes them. The server sends only as many bytes as the command has
+//! granted, so a slow operator delays only its own backup.
 
 use model::rdb::Format;
 use serde::{Deserialize, Serialize};
 
-/// A frame of data.
+/// The first byte of a frame that contains backup data.
 pub const DATA: u8 = b'D';
-/// A frame of JSON, a [`ToOperator`].
+/// The first byte of a frame that contains a [`ToOperator`] as JSON.
 pub const MESSAGE: u8 = b'M';
 
-/// Bytes of a backup in one frame.
+/// The number of backup bytes in one frame.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Most bytes that may be under way.
+/// The maximum number of bytes in flight.
 pub const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// What is fetched.
+/// The kind of file to fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wanted {
     /// A backup in the store's own format.
     Backup,
-    /// An RDB file. Without a format, the cluster's settings decide.
+    /// An RDB file. If no format is given, the cluster's settings determine it.
     Rdb(Option<Format>),
-    /// An RDB file with the libraries of functions, and no keys.
+    /// An RDB file that contains the function libraries but no keys.
     Functions,
 }
 
-/// What is known about an RDB file before its first byte.
+/// The properties of an RDB file that are known before it is sent.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AboutRdb {
-    /// The number of its keys.
+    /// The number of keys in the file.
     pub keys: u64,
-    /// Its length.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// The servers that load it, in words.
+    /// A human-readable description of the servers that can load the file.
     pub readers: String,
 }
 
-/// Messages to the server.
+/// A message from the operator's command to the server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
 pub enum ToMember {
-    /// Asks for a backup. The server may send the first `room` bytes.
+    /// Requests a backup in the store's own format.
     Backup {
-        /// In bytes.
+        /// The number of bytes that the server may send initially.
         room: u64,
     },
-    /// Asks for an RDB file instead, from format 5 on.
+    /// Requests an RDB file. Supported since format version 5.
     Rdb {
-        /// In bytes.
+        /// The number of bytes that the server may send initially.
         room: u64,
-        /// The name of a [`Format`]. `None`: as the cluster's settings say.
+        /// The name of a [`Format`], or `None` to use the cluster's settings.
         format: Option<String>,
     },
-    /// Asks for an RDB file with only the functions, from format 6 on.
+    /// Requests an RDB file with only the functions. Supported since format version 6.
     Functions {
-        /// In bytes.
+        /// The number of bytes that the server may send initially.
         room: u64,
     },
-    /// Asks for more bytes.
+    /// Allows the server to send more data.
     More {
-        /// In bytes.
+        /// The number of additional bytes that the server may send.
         bytes: u64,
     },
 }
 
-/// Messages from the server.
+/// A message from the server to the operator's command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
 pub enum ToOperator<About> {
-    /// The server still measures the RDB file.
+    /// The server is still computing the size of the RDB file.
     Measuring,
-    /// The backup begins.
+    /// The backup's data follows this message.
     Begins {
-        /// Its origin.
+        /// The backup's header, which describes its origin.
         about: About,
-        /// Set if it is an RDB file.
+        /// The details of the RDB file, if the backup is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rdb: Option<AboutRdb>,
     },
     /// The backup is complete.
     Done {
-        /// Its length.
+        /// The total size of the backup in bytes.
         bytes: u64,
-        /// CRC32C of the whole backup.
+        /// The CRC32C of the entire backup.
         crc32c: u32,
     },
-    /// There is no backup.
+    /// The server refuses to send a backup.
     Refused {
-        /// The reason, and advice.
+        /// The reason, with advice for the operator.
         why: String,
-        /// Whether the operator may ask again in a moment.
+        /// Whether the refusal is temporary, so that the command may retry shortly.
         again: bool,
     },
 }

@@ -1,5 +1,5 @@
-//! Fetches backups from servers, over links of their own. `About` is the head of a backup, which
-//! the crate `storage` defines.
+//! Fetches backups from servers over dedicated links. The type parameter `About` is the header of a
+//! backup, which the `storage` crate defines.
 
 mod fetch;
 pub mod link;

@@ -1,11 +1,13 @@
-//! Answers `SYNC`: fetches an RDB file as an operator would, and passes it on.
+//! Implements `SYNC` by fetching an RDB file as an operator's command would, and relaying it to the
+//! client.
 //!
 //! ```text
 //! client <-- connection <-- a few pieces <-- a thread <-- its own link <-- a server's frozen keystore
 //! ```
 //!
-//! Once the first byte has left, no other server can take over, as its file would be of another
-//! moment. The reply then ends without its end, which clients take for a failure.
+//! Once the first byte has been sent, no other server can take over, because its file would reflect
+//! a different point in time. If the transfer fails after that, the reply is truncated, which
+//! clients treat as a failure.
 
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,19 +25,20 @@ use super::fetch::{FetchError, Fetched, fetch};
 use super::link::Wanted;
 use crate::endpoint::Endpoint;
 
-/// Most files that a node passes on at a time. Each keeps a keystore frozen.
+/// The maximum number of files that a node relays at once. Each keeps a keystore frozen.
 const MAX_TRANSFERS: usize = 4;
 
-/// Most pieces that wait for a connection.
+/// The maximum number of pieces buffered for a connection.
 const PIECES_AHEAD: usize = 4;
 
-/// While no server can be reached, they are tried for this long, and so often.
+/// How long to keep retrying while no server is reachable. The next constant is the interval
+/// between rounds.
 const PATIENCE: Duration = Duration::from_secs(10);
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
 
-/// Passes RDB files from servers to a node's clients.
+/// Relays RDB files from servers to a node's clients.
 pub struct RdbRelay {
     endpoint: Endpoint,
     servers: Arc<Servers>,
@@ -43,7 +46,8 @@ pub struct RdbRelay {
 }
 
 impl RdbRelay {
-    /// Fetches with the key of `endpoint`, from the first of the `servers` that answers.
+    /// Creates a relay that authenticates with the key of `endpoint` and fetches from the first of
+    /// `servers` that responds.
     pub fn new(
         endpoint: Endpoint,
         servers: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static,
@@ -52,10 +56,11 @@ impl RdbRelay {
         RdbRelay { endpoint, servers: Arc::new(servers), places }
     }
 
-    /// Fetches from the server that has `endpoint`. That may not reach the address it gives others.
+    /// Creates a relay that fetches from the server that owns `endpoint`. It uses the socket's
+    /// local address, because the server may be unable to reach its own advertised address.
     ///
     /// # Errors
-    /// The system's error about the socket.
+    /// Fails if the socket's local address cannot be determined.
     pub fn of_server(endpoint: Endpoint) -> io::Result<Self> {
         let mut own = endpoint.local_addr()?;
         match &mut own {
@@ -82,7 +87,8 @@ impl RdbRelay {
         });
         thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
-    /// The reply in pieces: a framed file, or an error. This does not block.
+    /// Returns the reply as a stream of pieces that form either a framed file or an error. Does not
+    /// block.
     pub fn reply(&self, request: RdbRequest) -> Receiver<Bytes> {
         let (to, pieces) = channel(PIECES_AHEAD);
         if let Err(why) = self.start(request, to.clone()) {
@@ -92,7 +98,7 @@ impl RdbRelay {
     }
 }
 
-/// Forty digits that no value can be made to contain.
+/// Returns a random forty-digit end marker, which no stored value can be crafted to contain.
 fn random_mark() -> Result<String, &'static str> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| "the system gives no random numbers")?;
@@ -101,12 +107,14 @@ fn random_mark() -> Result<String, &'static str> {
 
 fn refuse(to: &Sender<Bytes>, why: &str) {
     let why = why.replace(char::is_control, " ");
-    // It is the first piece, so this fails only if the client has left.
+    // This is the first piece, so sending fails only if the client has disconnected.
     let _ = to.try_send(format!("-ERR no RDB file: {why}\r\n").into());
 }
 
+/// Relays the file from the first server that provides one.
+///
 /// # Errors
-/// The reason, if nothing was sent.
+/// Returns the reason if nothing was sent to the client.
 fn relay(
     servers: &Servers,
     key: &ClusterKey,
@@ -130,8 +138,10 @@ fn relay(
     Err(why)
 }
 
+/// Relays the file from `server`. A failure after the transfer has started is only logged.
+///
 /// # Errors
-/// The reason, if nothing was sent.
+/// Fails if nothing was sent to the client, so that another server can be tried.
 fn relay_from(
     server: SocketAddr,
     key: &ClusterKey,
@@ -139,7 +149,7 @@ fn relay_from(
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), FetchError> {
-    // Fails only if the client has left.
+    // Sending fails only if the client has disconnected.
     let send = |text: String| drop(to.blocking_send(text.into()));
     let mut has_begun = false;
     let begin = |so_far: &Fetched<IgnoredAny>| {
@@ -157,7 +167,7 @@ fn relay_from(
     Ok(())
 }
 
-/// Waits while the connection takes nothing.
+/// A writer that sends pieces to the connection, blocking while its channel is full.
 struct Pieces<'a>(&'a Sender<Bytes>);
 
 impl Write for Pieces<'_> {

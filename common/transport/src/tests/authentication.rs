@@ -51,7 +51,7 @@ async fn the_key_is_replaced_step_by_step() {
     let a = Endpoint::new(socket(), &old, hello("a")).unwrap();
     let b = Endpoint::new(socket(), &old, hello("b")).unwrap();
     let (first, _other) = super::pair(&a, &b).await;
-    // Some are a step ahead of the others, and either side may dial.
+    // At each step, one node may be ahead of the other, and either side may dial.
     for (ours, theirs) in [
         (&both, &old),
         (&both, &both),
@@ -70,7 +70,7 @@ async fn the_key_is_replaced_step_by_step() {
     assert!(matches!(error, ConnectError::DifferentKey { .. }), "{error}");
 }
 
-/// Takes any server: what a program without the key would use.
+/// A verifier that accepts any server, as a program without the key would.
 #[derive(Debug)]
 struct AnyServer;
 
@@ -123,8 +123,8 @@ async fn a_dialler_that_trusts_anybody_is_still_refused() {
     let mut client = quinn::ClientConfig::new(tls);
     client.transport_config(settings::transport(settings::SILENCE_LIMIT));
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-    // Its own side of the handshake is done before the server has looked at
-    // its key, so the refusal is what it reads, not what it dials.
+    // The client completes its side of the handshake before the server checks its key, so the
+    // rejection arrives after connecting.
     let connection = quinn.connect_with(client, address(&b), "store").unwrap().await.unwrap();
     let mut stream = connection.open_uni().await.unwrap();
     let _ = stream.write_all(b"C\x02\0\0\0{}").await;
@@ -174,7 +174,7 @@ async fn noise_on_the_port_does_nothing() {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             *byte = (state >> 24) as u8;
         }
-        // Every kind of first byte, among them those of a first packet.
+        // Cover every possible first byte, including those of QUIC Initial packets.
         if let Some(first) = datagram.first_mut() {
             *first = round as u8;
         }
@@ -195,7 +195,7 @@ async fn noise_on_the_port_does_nothing() {
 #[tokio::test]
 async fn a_peer_that_stops_halfway_delays_nobody() {
     let (a, b) = (endpoint("a"), endpoint("b"));
-    // Authenticated, but silent: no hello ever comes.
+    // These peers authenticate but never send a hello.
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     let mut silent = Vec::new();
@@ -206,7 +206,7 @@ async fn a_peer_that_stops_halfway_delays_nobody() {
     let (link, accepted) = super::pair(&a, &b).await;
     assert_eq!(accepted.remote(), address(&a));
     assert!(!link.is_closed());
-    // And they are let go of.
+    // The silent connections are eventually closed.
     for connection in silent {
         tokio::time::timeout(super::PATIENCE, connection.closed()).await.expect("closed in time");
     }
@@ -217,7 +217,7 @@ async fn stalled_handshakes_keep_nobody_out() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-    // Soon after this time, the stalled handshakes would end anyway.
+    // Finish before the stalled handshakes would time out by themselves.
     super::within(HANDSHAKE_TIMEOUT * 9 / 10, async {
         let mut stalled = Vec::new();
         for _ in 0..MAX_HANDSHAKES {

@@ -1,4 +1,4 @@
-//! Links between hosts that have certificates instead of a shared key.
+//! Tests of links between hosts that use certificates instead of a shared key.
 
 use std::fs;
 
@@ -24,7 +24,8 @@ impl Authority {
         Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// The files of a host whose certificate has this number, and ends in this year.
+    /// Creates the files of a host whose certificate has the serial `number` and expires in the
+    /// year `ends`.
     fn host(&self, number: u64, ends: i32) -> Host {
         let (host, key) = (Host(TempDir::new().unwrap()), KeyPair::generate().unwrap());
         let mut params = CertificateParams::default();
@@ -36,7 +37,7 @@ impl Authority {
         host
     }
 
-    /// Tells a host that the certificate with this number is revoked.
+    /// Gives the host `at` a revocation list that contains the serial `number`.
     fn revoke(&self, number: u64, at: &Host) {
         let time = date_time_ymd(2020, 1, 1);
         let revoked = RevokedCertParams {
@@ -74,7 +75,7 @@ impl Host {
     }
 }
 
-/// Asserts that neither gets a link to the other, for this reason.
+/// Asserts that neither endpoint can connect to the other, with an error that contains `reason`.
 async fn are_refused(one: &Endpoint, other: &Endpoint, reason: &str) {
     for (from, to) in [(one, other), (other, one)] {
         match from.connect_with_timeout(address(to), PATIENCE).await {
@@ -96,7 +97,7 @@ async fn only_hosts_of_a_known_authority_get_in() {
     are_refused(&a, &Authority::new("old").host(1, 4000).endpoint(), "not of an authority").await;
     are_refused(&a, &endpoint("shares a key"), "shared key").await;
 
-    // Each side has to know the other's authority.
+    // Each side must trust the other's authority.
     let both = old.0.pem() + &new.0.pem();
     hosts[2].write("ca.pem", &both);
     c.set_key(&hosts[2].key().unwrap());

@@ -28,7 +28,7 @@ async fn frames_keep_their_order_within_a_lane() {
     let mut events = start(&to);
     for number in 0..COUNT {
         for lane in Lane::ALL {
-            // Lengths around a packet's, so that frames share and span them.
+            // Use lengths around the packet size, so that frames both share and span packets.
             let bytes = 4 + (number as usize * 37) % 3000;
             from.send_with(lane, |out| {
                 out.resize(out.len() + bytes, number as u8);
@@ -55,7 +55,7 @@ async fn frames_keep_their_order_within_a_lane() {
 
 #[tokio::test]
 async fn shared_frames_keep_their_order_among_copied_ones() {
-    // More than the lane may have under way, so that QUIC takes parts of parts.
+    // Send more than the lane's window, so that QUIC accepts some chunks only partly.
     let pattern = (0..800_000).map(|at| (at % 251) as u8).collect::<Bytes>();
     let part =
         |number: usize| pattern.slice(number..number + [0, 3, 20_000, 40_000, 700_001][number % 5]);
@@ -76,7 +76,7 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
     for number in 0..100 {
         assert!(events.frame().await == (Lane::Large, whole(number).into()), "{number}");
     }
-    // What has left takes no room.
+    // Frames that have been sent no longer occupy the queue.
     from.send_shared(Lane::Large, &vec![0; MAX_FRAME_BYTES][..]).unwrap();
 }
 
@@ -87,14 +87,14 @@ async fn frames_sent_before_the_start_wait_for_it() {
     accepted.send(Lane::Request, b"early").unwrap();
     accepted.send(Lane::Control, b"").unwrap();
     dialled.send(Lane::Urgent, b"hello there").unwrap();
-    // A round trip, so that the early frames have long arrived.
+    // Wait for a frame in the other direction, so that the early frames have arrived.
     let mut events = start(&accepted);
     assert_eq!(events.frame().await, (Lane::Urgent, "hello there".into()));
     let mut events = start(&dialled);
     let mut got = [events.frame().await, events.frame().await];
     got.sort_by_key(|(lane, _)| *lane as usize);
     assert_eq!(got, [(Lane::Control, "".into()), (Lane::Request, "early".into())]);
-    // Only the first start counts.
+    // Only the first `start` has an effect.
     start(&dialled);
     accepted.send(Lane::Request, b"later").unwrap();
     assert_eq!(events.frame().await, (Lane::Request, "later".into()));
@@ -118,7 +118,7 @@ async fn the_longest_frame_passes_and_a_longer_one_is_refused() {
 async fn a_slow_peer_fills_the_queue_of_its_lane_only() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (from, to) = pair(&a, &b).await;
-    // Nobody reads: the peer's window fills, then our queue.
+    // The peer is not reading, so its window fills up and then our queue does.
     let frame = vec![1; 1024 * 1024];
     let mut queued = 0_u32;
     let full = loop {
@@ -153,7 +153,7 @@ async fn heartbeats_overtake_a_bulk_backlog() {
     for _ in 0..parts {
         from.send(Lane::Bulk, &part).unwrap();
     }
-    // Let the backlog get going before the heartbeat is sent.
+    // Wait until the backlog is flowing before sending the heartbeat.
     assert_eq!(events.frame().await.0, Lane::Bulk);
     from.send(Lane::Urgent, b"heartbeat").unwrap();
     let mut before = 1;
@@ -190,7 +190,7 @@ async fn a_close_amid_bulk_ends_both_sides_soon() {
     assert_eq!(there.frame().await.1.len(), 1024);
     from.close("enough");
     assert_eq!(here.closed().await, "enough");
-    // QUIC may have no room for the reason; then a reset ends the link, or silence.
+    // QUIC may be unable to send the reason. The link then ends with a reset or a timeout.
     let reason = there.closed().await;
     let other = reason.contains("no longer knows") || reason.contains("nothing heard");
     assert!(reason == "enough" || other, "{reason}");
@@ -205,14 +205,14 @@ async fn dropping_closes_what_was_never_started() {
     tokio::time::timeout(PATIENCE, accepted.closed()).await.expect("closed by the drop");
     drop(events);
 
-    // A started link lives on without a handle.
+    // A started link stays open without a handle.
     let (dialled, accepted) = pair(&a, &b).await;
     let (mut here, _there) = (start(&dialled), start(&accepted));
     drop(dialled);
     accepted.send(Lane::Control, b"still there?").unwrap();
     assert_eq!(here.frame().await, (Lane::Control, "still there?".into()));
 
-    // The endpoint ends them all.
+    // Dropping the endpoint closes all of its links.
     drop(a);
     assert_eq!(here.closed().await, "this process ends");
     assert_eq!(accepted.closed().await, "the peer's process ends");
@@ -253,7 +253,7 @@ async fn another_version_is_refused_with_both_named() {
     let said = warnings.take();
     assert!(said.iter().any(|line| line.contains("version")), "{said:?}");
     let (other, _keep) = (endpoint("c"), a);
-    // The refused one did not take anybody's place.
+    // Another dialler is refused as well, and no link is queued.
     other.connect(address(&b)).await.unwrap_err();
     let nobody = tokio::time::timeout(Duration::from_millis(50), b.accept()).await;
     assert!(nobody.is_err(), "nobody was accepted");

@@ -1,5 +1,5 @@
-//! Endpoints on loopback, on the virtual time of [`test_clock`]. Links over bad paths need real
-//! time, and are tested in `tests/faults/quic_paths.rs`.
+//! Tests with endpoints on loopback, using the virtual time of [`test_clock`]. Links over bad
+//! network paths need real time, and are tested in `tests/faults/quic_paths.rs`.
 
 mod authentication;
 mod certificates;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::{ClusterKey, Endpoint, Lane, Link, Receive};
 
-/// More than any test should ever need, less than anybody waits.
+/// A timeout that guards against hangs. No passing test should come close to it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq)]
@@ -28,7 +28,7 @@ enum Event {
     Closed(String),
 }
 
-/// A receiver that hands everything to the test.
+/// A receiver that forwards all events to the test.
 struct Recorder(mpsc::UnboundedSender<Event>);
 
 impl Receive for Recorder {
@@ -56,7 +56,7 @@ impl Events {
         }
     }
 
-    /// Skips frames; checks that nothing comes after the end.
+    /// Skips frames until the link closes, and returns the reason. Asserts that no event follows.
     async fn closed(&mut self) -> String {
         loop {
             if let Event::Closed(reason) = self.next().await {
@@ -74,7 +74,7 @@ fn start(link: &Link) -> Events {
     Events(events)
 }
 
-/// Runs `work`, which must end within `limit` of virtual time.
+/// Runs `work`, and panics unless it completes within `limit` of virtual time.
 async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(limit, work).await;
     done.unwrap_or_else(|_| panic!("it took more than {limit:?}"))
@@ -88,7 +88,7 @@ fn hello(name: &str) -> Hello {
     Hello::new(Party::Operator { name: name.into() })
 }
 
-/// The first socket of a test starts its clock.
+/// Binds a loopback socket. The first call in a test starts the virtual clock.
 fn socket() -> UdpSocket {
     test_clock::start();
     UdpSocket::bind(("127.0.0.1", 0)).expect("a free port")
@@ -107,7 +107,7 @@ async fn accept(endpoint: &Endpoint) -> (Link, Hello) {
     accepted.expect("a link in time").expect("an open endpoint")
 }
 
-/// Two linked endpoints: the dialler's link, then the other's.
+/// Connects `a` to `b`, and returns their ends of the link in that order.
 async fn pair(a: &Endpoint, b: &Endpoint) -> (Link, Link) {
     let (dialled, accepted) = tokio::join!(a.connect(address(b)), accept(b));
     (dialled.expect("a link").0, accepted.0)

@@ -9,12 +9,14 @@ use tokio::time::{self, Instant};
 use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, socket, start, within};
 use crate::{ConnectError, KEEP_ALIVE_INTERVAL, Link, SILENCE_LIMIT};
 
-/// What the product promises: a peer that restarts at once is talked to again within 200 ms.
+/// The product's guarantee: communication with a peer that restarts immediately resumes within 200
+/// ms.
 const PROMISE: Duration = Duration::from_millis(200);
 
 const RESTARTED: &str = "the peer no longer knows the link: it was restarted";
 
-/// An endpoint that can die without a word. It shares the test's runtime, and so its clock.
+/// An endpoint that can be killed without notifying its peers. It shares the test's runtime and
+/// therefore its clock.
 struct Process {
     addr: SocketAddr,
     socket: Socket,
@@ -22,8 +24,8 @@ struct Process {
 }
 
 impl Process {
-    /// Starts one that accepts links and echoes frames; with `dial`, it also
-    /// dials that address until it is connected.
+    /// Starts a process that accepts links and echoes frames. If `dial` is set, it first connects
+    /// to that address.
     fn start(dial: Option<SocketAddr>) -> Self {
         let socket = super::socket();
         Self::reached_at(socket.local_addr().unwrap(), socket.into(), dial)
@@ -36,7 +38,7 @@ impl Process {
         Self { addr, socket, task }
     }
 
-    /// From now on, its socket sends nothing and gets no peer's packets. It stays bound, so that no
+    /// Stops the socket from sending or receiving any more packets. It stays bound, so that no
     /// other test takes the port.
     fn kill(&self) {
         assert!(!self.task.is_finished(), "it runs");
@@ -85,7 +87,7 @@ async fn exchange(link: &Link, events: &mut Events) {
     assert_eq!(events.frame().await, (Lane::Urgent, "ping".into()));
 }
 
-/// The survivor's old link ends, and a new one works, together within the promise.
+/// Asserts that the survivor's old link ends and a new one works, all within `PROMISE`.
 async fn survive(survivor: &Endpoint, old: &Link, mut events: Events, peer: SocketAddr) {
     within(PROMISE, async {
         old.send(Lane::Urgent, b"are you there?").unwrap();
@@ -97,7 +99,8 @@ async fn survive(survivor: &Endpoint, old: &Link, mut events: Events, peer: Sock
     .await;
 }
 
-/// Dials a process that is killed, and comes back with a socket on `ip`.
+/// Connects to a process, kills it, restarts it with a socket bound to `ip`, and checks that the
+/// survivor reconnects.
 async fn dial_and_survive(ip: [u8; 4]) {
     let survivor = endpoint("survivor");
     let process = Process::start(None);
@@ -180,7 +183,7 @@ async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
             }
         }
     });
-    // Down for longer than one connect lasts.
+    // Keep the peer down for longer than one connect attempt lasts.
     time::timeout(Duration::from_millis(1300), &mut dialling).await.expect_err("it is down");
     let process = process.restart(addr);
     assert!(within(PROMISE, dialling).await > 0, "a connect has timed out");
@@ -195,7 +198,7 @@ async fn a_peer_that_wakes_up_late_gets_one_link_of_many_attempts() {
     let socket = super::socket();
     let addr = socket.local_addr().unwrap();
     let mut dialling = pin!(dialler.connect(addr));
-    // The attempts of this time wait in the socket.
+    // The handshake attempts made during this time queue up in the socket.
     assert!(time::timeout(Duration::from_millis(450), &mut dialling).await.is_err());
     let late = Endpoint::new(socket, &key(), hello("late")).unwrap();
     let both = async { tokio::join!(dialling, accept(&late)) };
@@ -235,7 +238,7 @@ async fn the_link_of_a_backup_outlasts_a_longer_silence() {
     exchange(&link, &mut events).await;
     process.kill();
     let begin = Instant::now();
-    // Only timers are left, so the clock may run faster.
+    // Only timers remain, so the clock can be advanced faster.
     tokio::spawn(async {
         loop {
             time::advance(Duration::from_millis(10)).await;
@@ -269,7 +272,7 @@ async fn an_absent_peer_gets_few_packets_and_is_reached_when_it_returns() {
     assert!((3..=10).contains(&sent), "{sent} packets in a second");
 
     let returns = async {
-        // The longest pause between two packets begins here.
+        // The longest gap between two packets starts here.
         tokio::time::sleep(Duration::from_millis(450)).await;
         packets();
         Endpoint::new(absent.try_clone().unwrap(), &key(), hello("peer")).unwrap()

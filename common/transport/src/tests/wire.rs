@@ -5,7 +5,7 @@ use super::{accept, address, endpoint, hello, key, start};
 use crate::read::{Fault, Frames};
 use crate::{Endpoint, settings};
 
-/// A peer that holds the key and writes what it likes.
+/// A peer that has the cluster key but writes arbitrary bytes.
 struct Rogue {
     connection: quinn::Connection,
     _quinn: quinn::Endpoint,
@@ -19,7 +19,7 @@ impl Rogue {
         Self { connection: connecting.await.unwrap(), _quinn: quinn }
     }
 
-    /// Opens a stream with these bytes and keeps it open.
+    /// Opens a stream, writes `bytes`, and returns the stream so that it stays open.
     async fn write(&self, bytes: &[u8]) -> quinn::SendStream {
         let mut stream = self.connection.open_uni().await.unwrap();
         stream.write_all(bytes).await.unwrap();
