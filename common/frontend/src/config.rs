@@ -302,13 +302,13 @@ impl Default for PortConfig {
 /// derives the count from the cores that this process may use according to its affinity and cgroup.
 fn threads_for(option: usize) -> usize {
     match option {
-        0 => by_default(std::thread::available_parallelism().map_or(1, NonZero::get)),
+        0 => default_threads(std::thread::available_parallelism().map_or(1, NonZero::get)),
         _ => option.min(MAX_THREADS),
     }
 }
 
 /// Returns the default thread count, which leaves one core for the log thread and the kernel.
-fn by_default(cores: usize) -> usize {
+fn default_threads(cores: usize) -> usize {
     (cores - 1).clamp(1, MAX_DEFAULT_THREADS)
 }
 
@@ -317,8 +317,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_follows_the_cores() {
-        assert_eq!([1, 2, 3, 4, 8, 9, 96].map(by_default), [1, 1, 2, 3, 7, 8, 8]);
+    fn default_thread_count_depends_on_cores() {
+        assert_eq!([1, 2, 3, 4, 8, 9, 96].map(default_threads), [1, 1, 2, 3, 7, 8, 8]);
         assert_eq!([1, 5, 1000].map(threads_for), [1, 5, MAX_THREADS]);
     }
 }

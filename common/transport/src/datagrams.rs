@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn datagrams_only_follow_a_lane_that_loses_nothing() {
+    fn datagrams_require_recent_lane_traffic_without_loss() {
         let (start, mut choice) = (Instant::now(), Choice::default());
         for (ms, lost, is_datagram) in [
             (0, 0, false),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_opens_nothing_after_too_many_failures() {
+    fn cipher_rejects_everything_after_integrity_limit() {
         let mut sender = cipher(1);
         let mut receiver = Cipher { failures: INTEGRITY_LIMIT - 2, ..cipher(1) };
         for expected in [Some("frame".into()), None] {
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_that_is_repeated_or_overtaken_is_dropped() {
+    fn replayed_or_reordered_datagram_is_dropped() {
         let (mut sender, mut receiver) = (cipher(1), cipher(1));
         let [one, two, three] = ["one", "two", "three"].map(|frame| sealed(&mut sender, frame));
         assert!(!three.windows(5).any(|part| part == b"three"));
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_that_is_changed_cut_or_foreign_has_no_effect() {
+    fn tampered_truncated_or_foreign_datagram_is_ignored() {
         let (genuine, mut receiver) = (sealed(&mut cipher(1), "frame"), cipher(1));
         for at in ID_BYTES..genuine.len() {
             let mut changed = genuine.clone();

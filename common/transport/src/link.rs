@@ -289,7 +289,7 @@ impl Inner {
     }
 
     /// Records that the peer has opened a stream for `lane`, and returns whether it is the first.
-    fn first_of(&self, lane: Lane) -> bool {
+    fn mark_opened(&self, lane: Lane) -> bool {
         let bit = 1 << lane.index();
         self.opened.fetch_or(bit, Ordering::Relaxed) & bit == 0
     }
@@ -409,7 +409,7 @@ async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
         return Err(Fault::Lost);
     };
     let lane = read::lane(&mut stream).await?;
-    if !inner.first_of(lane) {
+    if !inner.mark_opened(lane) {
         return Err(Fault::Rules(format!("a second stream for lane {lane:?}")));
     }
     read::frames(lane, &mut stream, receive).await

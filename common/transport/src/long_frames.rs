@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_that_do_not_add_up_are_refused() {
+    fn collector_rejects_inconsistent_pieces() {
         for first in
             [vec![1], piece(5, b""), piece(1, b"ab"), piece(MAX_LONG_FRAME_BYTES + 1, b"a")]
         {

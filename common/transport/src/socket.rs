@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn packets_that_the_kernel_joins_are_not_cut() {
+    async fn coalesced_packets_are_not_truncated() {
         let (from, to) = (bound(), bound());
         let size = 1300;
         let count = from.max_transmit_segments().min(65_507 / size);

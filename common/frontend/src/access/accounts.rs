@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_password_stays_out_at_a_node_that_has_not_restarted_with_the_new_one() {
+    fn node_with_outdated_users_file_rejects_revoked_password() {
         let adopt = |settings: &mut ClusterSettings, password: &[u8]| {
             let password = PasswordHash::with_iterations(password, b"salt", NonZeroU32::MIN);
             let user =
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_password_of_a_file_that_the_cluster_lacks_works_after_a_client_has_removed_it() {
+    fn local_only_password_still_works_after_client_removes_it() {
         let own = format!("{CLOSED}\t#{}", Password::of(b"secret").text());
         let mut settings = ClusterSettings::default();
         settings.set_by_client(1, b"user.default", b"acl\t0\ton\tnopass\t+get");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_closed_if_its_own_files_or_the_cluster_say_so() {
+    fn login_is_required_if_local_files_or_cluster_require_it() {
         let file = Users::parse(Path::new("users"), b"default:pw").unwrap().0;
         for (file, own, shared, is_open) in [
             (None, APP, OPEN, true),

@@ -25,7 +25,7 @@ static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 /// The first checks that are waiting for a CPU, oldest first. Each user has at most one.
 static FIRST_CHECKS: Mutex<VecDeque<PendingCheck>> = Mutex::new(VecDeque::new());
 
-static PROCESSORS: LazyLock<Semaphore> =
+static CPU_PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// How many wrong passwords a node remembers for one user.
@@ -130,7 +130,7 @@ struct PendingCheck {
 /// Runs queued first checks until none are left. Returns immediately if all CPUs are already
 /// running checks.
 fn run_first_checks() {
-    let processors = &*PROCESSORS;
+    let processors = &*CPU_PERMITS;
     loop {
         // Each thread checks the queue again after releasing its permit, so no check is left
         // behind.

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_header_names_the_client_however_it_is_split() {
+    async fn header_is_parsed_regardless_of_chunking() {
         let addresses = [192, 0, 2, 9, 10, 0, 0, 1, 0x12, 0x67, 0x13, 0x8a];
         let extended = [&addresses[..], &[4, 0, 2, 0, 0]].concat();
         for (header, client) in [
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_without_a_header_lose_no_byte() {
+    async fn input_without_header_is_passed_through() {
         for sent in [&b""[..], b"\r\n", b"PRO", b"\r\n\r\nget a\r\n", b"\x80\x0a", b"\x16\x03"] {
             for trusted in ["10.0.0.7", "unix"] {
                 assert_eq!(read(trusted, sent, 1).await, Some((PEER.to_owned(), sent.to_vec())));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_header_that_is_untrusted_wrong_long_or_late_ends_the_connection() {
+    async fn untrusted_malformed_oversized_or_late_header_closes_connection() {
         assert_eq!(read("10.0.0.8,10.0.1.0/24,unix,::/0", V1, 99).await, None);
         for sent in [
             b"PROXY TCP4 here there 1 2\r\n".to_vec(),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_addresses_networks_or_the_unix_socket() {
+    fn proxy_place_parses_addresses_networks_and_unix() {
         let has = |place: &str, peer: &str| {
             place.parse::<ProxyPlace>().unwrap().has(ClientAddress::Tcp(peer.parse().unwrap()))
         };

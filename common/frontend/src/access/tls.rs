@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_near_its_end_is_remembered_for_an_hour() {
+    fn expiring_client_certificate_is_remembered_for_an_hour() {
         let expiries = Expiries::default();
         let until = |expires_ms| ClientCertificate { from: [10, 0, 0, 1].into(), expires_ms };
         expiries.shown(until(u64::MAX), 1000);

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_socket_without_a_process_is_replaced() {
+    async fn bind_replaces_only_stale_sockets() {
         let dir = tempfile::tempdir().unwrap();
         let file = at(dir.path().join("s"));
         let why = |file: &UnixSocketFile| file.bind().unwrap_err().to_string();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_socket_of_a_successor_stays() {
+    async fn drop_keeps_socket_file_of_successor() {
         let dir = tempfile::tempdir().unwrap();
         let file = at(dir.path().join("s"));
         let first = file.bind().unwrap();

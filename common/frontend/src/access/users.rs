@@ -123,7 +123,7 @@ impl Users {
                 warnings.push(about(BLANKS));
                 trimmed.push(User::plain(meant.0, meant.1, &prefix, writes));
             }
-            warnings.extend(obstacle(meant.0, meant.1).map(about));
+            warnings.extend(login_warning(meant.0, meant.1).map(about));
         }
         // Trimmed variants go last, so that a line that matches a login exactly takes precedence.
         users.extend(trimmed);
@@ -239,7 +239,7 @@ fn without_blanks(field: &[u8]) -> &[u8] {
 }
 
 /// Returns a warning if this name or password may prevent the user from logging in.
-fn obstacle(name: &[u8], password: &[u8]) -> Option<&'static str> {
+fn login_warning(name: &[u8], password: &[u8]) -> Option<&'static str> {
     if name.iter().any(u8::is_ascii_whitespace) {
         Some("the name has a space, so it cannot log in by the text protocol: remove the space")
     } else if password.trim_ascii().is_empty() {

@@ -281,7 +281,7 @@ impl Dispatcher {
     #[inline(always)]
     fn count(&mut self, spec: &'static Spec, command: Command<'_>) -> Option<Verb> {
         if self.is_monitored.load(Ordering::Relaxed) {
-            self.show_to_monitors(spec, command);
+            self.send_to_monitors(spec, command);
         }
         self.tally.count(spec);
         if spec.verb.is_some() || self.queue.is_some() {
@@ -762,7 +762,7 @@ impl Dispatcher {
 
     /// Sends a validated command to the monitors, with passwords redacted.
     #[cold]
-    fn show_to_monitors(&self, spec: &Spec, command: Command<'_>) {
+    fn send_to_monitors(&self, spec: &Spec, command: Command<'_>) {
         let Some(node) = &self.node else { return };
         if matches!(spec.first_word(), "config" | "monitor")
             || matches!(spec.name, "acl|setuser" | "acl|dryrun")

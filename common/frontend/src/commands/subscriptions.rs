@@ -143,7 +143,7 @@ impl Subscriptions {
     /// If `command` publishes to a topic that this client subscribes to, creates an empty change so
     /// that the message is delivered before the next reply.
     pub(super) fn await_own_message(&mut self, spec: &Spec, command: Command<'_>) {
-        if self.hears(spec, command) {
+        if self.publishes_to_self(spec, command) {
             self.change.get_or_insert_default();
         }
     }
@@ -218,7 +218,7 @@ impl Subscriptions {
     }
 
     /// Returns whether `command` may publish to a topic that this connection subscribes to.
-    fn hears(&self, spec: &Spec, command: Command<'_>) -> bool {
+    fn publishes_to_self(&self, spec: &Spec, command: Command<'_>) -> bool {
         let [channels, patterns, shards] = &self.names;
         let channel = command.words().nth(1).unwrap_or_default();
         let matches = |pattern: &Bytes| glob::matches(pattern, channel);

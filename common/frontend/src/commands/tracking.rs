@@ -13,7 +13,7 @@ use protocol::{Parsed, TrackingOptions};
 use crate::introspection::Registration;
 
 /// The maximum number of prefixes that one connection may track.
-const MOST_PREFIXES: usize = 16 * 1024;
+const MAX_PREFIXES: usize = 16 * 1024;
 
 /// The state of a connection that has tracking enabled.
 #[derive(Debug)]
@@ -129,11 +129,11 @@ impl TrackingArguments<'_> {
         if matches!((old.mode, mode), (OptIn, OptOut) | (OptOut, OptIn)) {
             return Err(switch("OPTIN/OPTOUT mode"));
         }
-        if old.prefixes.len() + self.prefixes.len() > MOST_PREFIXES
+        if old.prefixes.len() + self.prefixes.len() > MAX_PREFIXES
             || self.prefixes.iter().any(|prefix| prefix.len() > MAX_PREFIX_BYTES)
         {
             return Err(Reply::error(format!(
-                "STORELIMIT a connection may track {MOST_PREFIXES} prefixes of {MAX_PREFIX_BYTES} \
+                "STORELIMIT a connection may track {MAX_PREFIXES} prefixes of {MAX_PREFIX_BYTES} \
                  bytes, not executed: use shorter ones"
             )));
         }

@@ -98,7 +98,7 @@ impl<D: Decoder> Batcher<D> {
     /// Inserts requests that the service gave back into the postponed queue, after the first
     /// `behind` batches.
     pub(super) fn postpone(&mut self, behind: usize, requests: Vec<Request>, inbox: &mut Inbox) {
-        let bytes = requests.iter().map(made_bytes).sum();
+        let bytes = requests.iter().map(decoded_bytes).sum();
         self.postponed.insert(behind, Postponed { requests, bytes, ending: None });
         inbox.is_exhausted = false;
     }
@@ -142,7 +142,7 @@ impl<D: Decoder> Batcher<D> {
                     return;
                 }
             };
-            let bytes = (before - inbox.input.len()).max(made_bytes(&request));
+            let bytes = (before - inbox.input.len()).max(decoded_bytes(&request));
             if !self.add(request, self.decoder.ids(), bytes) {
                 return;
             }
@@ -329,7 +329,7 @@ fn deny(
 /// Returns the size of the data that the decoder produced for `request`. For `EXEC`, this is far
 /// more than was read.
 #[inline]
-fn made_bytes(request: &Request) -> usize {
+fn decoded_bytes(request: &Request) -> usize {
     if let Request::Replied(reply) = request {
         return reply.len();
     }

@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_many_keys_become_everything() {
+    fn too_many_redirected_keys_collapse_into_a_full_flush() {
         let redirected = Redirected::default();
         let one = Invalidation::Keys(vec![vec![0; 4096].into()]);
         for (count, expected) in [(2000, Invalidation::Everything), (1, one.clone())] {

@@ -187,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn words_are_quoted_as_by_redis() {
+    fn arguments_are_quoted_like_redis() {
         let expected = r#"+7.000042 [3 host:1] "set" "" "a b'\"\\\r\n\t\a\b\x00\xff""#;
         let line = line_of(&[b"set", b"", b"a b'\"\\\r\n\t\x07\x08\0\xff"]);
         assert_eq!(line, format!("{expected}\r\n"));
     }
 
     #[test]
-    fn a_line_says_what_it_leaves_out() {
+    fn truncated_line_reports_omitted_bytes_and_arguments() {
         let line = line_of(&[&[0; MAX_WORD_BYTES + 5][..]; 10]);
         assert!(line.ends_with(b"\\x00... (5 more bytes)\" \"... (8 more arguments)\"\r\n"));
     }

@@ -178,7 +178,7 @@ mod tests {
     const MS: fn(u64) -> Duration = Duration::from_millis;
 
     #[test]
-    fn each_wait_has_its_time_and_the_last_one_the_rest() {
+    fn millis_assigns_remaining_time_to_the_last_wait() {
         let mut waits = Waits::default();
         waits.begin(Wait::Leader, MS(1000));
         waits.begin(Wait::Majority, MS(1300));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_bounded_and_those_left_out_are_counted() {
+    fn rate_limiter_counts_omitted_lines() {
         let (mut lines, start) = (Lines::default(), Instant::now());
         let admitted = (0..100).filter(|_| lines.admit(start).is_some()).count();
         assert_eq!(admitted, LINES as usize);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_slow_unless_that_is_asked_for() {
+    fn is_slow_is_false_without_a_threshold() {
         let log = SlowLog::default();
         assert!(!log.is_slow(MS(60_000)));
         log.set(Some(MS(100)));

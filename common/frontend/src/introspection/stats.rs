@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_is_seen_only_in_stats() {
+    fn stats_reset_leaves_underlying_counters_unchanged() {
         let counters = Counters::default();
         let client = "10.0.0.7:51234".parse::<std::net::SocketAddr>().unwrap().into();
         counters.opened(client);

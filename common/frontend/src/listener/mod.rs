@@ -106,7 +106,7 @@ impl Listener {
             shutdown.run_until_cancelled(confirmed).await;
         }
         let mut reader = Reader::of_listeners(sockets.descriptors());
-        let rereading = reread(Arc::clone(&config.access));
+        let rereading = reload_access_files(Arc::clone(&config.access));
         tokio::pin!(rereading);
         loop {
             tokio::select! {
@@ -238,7 +238,7 @@ fn publish_rules(config: &PortConfig, is_reachable: bool) {
 }
 
 /// Reloads the access files whenever they change. Never returns.
-async fn reread(access: Arc<Access>) {
+async fn reload_access_files(access: Arc<Access>) {
     if !access.has_files() {
         return std::future::pending().await;
     }
@@ -302,7 +302,7 @@ impl OverLimit {
         if self.0.len() < MAX_CONNECTIONS {
             self.0.spawn(turn_away(socket));
         } else {
-            tell(&socket, OVER_LIMIT);
+            try_write_line(&socket, OVER_LIMIT);
         }
     }
 }
@@ -311,10 +311,10 @@ async fn turn_away(mut socket: TcpStream) {
     let mut first = [0];
     let _ = timeout(FIRST_BYTE_WITHIN, socket.peek(&mut first)).await;
     if first != [resp::ARRAY] {
-        tell(&socket, OVER_LIMIT);
+        try_write_line(&socket, OVER_LIMIT);
         return keep_if_watching(socket).await;
     }
-    tell(&socket, resp::TOO_MANY_CONNECTIONS);
+    try_write_line(&socket, resp::TOO_MANY_CONNECTIONS);
     // Closing a socket with unread data resets the connection, and the client could miss the error.
     let _ = socket.shutdown().await;
     let _ = timeout(ANSWER_WITHIN, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await;
@@ -322,7 +322,7 @@ async fn turn_away(mut socket: TcpStream) {
 
 /// Writes `line` without waiting. A new socket's buffer always has space for it, and an error only
 /// means that the client has already left.
-fn tell(socket: &TcpStream, line: &str) {
+fn try_write_line(socket: &TcpStream, line: &str) {
     let _ = socket.try_write([line, "\r\n"].concat().as_bytes());
 }
 

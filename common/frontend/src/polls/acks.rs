@@ -32,7 +32,7 @@ use crate::batch::{Finished, Service};
 const GATHER: Duration = Duration::from_millis(2);
 
 /// The maximum number of acked tags, and of requeued tags, in one request.
-const MOST_TAGS: usize = 1024;
+const MAX_TAGS: usize = 1024;
 
 /// The file in a node's directory with the settlements that its previous process could not send.
 const UNSENT_FILE: &str = "unsent-acks";
@@ -125,7 +125,7 @@ impl Acks {
         let joins_pop = std::mem::take(has_pop) && now >= *joins_pops_from;
         (joins_pop || poller.is_due(now)).then(|| {
             *joins_pops_from = now + GATHER;
-            let some = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MOST_TAGS));
+            let some = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MAX_TAGS));
             sent.acked = some(&mut waiting.acked);
             sent.requeued = some(&mut waiting.requeued);
             poller.send(sent.transaction())
@@ -247,7 +247,7 @@ mod tests {
     use crate::tests::calls::finish;
 
     #[test]
-    fn settlements_leave_beside_the_next_pop_but_not_beside_each() {
+    fn settlements_piggyback_on_pops_at_most_once_per_interval() {
         let acks = Acks::new(0);
         let pop = || acks.begin(acks.next_tag());
         pop().ack();

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_connections_stay_on_the_loop_and_leave_their_places_to_later_ones() {
+    async fn first_connections_stay_on_the_loop_and_their_slots_are_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (workers, mut tasks) = (Workers::start(2), JoinSet::new());
         let connect = async |tasks: &mut JoinSet<()>| {

@@ -60,7 +60,7 @@ fn after_pop(form: ReplyForm, serve: impl FnOnce(Call) -> Finished) -> String {
 }
 
 #[test]
-fn only_nil_and_transient_refusals_are_kept_from_the_client() {
+fn waiter_retries_only_after_nil_or_transient_refusal() {
     for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
         for (answer, expected) in [
             (Ok(Reply::Nil), "polls"),

@@ -44,7 +44,7 @@ async fn answer(running: &Running, batches: Vec<Batch>, mut crowd: JoinSet<()>) 
 }
 
 #[tokio::test]
-async fn a_service_has_only_some_of_them_at_a_time() {
+async fn large_requests_in_flight_are_limited() {
     const CLIENTS: usize = 40;
     let running = start(Memory::holding(), CLIENTS).await;
     let crowd = crowd(&running, CLIENTS).await;
@@ -57,7 +57,7 @@ async fn a_service_has_only_some_of_them_at_a_time() {
 }
 
 #[tokio::test]
-async fn idle_clients_keep_no_place() {
+async fn idle_clients_release_their_permits() {
     const CLIENTS: usize = 2 * MAX_LARGE_BYTES / 100_000;
     let running = start(Memory::holding(), CLIENTS).await;
     let set = format!("set k 0 0 100000\r\n{}\r\n", "v".repeat(100_000));
@@ -75,7 +75,7 @@ async fn idle_clients_keep_no_place() {
 }
 
 #[tokio::test]
-async fn they_are_read_as_far_as_there_is_memory() {
+async fn reading_large_requests_is_limited_by_buffer_budget() {
     const CLIENTS: usize = 12;
     let max_buffer_bytes = 4 * VALUE_BYTES as u64;
     let config = PortConfig { max_buffer_bytes, ..PortConfig::default() };
@@ -95,7 +95,7 @@ async fn they_are_read_as_far_as_there_is_memory() {
 }
 
 #[tokio::test]
-async fn answers_to_a_crowd_leave_time_for_others() {
+async fn writing_many_large_replies_yields_to_other_tasks() {
     const CLIENTS: usize = 50;
     let running = start(Memory::holding(), CLIENTS).await;
     let value = Bytes::from(vec![b'v'; VALUE_BYTES]);

@@ -20,7 +20,7 @@ pub(super) async fn start_with_users(max_connections: usize) -> (Running, TempDi
 }
 
 #[tokio::test]
-async fn who_has_not_logged_in_gives_way_to_others() {
+async fn unauthenticated_clients_are_evicted_at_the_connection_limit() {
     let (running, _dir) = start_with_users(2).await;
     let mut strangers = [running.connect().await, running.connect().await];
     let mut clients = Vec::new();
@@ -39,7 +39,7 @@ async fn who_has_not_logged_in_gives_way_to_others() {
 
 /// The clock is paused, so time advances instantly whenever all tasks are waiting.
 #[tokio::test(start_paused = true)]
-async fn who_never_logs_in_is_closed() {
+async fn client_that_never_logs_in_is_disconnected() {
     let (running, _dir) = start_with_users(2).await;
     let mut stranger = running.connect().await;
     let hour = Duration::from_secs(3600);
@@ -48,7 +48,7 @@ async fn who_never_logs_in_is_closed() {
 }
 
 #[tokio::test]
-async fn connections_above_the_limit_are_told_so() {
+async fn connections_above_the_limit_get_an_error() {
     let running = start(Memory::default(), 2).await;
     let mut first = running.connect().await;
     let mut second = running.connect().await;
@@ -102,7 +102,7 @@ async fn a_long_get_has_a_batch_of_its_own() {
 
 /// Connects more clients than the default listen backlog of 128.
 #[tokio::test]
-async fn many_may_connect_at_once() {
+async fn backlog_holds_a_burst_of_connections() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let (config, service) = (PortConfig::default(), Arc::new(Memory::default()));
@@ -116,7 +116,7 @@ async fn many_may_connect_at_once() {
 }
 
 #[tokio::test]
-async fn the_system_asks_whether_an_idle_client_is_still_there() {
+async fn tcp_keepalive_is_enabled() {
     let running = start(Memory::default(), 10).await;
     let mut client = running.connect().await;
     exchange(&mut client, "get none\r\n", "END\r\n").await;

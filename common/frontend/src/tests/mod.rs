@@ -182,7 +182,7 @@ pub(crate) async fn expect_end(client: &mut (impl AsyncRead + Unpin)) {
 }
 
 #[tokio::test]
-async fn a_service_that_answers_at_once() {
+async fn requests_are_answered_by_a_synchronous_service() {
     let running = start(Memory::default(), 10).await;
     let mut client = running.connect().await;
     for round in 0..50 {
@@ -204,7 +204,7 @@ async fn a_service_that_answers_at_once() {
 }
 
 #[tokio::test]
-async fn a_service_that_answers_later() {
+async fn requests_are_answered_by_an_asynchronous_service() {
     let running = start(Memory::holding(), 10).await;
     let service = running.service.clone();
     let driver = tokio::spawn(async move {
@@ -264,7 +264,7 @@ async fn a_deep_pipeline_comes_in_batches_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_batch_is_one_run_of_named_writes_or_names_none() {
+async fn batches_split_where_write_ids_are_not_consecutive() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     let set = |token: &str| format!("set k 0 0 1 {token}\r\nv\r\n");
@@ -388,7 +388,7 @@ async fn the_binary_protocol_is_answered_in_frames() {
 }
 
 #[tokio::test]
-async fn a_dump_is_asked_for_alone_and_page_by_page() {
+async fn dump_is_requested_one_page_per_batch() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     client.write_all(b"version\r\nlru_crawler mgdump all\r\nversion\r\n").await.expect("sent");
@@ -423,7 +423,7 @@ async fn a_batch_that_is_dropped_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn the_time_for_an_answer_is_an_option() {
+async fn answer_within_sets_the_batch_time_limit() {
     let limit = Duration::from_millis(300);
     let config = PortConfig { answer_within: limit, ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;
@@ -475,7 +475,7 @@ async fn shutdown_waits_for_batches_that_are_out() {
 }
 
 #[tokio::test]
-async fn shutdown_does_not_wait_for_ever() {
+async fn shutdown_times_out_on_an_unanswered_batch() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     client.write_all(b"get a\r\n").await.expect("sent");

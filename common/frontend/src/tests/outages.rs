@@ -85,7 +85,7 @@ fn an_outage_is_a_pause_after_which_each_request_has_run_once() {
 }
 
 #[test]
-fn only_what_was_not_executed_is_sent_again_and_not_at_once() {
+fn only_unexecuted_requests_are_retried_after_a_delay() {
     let mut driven = client("INCR a\nPING\nINCR b\n");
     driven.answer(Duration::ZERO, 2..3);
     assert_eq!(driven.replies(), "+OK\r\n");
@@ -99,7 +99,7 @@ fn only_what_was_not_executed_is_sent_again_and_not_at_once() {
 }
 
 #[test]
-fn after_the_bound_a_pipeline_without_effect_gets_loading() {
+fn pipeline_without_effect_gets_loading_after_max_pause() {
     let aborted = "-EXECABORT Transaction discarded because of: no leader, not executed\r\n";
     for (requests, replies, closes) in [
         ("INCR a\nGET b\n".into(), LOADING.repeat(2), false),
@@ -139,7 +139,7 @@ fn lapse_ms(port: &PortConfig, request: &str) -> u128 {
 }
 
 #[test]
-fn a_blocking_pop_lapses_behind_its_timeout_but_not_within_a_failover() {
+fn blocking_pop_lapses_after_its_timeout_but_not_during_a_failover() {
     for (request, after_ms) in [
         ("BRPOP q 3\n", 3250),
         ("BRPOP q 0.1\n", 2300),
@@ -192,7 +192,7 @@ fn a_single_error_for_exec_is_followed_by_a_close() {
 }
 
 #[test]
-fn a_full_disk_is_named_at_once() {
+fn full_disk_is_reported_immediately() {
     let mut driven = client(&"INCR a\n".repeat(100));
     driven.refuse(Refusal::DiskFull);
     assert_eq!(driven.replies(), "-MISCONF disk full, not executed\r\n".repeat(100));
@@ -200,7 +200,7 @@ fn a_full_disk_is_named_at_once() {
 }
 
 #[test]
-fn nothing_is_sent_for_a_client_that_has_given_up_but_one_may_close_its_half() {
+fn retries_stop_after_a_disconnect_but_not_after_a_half_close() {
     for (closes_after, has_left) in [(Duration::ZERO, false), (SECOND, true)] {
         let mut driven = client("INCR a\n");
         let batch = driven.take();
@@ -279,7 +279,7 @@ fn a_paused_command_moves_to_the_next_process() {
 }
 
 #[test]
-fn an_isolated_port_closes_who_could_be_served_elsewhere() {
+fn isolated_port_disconnects_clients_that_could_be_served_elsewhere() {
     for reach in [Reach::Nothing, Reach::OthersMay] {
         let port = PortConfig::default();
         let clients = || {

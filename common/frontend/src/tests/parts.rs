@@ -9,7 +9,7 @@ use super::*;
 const ERROR: &str = "SERVER_ERROR no leader, not executed\r\n";
 
 #[tokio::test]
-async fn what_a_service_leaves_comes_again_once_the_rest_is_read() {
+async fn leftover_requests_are_resubmitted_as_a_new_batch() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     client.write_all(b"version\r\nget a b c d\r\nget e\r\n").await.expect("sent");

@@ -25,7 +25,7 @@ fn echoes() -> [(String, String); 2] {
 }
 
 #[tokio::test]
-async fn all_replies_come_although_no_socket_has_room_for_them() {
+async fn pipeline_larger_than_socket_buffers_does_not_deadlock() {
     let running = start(Memory::default(), 10).await;
     for (request, reply) in echoes() {
         let mut client = running.connect().await;
@@ -40,7 +40,7 @@ async fn all_replies_come_although_no_socket_has_room_for_them() {
 }
 
 #[tokio::test]
-async fn past_the_bound_of_a_connection_or_of_the_port_the_client_is_cut_off() {
+async fn client_is_disconnected_above_connection_or_port_buffer_limit() {
     let configs = [
         PortConfig { max_pipeline_bytes: 1 << 20, ..PortConfig::default() },
         PortConfig { max_buffer_bytes: 1 << 20, ..PortConfig::default() },
@@ -136,7 +136,7 @@ impl Driven {
 }
 
 #[test]
-fn tryagain_is_said_only_if_the_whole_pipeline_had_no_effect() {
+fn tryagain_is_sent_only_if_the_entire_pipeline_had_no_effect() {
     for (requests, refused, replies) in [
         ("INCR a\nINCR b\n", 0..2, [TRY_AGAIN, TRY_AGAIN]),
         ("INCR a\nGET b\n", 0..1, [TRY_AGAIN, "+OK\r\n"]),
@@ -169,7 +169,7 @@ fn a_long_command_gets_tryagain_once_nothing_has_followed_it() {
 }
 
 #[test]
-fn the_tail_of_a_pipeline_that_has_waited_in_vain_is_not_executed() {
+fn rest_of_pipeline_is_refused_after_a_timeout() {
     let mut driven = Driven::new(&"INCR a\n".repeat(1000));
     driven.answer(REQUEST_DEADLINE, 0..MAX_BATCH_REQUESTS);
     assert_eq!(driven.replies(), "");

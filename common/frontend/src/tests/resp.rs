@@ -23,7 +23,7 @@ pub(super) fn answer(mut batch: Batch, responses: &[Response<'_>]) {
 }
 
 #[tokio::test]
-async fn the_protocol_is_told_however_the_first_line_is_split() {
+async fn protocol_is_detected_when_first_line_arrives_byte_by_byte() {
     let running = start(Memory::default(), 10).await;
     let mut sent = 0;
     for (line, reply) in [("ping\r\n", "+PONG\r\n"), ("pong\r\n", "ERROR\r\n")] {
@@ -90,7 +90,7 @@ async fn a_long_multi_is_cut_off_when_memory_is_short() {
 }
 
 #[tokio::test]
-async fn a_user_stays_after_a_wrong_password_and_leaves_by_reset() {
+async fn login_survives_wrong_password_and_ends_with_reset() {
     let (running, _dir) = limits::start_with_users(2).await;
     let mut client = running.connect().await;
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
@@ -102,7 +102,7 @@ async fn a_user_stays_after_a_wrong_password_and_leaves_by_reset() {
 }
 
 #[tokio::test]
-async fn a_connection_above_the_limit_is_told_so_in_resp() {
+async fn resp_connection_above_the_limit_gets_a_resp_error() {
     let running = start(Memory::default(), 1).await;
     let mut first = running.connect().await;
     exchange(&mut first, PING, "+PONG\r\n").await;

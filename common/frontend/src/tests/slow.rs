@@ -35,7 +35,7 @@ async fn start_short_of_memory() -> Running {
 }
 
 #[tokio::test]
-async fn who_does_not_read_is_cut_off_when_memory_is_short() {
+async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
     let running = start_short_of_memory().await;
     let (mut slow, mut other) = (running.connect().await, running.connect().await);
     let value = "v".repeat(VALUE_BYTES);
@@ -48,7 +48,7 @@ async fn who_does_not_read_is_cut_off_when_memory_is_short() {
 }
 
 #[tokio::test]
-async fn who_sends_half_a_request_is_cut_off_when_memory_is_short() {
+async fn client_with_incomplete_request_is_disconnected_when_memory_is_short() {
     for value_bytes in [VALUE_BYTES, KEEP_BYTES / 2] {
         let running = start_short_of_memory().await;
         let (mut slow, mut other) = (running.connect().await, running.connect().await);
@@ -62,7 +62,7 @@ async fn who_sends_half_a_request_is_cut_off_when_memory_is_short() {
 }
 
 #[tokio::test]
-async fn who_only_announces_a_large_value_keeps_no_place_from_others() {
+async fn client_that_only_announces_a_large_value_does_not_block_others() {
     let running = start_short_of_memory().await;
     let (mut slow, mut other) = (running.connect().await, running.connect().await);
     let request = set(&"v".repeat(VALUE_BYTES));

@@ -47,7 +47,7 @@ fn assert_has(text: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn clients_are_listed_as_they_are() {
+async fn client_list_shows_the_state_of_each_connection() {
     let running = start(Memory::default(), 10).await;
     let _silent = running.connect().await;
     let mut worker = running.connect().await;
@@ -66,7 +66,7 @@ async fn clients_are_listed_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_kill_hits_those_that_match_all_filters() {
+async fn client_kill_closes_only_clients_that_match_all_filters() {
     let running = start(Memory::holding(), 10).await;
     let mut silent = running.connect().await;
     let mut other = running.connect().await;
@@ -115,7 +115,7 @@ async fn a_killed_client_is_closed_although_it_does_not_read() {
 }
 
 #[tokio::test]
-async fn nothing_is_told_before_the_users_are_known() {
+async fn introspection_is_refused_until_the_users_are_known() {
     let config = PortConfig::default();
     config.access.set_settings(&Arc::default(), false);
     let running = start_with(Memory::holding(), config).await;
@@ -189,7 +189,7 @@ async fn info_has_the_fields_of_the_server_and_of_this_node() {
 }
 
 #[tokio::test]
-async fn a_reset_of_info_leaves_the_counters_of_the_metrics() {
+async fn config_resetstat_does_not_reset_metrics() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     let stats = Reply::Text("# Stats\r\n".into());

@@ -96,7 +96,7 @@ pub fn fetch<About: DeserializeOwned>(
     let key = key.clone();
     // Run the link on its own thread, so that a slow disk does not make this side look dead to the
     // server.
-    let thread = std::thread::spawn(move || converse(peer, &key, wanted, &events_in, asks_out));
+    let thread = std::thread::spawn(move || run_link(peer, &key, wanted, &events_in, asks_out));
     let until = Instant::now() + LEADERLESS;
     let mut room = WINDOW_BYTES as u64;
     let result = loop {
@@ -192,7 +192,7 @@ fn receive<About: DeserializeOwned>(
 
 /// Runs the link on the calling thread. Forwards messages from `asks` to the server, and frames
 /// from the server to `events`.
-fn converse(
+fn run_link(
     peer: SocketAddr,
     key: &ClusterKey,
     wanted: Wanted,
@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn followers_that_are_furthest_along_come_first() {
+    fn choose_prefers_most_up_to_date_followers() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let servers = [
             (1, Role::Leader, 9),

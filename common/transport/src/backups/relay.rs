@@ -33,8 +33,8 @@ const PIECES_AHEAD: usize = 4;
 
 /// How long to keep retrying while no server is reachable. The next constant is the interval
 /// between rounds.
-const PATIENCE: Duration = Duration::from_secs(10);
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
 
@@ -122,7 +122,7 @@ fn relay(
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), String> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRY_TIMEOUT;
     let mut why = "no server is live: see `store status`".to_owned();
     let mut is_refused = false;
     while !is_refused && !to.is_closed() && Instant::now() < until {
@@ -133,7 +133,7 @@ fn relay(
                 is_refused = matches!(error, FetchError::Refused { .. });
             }
         }
-        std::thread::sleep(AGAIN_AFTER);
+        std::thread::sleep(RETRY_INTERVAL);
     }
     Err(why)
 }

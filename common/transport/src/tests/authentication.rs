@@ -39,7 +39,7 @@ async fn a_different_key_is_refused_and_logged_on_both_sides() {
 }
 
 #[tokio::test]
-async fn the_key_is_replaced_step_by_step() {
+async fn links_open_at_every_step_of_key_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let keys = |bytes: &[&str]| {
         let lines: Vec<_> = bytes.iter().map(|byte| byte.repeat(32)).collect();
@@ -162,7 +162,7 @@ async fn a_dialler_without_any_key_is_refused() {
 }
 
 #[tokio::test]
-async fn noise_on_the_port_does_nothing() {
+async fn random_packets_do_not_disturb_links() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (link, other) = super::pair(&a, &b).await;
     let mut events = super::start(&other);
@@ -193,7 +193,7 @@ async fn noise_on_the_port_does_nothing() {
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_halfway_delays_nobody() {
+async fn peer_without_hello_does_not_delay_others() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     // These peers authenticate but never send a hello.
     let (client, _) = settings::sides(&super::key());
@@ -213,7 +213,7 @@ async fn a_peer_that_stops_halfway_delays_nobody() {
 }
 
 #[tokio::test]
-async fn stalled_handshakes_keep_nobody_out() {
+async fn stalled_handshakes_do_not_block_new_links() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();

@@ -86,7 +86,7 @@ async fn are_refused(one: &Endpoint, other: &Endpoint, reason: &str) {
 }
 
 #[tokio::test]
-async fn only_hosts_of_a_known_authority_get_in() {
+async fn only_certificates_of_a_trusted_authority_are_accepted() {
     let (old, new) = (Authority::new("old"), Authority::new("new"));
     let hosts = [old.host(1, 4000), old.host(2, 4000), new.host(1, 4000)];
     let [a, b, c] = hosts.each_ref().map(Host::endpoint);
@@ -108,7 +108,7 @@ async fn only_hosts_of_a_known_authority_get_in() {
 }
 
 #[tokio::test]
-async fn a_revoked_host_loses_its_links_and_gets_no_others() {
+async fn revocation_closes_existing_links_and_rejects_new_ones() {
     let authority = Authority::new("ours");
     let hosts = [1, 2, 3].map(|number| authority.host(number, 4000));
     let [a, stolen, c] = hosts.each_ref().map(Host::endpoint);
@@ -127,7 +127,7 @@ async fn a_revoked_host_loses_its_links_and_gets_no_others() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn key_errors_name_the_unusable_file() {
     let authority = Authority::new("ours");
     let stranger = Authority::new("theirs");
     let secret = "5a".repeat(32);

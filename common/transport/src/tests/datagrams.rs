@@ -3,7 +3,7 @@ use bytes::BufMut as _;
 use super::{Lane, endpoint, pair, start};
 
 #[tokio::test]
-async fn frames_that_follow_each_other_closely_pass_quic_by() {
+async fn back_to_back_unreliable_frames_bypass_quic() {
     const ROUNDS: u32 = 2000;
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (there, back) = pair(&a, &b).await;

@@ -8,7 +8,7 @@ use super::{PATIENCE, accept, address, endpoint, hello, pair, start};
 use crate::{ConnectError, Endpoint, Lane, SendError};
 
 #[tokio::test]
-async fn both_sides_learn_who_the_other_is() {
+async fn both_sides_receive_the_peers_hello() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     b.set_hello(hello("b, renamed"));
     let (dialled, accepted) = tokio::join!(a.connect(address(&b)), accept(&b));
@@ -81,7 +81,7 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
 }
 
 #[tokio::test]
-async fn frames_sent_before_the_start_wait_for_it() {
+async fn frames_sent_before_start_are_delivered_after_it() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (dialled, accepted) = pair(&a, &b).await;
     accepted.send(Lane::Request, b"early").unwrap();
@@ -164,7 +164,7 @@ async fn heartbeats_overtake_a_bulk_backlog() {
 }
 
 #[tokio::test]
-async fn a_reason_reaches_both_sides_once() {
+async fn close_reason_reaches_both_sides_once() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (dialled, accepted) = pair(&a, &b).await;
     let (mut here, mut there) = (start(&dialled), start(&accepted));
@@ -181,7 +181,7 @@ async fn a_reason_reaches_both_sides_once() {
 }
 
 #[tokio::test]
-async fn a_close_amid_bulk_ends_both_sides_soon() {
+async fn close_during_bulk_transfer_ends_both_sides() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (from, to) = pair(&a, &b).await;
     let (mut here, mut there) = (start(&from), start(&to));
@@ -197,7 +197,7 @@ async fn a_close_amid_bulk_ends_both_sides_soon() {
 }
 
 #[tokio::test]
-async fn dropping_closes_what_was_never_started() {
+async fn drop_closes_only_links_that_were_never_started() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (dialled, accepted) = pair(&a, &b).await;
     let events = start(&accepted);
@@ -219,7 +219,7 @@ async fn dropping_closes_what_was_never_started() {
 }
 
 #[tokio::test]
-async fn a_closed_endpoint_says_so() {
+async fn closed_endpoint_fails_connect_and_accept() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (dialled, accepted) = pair(&a, &b).await;
     a.close().await;
@@ -239,7 +239,7 @@ async fn a_closed_endpoint_frees_its_address_while_its_links_are_still_held() {
 }
 
 #[tokio::test]
-async fn another_version_is_refused_with_both_named() {
+async fn version_mismatch_error_names_both_versions() {
     let a = endpoint("a");
     let newer =
         cluster::control::Hello { versions: Versions { oldest: 4711, newest: 4711 }, ..hello("b") };
@@ -260,14 +260,14 @@ async fn another_version_is_refused_with_both_named() {
 }
 
 #[tokio::test]
-async fn an_address_that_cannot_be_dialled_is_named() {
+async fn connect_to_port_zero_fails_as_unusable() {
     let a = endpoint("a");
     let error = a.connect(([127, 0, 0, 1], 0).into()).await.unwrap_err();
     assert!(matches!(error, ConnectError::Unusable { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn long_frames_arrive_whole_and_hold_up_no_lane() {
+async fn long_frames_arrive_intact_without_blocking_any_lane() {
     let (a, b) = (endpoint("a"), endpoint("b"));
     let (from, to) = pair(&a, &b).await;
     let mut events = start(&to);

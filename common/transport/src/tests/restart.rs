@@ -191,7 +191,7 @@ async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
 }
 
 #[tokio::test]
-async fn a_peer_that_wakes_up_late_gets_one_link_of_many_attempts() {
+async fn queued_handshake_attempts_produce_only_one_link() {
     let warnings = super::Warnings::default();
     let _guard = warnings.collect();
     let dialler = endpoint("dialler");
@@ -229,7 +229,7 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
 }
 
 #[tokio::test]
-async fn the_link_of_a_backup_outlasts_a_longer_silence() {
+async fn tolerate_pauses_extends_the_idle_timeout() {
     let operator = endpoint("operator");
     operator.tolerate_pauses();
     let process = Process::start(None);

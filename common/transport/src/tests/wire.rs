@@ -44,7 +44,7 @@ fn frame(tag: u8, body: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_bad_beginning_is_refused_with_a_reason() {
+async fn malformed_hello_is_rejected_with_a_reason() {
     let b = endpoint("b");
     let long = vec![b' '; 16 * 1024 + 1];
     let newer = b"{\"versions\":{\"oldest\":9,\"newest\":9},\"new\":[]}";
@@ -80,7 +80,7 @@ async fn an_earlier_release_gets_no_datagrams() {
 }
 
 #[tokio::test]
-async fn broken_rules_close_the_link_with_a_reason() {
+async fn protocol_violation_closes_the_link_with_a_reason() {
     let b = endpoint("b");
     let text = serde_json::to_vec(&hello("rogue")).unwrap();
     let too_long = (MAX_FRAME_BYTES as u32 + 1).to_le_bytes();
@@ -109,7 +109,7 @@ async fn broken_rules_close_the_link_with_a_reason() {
 }
 
 #[test]
-fn frames_are_the_same_however_the_stream_is_cut() {
+fn framing_is_independent_of_chunk_size() {
     let bodies: Vec<Vec<u8>> = [0, 1, 3, 0, 0, 17, 4, 5, 200, 0]
         .iter()
         .enumerate()
@@ -129,7 +129,7 @@ fn frames_are_the_same_however_the_stream_is_cut() {
 }
 
 #[test]
-fn an_overlong_header_is_refused_however_it_is_cut() {
+fn oversized_length_is_rejected_wherever_the_header_is_split() {
     let header = (MAX_FRAME_BYTES as u32 + 1).to_le_bytes();
     for cut in 0..4 {
         let mut frames = Frames::default();

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directive_changes_in_its_place_unless_a_later_file_could_override_it() {
+    fn set_parameter_edits_in_place_unless_an_include_follows() {
         for (before, name, value, after) in [
             ("# a\nHZ 1\n\n# hz 5\nhz 2\nport 1", "hz", Some("3"), "# a\nhz 3\n\n# hz 5\nport 1\n"),
             (
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_user_changes() {
+    fn set_user_changes_only_the_named_user() {
         let mut file = ConfFile::parse(b"user a on\nuser ab on\nuser \"c on\"\n");
         assert!(file.set_user("a", Some(&["off".into(), "(~x +get)".into()])));
         assert!(file.set_user("c", None) && !file.set_user("d", None));

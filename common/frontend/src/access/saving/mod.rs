@@ -26,7 +26,7 @@ use model::settings::{DEFAULT_USER, RedisConf, SAVED};
 use super::Access;
 
 /// The interval at which a waiting save checks the settings.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A node's access to the servers of its cluster, used to save files on their hosts.
 pub trait Servers: Send + Sync {
@@ -84,7 +84,7 @@ impl Access {
             match self.ask_all(&save) {
                 OrderOutcome::Done(_) => break id,
                 OrderOutcome::Pending(_) if Instant::now() < until => {
-                    std::thread::sleep(LOOK_EVERY);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
                 OrderOutcome::Pending(why) | OrderOutcome::Refused(why) => return Err(why),
                 other => return Err(format!("an odd answer: {other:?}")),
@@ -92,7 +92,7 @@ impl Access {
         };
         let until = Instant::now() + REQUEST_DEADLINE;
         while self.settings().get(SAVED) < Some(id) && Instant::now() < until {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ fn set_users(access: &Access, users: &[String]) -> Arc<ClusterSettings> {
 }
 
 #[tokio::test]
-async fn a_connection_stays_as_long_as_it_would_be_let_in() {
+async fn connection_stays_open_while_its_login_remains_valid() {
     let (running, access) = start(AccessFiles::default()).await;
     set_users(&access, &[user("other", "pw", true)]);
     let mut client = running.connect().await;
@@ -48,7 +48,7 @@ async fn a_connection_stays_as_long_as_it_would_be_let_in() {
 }
 
 #[tokio::test]
-async fn a_login_that_has_waited_for_the_first_users_is_judged_by_them() {
+async fn waiting_login_is_checked_against_the_first_users() {
     for (password, replies) in [("pw", "+OK\r\n+PONG\r\n"), ("px", "-WRONGPASS")] {
         let (running, access) = start(AccessFiles::default()).await;
         access.set_settings(&Arc::default(), false);
@@ -89,7 +89,7 @@ fn each_password_is_hashed_once_also_if_other_users_change() {
 }
 
 #[test]
-fn a_copy_keeps_old_hashes_and_gives_new_passwords_the_full_cost() {
+fn copier_keeps_cheap_hashes_and_hashes_new_passwords_at_full_cost() {
     let old = [user("a", "1", true), user("b", "2", true)];
     let settings = set_users(&Access::default(), &old);
     let mut copier = Copier::default();

@@ -6,7 +6,7 @@ use super::*;
 
 /// Sends `requests` and a `close_notify` in one write. Returns everything received before the
 /// port's own `close_notify`, and panics if that is missing.
-async fn say_all(mut client: TlsStream<TcpStream>, requests: &str) -> String {
+async fn send_and_close(mut client: TlsStream<TcpStream>, requests: &str) -> String {
     let (socket, session) = client.get_mut();
     session.writer().write_all(requests.as_bytes()).unwrap();
     session.send_close_notify();
@@ -39,10 +39,10 @@ async fn a_close_notify_that_comes_with_requests_ends_the_connection_after_their
         // The port runs on this thread, so it reads all of this together with the end of the
         // handshake.
         let at_once = certificates.connect(&running, false).await;
-        assert_eq!(say_all(at_once, requests).await, replies);
+        assert_eq!(send_and_close(at_once, requests).await, replies);
         let mut later = certificates.connect(&running, false).await;
         exchange(&mut later, "get a\r\n", "END\r\n").await;
-        assert_eq!(say_all(later, requests).await, replies);
+        assert_eq!(send_and_close(later, requests).await, replies);
     }
 }
 

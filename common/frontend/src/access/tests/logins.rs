@@ -22,7 +22,7 @@ fn warnings(text: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn only_the_length_counts_in_the_line_of_a_login() {
+async fn login_command_ignores_all_fields_but_the_length() {
     let (running, _dir) = start_with_users("a:a\n").await;
     for line in [
         "set _ _ _ 3",
@@ -60,7 +60,7 @@ async fn a_password_is_all_that_follows_the_first_blank() {
 }
 
 #[tokio::test]
-async fn a_malformed_login_is_named_and_the_next_one_works() {
+async fn malformed_login_gets_an_error_and_next_login_works() {
     let (running, _dir) = start_with_users("a:a\n").await;
     for (request, error) in [
         (&login("aa")[..], "bad authentication token format"),
@@ -79,7 +79,7 @@ async fn a_malformed_login_is_named_and_the_next_one_works() {
 }
 
 #[test]
-fn a_line_that_memcached_reads_otherwise_is_named_and_keeps_its_meaning() {
+fn ambiguous_users_line_is_read_as_prefix_with_a_warning() {
     for line in ["app:hunter:two", "app:hunter:two/", "app:hunter:", "app:hunter:r"] {
         let text = format!("# users\n{line}\n");
         let [warning] = &warnings(&text)[..] else { panic!("{line}") };
@@ -95,7 +95,7 @@ fn a_line_that_memcached_reads_otherwise_is_named_and_keeps_its_meaning() {
 }
 
 #[test]
-fn lines_with_which_nobody_may_get_in_are_named() {
+fn unusable_users_lines_produce_warnings() {
     for (line, why) in [
         ("alice: ", "the password has only spaces"),
         ("al ice:secret", "the name has a space"),

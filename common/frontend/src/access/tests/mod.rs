@@ -59,7 +59,7 @@ fn only_the_right_password_logs_in() {
 }
 
 #[test]
-fn users_stay_within_their_rights() {
+fn users_are_confined_to_their_permissions() {
     let delete = |key: &'static str| write(Operation::Delete(Delete { key: key.into() }));
     let flush = write(Operation::Flush(Flush { exptime: 0 }));
     let rights = |name: &str, word: &str| users().log_in(name.as_bytes(), word.as_bytes()).unwrap();
@@ -84,7 +84,7 @@ fn users_stay_within_their_rights() {
 }
 
 #[test]
-fn only_who_may_write_can_win_a_stale_item() {
+fn read_only_user_cannot_claim_a_stale_item() {
     let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
@@ -95,7 +95,7 @@ fn only_who_may_write_can_win_a_stale_item() {
 }
 
 #[test]
-fn a_file_that_says_nothing_clear_is_refused_with_its_line() {
+fn malformed_users_file_is_rejected_with_line_number() {
     for (text, why) in [
         ("", "users: there are no users in it"),
         ("# nobody\n\n", "users: there are no users in it"),
@@ -210,7 +210,7 @@ async fn requests_and_replies_of_any_size_go_through_tls() {
 }
 
 #[tokio::test]
-async fn a_client_that_speaks_no_tls_is_told() {
+async fn plaintext_client_of_tls_port_gets_an_error() {
     let certificates = Certificates::new();
     let (running, _) = start(certificates.files(false)).await;
     let mut client = running.connect().await;
@@ -219,7 +219,7 @@ async fn a_client_that_speaks_no_tls_is_told() {
 }
 
 #[tokio::test]
-async fn resp_is_told_by_the_first_bytes_inside_tls() {
+async fn resp_is_detected_inside_tls() {
     let certificates = Certificates::new();
     let (running, _) = start(certificates.files(false)).await;
     for ping in ["*1\r\n$4\r\nPING\r\n", "PING\r\n"] {
@@ -234,7 +234,7 @@ async fn resp_is_told_by_the_first_bytes_inside_tls() {
 }
 
 #[tokio::test]
-async fn a_half_done_handshake_holds_nobody_up() {
+async fn stalled_handshake_does_not_delay_other_clients() {
     let certificates = Certificates::new();
     let (running, _) = start(certificates.files(false)).await;
     let mut silent = Vec::new();
@@ -248,7 +248,7 @@ async fn a_half_done_handshake_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn only_clients_with_a_certificate_get_in_where_one_is_wanted() {
+async fn client_ca_rejects_clients_without_a_certificate() {
     let certificates = Certificates::new();
     assert!(certificates.files(false).are_open() && !certificates.files(true).are_open());
     let (running, _) = start(certificates.files(true)).await;
@@ -262,7 +262,7 @@ async fn only_clients_with_a_certificate_get_in_where_one_is_wanted() {
 }
 
 #[tokio::test]
-async fn files_that_change_are_taken_up_and_broken_ones_are_not() {
+async fn reload_applies_changed_files_and_ignores_broken_ones() {
     let certificates = Certificates::new();
     let (running, access) = start(certificates.files(false)).await;
     assert!(!access.reload().unwrap());
@@ -337,7 +337,7 @@ async fn text_clients_log_in_as_with_memcached() {
 }
 
 #[tokio::test]
-async fn what_ends_a_connection_ends_it_before_the_login_as_well() {
+async fn http_request_or_overlong_line_closes_connection_before_login() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("users");
     std::fs::write(&path, USERS).unwrap();

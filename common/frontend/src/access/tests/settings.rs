@@ -29,7 +29,7 @@ async fn waiting(running: &Running, access: &Access) -> TcpStream {
 }
 
 #[tokio::test]
-async fn a_request_waits_for_the_settings_and_is_executed_if_they_admit_its_client() {
+async fn waiting_request_runs_once_settings_admit_the_client() {
     let (running, access) = start(AccessFiles::default()).await;
     let mut client = waiting(&running, &access).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -38,7 +38,7 @@ async fn a_request_waits_for_the_settings_and_is_executed_if_they_admit_its_clie
 }
 
 #[tokio::test]
-async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
+async fn waiting_request_is_dropped_if_settings_require_login() {
     let (running, access) = start(AccessFiles::default()).await;
     let mut client = waiting(&running, &access).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -53,7 +53,7 @@ async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
 }
 
 #[tokio::test]
-async fn without_settings_a_request_fails_in_time() {
+async fn request_times_out_without_settings() {
     let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), config).await;
@@ -68,7 +68,7 @@ async fn without_settings_a_request_fails_in_time() {
 
 /// Clients reconnect after a closed connection, but give up after `WRONGPASS`.
 #[tokio::test]
-async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known() {
+async fn auth_closes_connection_instead_of_wrongpass_while_settings_are_unknown() {
     let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), PortConfig { max_pause: None, ..config }).await;
@@ -84,7 +84,7 @@ async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known(
 }
 
 #[test]
-fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
+fn users_copy_depends_only_on_users_and_cluster_id() {
     let copy = |text: &str, cluster| {
         let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
         let cluster = cluster::ids::ClusterId(cluster);

@@ -8,7 +8,7 @@ const ABORTED: &str = "-EXECABORT Transaction discarded because of previous erro
 const NO_AUTH: &str = "-NOAUTH Authentication required.";
 
 #[test]
-fn hello_and_select_decide_about_later_commands_until_reset() {
+fn hello_and_select_apply_to_later_commands_until_reset() {
     Connection::open().expect(&[
         ("HELLO", "*14 $6 server $5 redis $7 version $5 7.4.0 $5 proto :2 ..."),
         ("HELLO 4", "-NOPROTO unsupported protocol version"),
@@ -41,7 +41,7 @@ fn a_port_without_users_is_like_redis_without_a_password() {
 }
 
 #[test]
-fn nothing_happens_without_a_login() {
+fn commands_fail_with_noauth_before_login() {
     Connection::with_users().expect(&[
         ("PING", NO_AUTH),
         ("GET k", NO_AUTH),
@@ -59,7 +59,7 @@ fn nothing_happens_without_a_login() {
 }
 
 #[test]
-fn client_tells_of_the_connection() {
+fn client_subcommands_validate_their_arguments() {
     let mut connection = Connection::open();
     connection.expect(&[
         ("CLIENT SETINFO LIB-NAME py\r\nclient setinfo lib-ver 5", "+OK | +OK"),
@@ -74,7 +74,7 @@ fn client_tells_of_the_connection() {
 }
 
 #[test]
-fn command_tells_of_all_commands_that_clients_can_send() {
+fn command_describes_only_public_commands() {
     let mut connection = Connection::open();
     connection.expect(&[
         ("COMMAND INFO item.get get|x client|x", "*3 $-1 $-1 $-1"),
@@ -129,7 +129,7 @@ fn only_a_refused_command_aborts_a_multi() {
 }
 
 #[test]
-fn a_command_beyond_the_rights_of_the_user_aborts_a_multi() {
+fn denied_command_aborts_multi() {
     Connection::with_users().expect(&[
         ("AUTH shop pw\r\nMULTI\r\nSET shop/a 1", "+OK | +OK | +QUEUED"),
         ("SET other 1", "-NOPERM ..."),
@@ -138,7 +138,7 @@ fn a_command_beyond_the_rights_of_the_user_aborts_a_multi() {
 }
 
 #[test]
-fn a_queue_is_bounded_and_its_memory_counts() {
+fn multi_queue_is_bounded_and_its_memory_is_counted() {
     let large = array(&["SET", "k", &"v".repeat(1024 * 1024)]);
     for (command, count) in [(&b"GET k\r\n"[..], MAX_COMMANDS), (&large, 64)] {
         let mut connection = Connection::open();
@@ -213,7 +213,7 @@ fn encoded(replies: &[Reply], form: model::transaction::ReplyForm) -> Replies {
 }
 
 #[test]
-fn only_the_last_reply_is_that_of_a_watch() {
+fn awaited_watch_consumes_only_the_last_reply() {
     let earlier = [numbers(&[1, 1]), Reply::bulk("v".repeat(100_000)), numbers(&[2, 0])];
     let with =
         |last| encoded(&[&earlier[..], &[last]].concat(), model::transaction::ReplyForm::Resp3);

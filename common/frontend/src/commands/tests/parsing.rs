@@ -9,7 +9,7 @@ use super::*;
 const TOO_LARGE: &str = "-STORELIMIT the command or transaction is too large, not executed";
 
 #[test]
-fn the_first_bytes_tell_the_protocol() {
+fn protocol_is_detected_from_first_bytes() {
     let long = format!("SET k {}", "v".repeat(2000));
     for start in [
         "*",
@@ -64,7 +64,7 @@ fn the_first_bytes_tell_the_protocol() {
 }
 
 #[test]
-fn inline_commands_have_quotes() {
+fn inline_commands_support_quoting() {
     Connection::open().expect(&[
         ("  get \t k  ", "Resp2 db0 [get,k]"),
         (r#"SET "a b" "\x41\n\q\xZ\"""#, r#"Resp2 db0 [SET,a b,A\nqxZ\"]"#),
@@ -75,7 +75,7 @@ fn inline_commands_have_quotes() {
 }
 
 #[test]
-fn a_protocol_error_is_the_last_reply() {
+fn protocol_error_is_reported_and_closes_connection() {
     let long = "x".repeat(64 * 1024 + 1);
     for (bytes, why) in [
         ("*x\r\n", "invalid multibulk length"),
@@ -99,7 +99,7 @@ fn a_protocol_error_is_the_last_reply() {
 }
 
 #[test]
-fn a_browser_is_not_answered() {
+fn http_request_closes_connection_without_reply() {
     for line in ["POST / HTTP/1.1", "host: example.org"] {
         let mut connection = Connection::open();
         assert!(connection.send(format!("{line}\r\nFLUSHALL\r\n")).is_empty());
@@ -108,7 +108,7 @@ fn a_browser_is_not_answered() {
 }
 
 #[test]
-fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
+fn oversized_argument_is_refused_immediately_and_skipped() {
     let bytes = MAX_PLAIN_TRANSACTION_BYTES;
     let mut connection = Connection::open();
     let shown = connection.send(format!("*4\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n"));
@@ -122,7 +122,7 @@ fn a_word_over_the_limit_is_refused_at_once_and_skipped() {
 }
 
 #[test]
-fn a_value_is_judged_by_its_announced_length() {
+fn value_limit_is_checked_against_declared_length() {
     for (limit, name, most, error) in [
         (MAX_STRING_BYTES, "SET", MAX_STRING_BYTES, "invalid bulk length"),
         (MAX_STRING_BYTES, "EVAL", MAX_STRING_BYTES, "invalid bulk length"),
@@ -145,14 +145,14 @@ fn a_value_is_judged_by_its_announced_length() {
 }
 
 #[test]
-fn the_number_of_words_is_limited() {
+fn argument_count_is_limited() {
     let start = |words| Connection::open().send(format!("*{words}\r\n$3\r\nDEL\r\n$1\r\nk\r\n"));
     assert!(start(MAX_WORDS).is_empty());
     assert!(start(MAX_WORDS + 1)[0].starts_with(TOO_LARGE));
 }
 
 #[test]
-fn the_input_has_room_for_a_large_word() {
+fn input_buffer_reserves_capacity_for_large_argument() {
     let mut connection = Connection::open();
     assert!(connection.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\nv").is_empty());
     let input = &connection.input;
@@ -163,7 +163,7 @@ fn the_input_has_room_for_a_large_word() {
 }
 
 #[test]
-fn little_is_read_before_the_login() {
+fn parser_limits_are_stricter_before_login() {
     for (bytes, reply) in [
         ("*11\r\n", "-ERR Protocol error: unauthenticated multibulk length"),
         ("*2\r\n$4\r\nAUTH\r\n$16385\r\n", "-ERR Protocol error: unauthenticated bulk length"),
@@ -201,7 +201,7 @@ proptest! {
     })]
 
     #[test]
-    fn chunks_do_not_matter(
+    fn decoding_is_independent_of_chunk_size(
         commands in prop::collection::vec(command(), 1..12),
         size in 2..600_usize,
         has_users in any::<bool>(),
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_can_be_a_word_in_either_form(key in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arguments_are_binary_safe_in_array_and_inline_form(key in prop::collection::vec(any::<u8>(), 0..200)) {
         let quoted: String = key.iter().map(|byte| format!("\\x{byte:02x}")).collect();
         let expected = [format!("Resp2 db0 [GET,{}]", key.escape_ascii())];
         prop_assert_eq!(&Connection::open().send(array(&[&b"GET"[..], &key])), &expected);

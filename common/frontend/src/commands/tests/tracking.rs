@@ -18,7 +18,7 @@ fn requests(options: &str, lines: &str) -> Vec<Request> {
 }
 
 #[test]
-fn options_are_checked_and_shown() {
+fn tracking_options_are_validated_and_reported() {
     Connection::open().expect(&[
         ("CLIENT CACHING yes", "-ERR CLIENT CACHING can be called only..."),
         ("CLIENT TRACKING maybe", "-ERR syntax error"),
@@ -51,7 +51,7 @@ fn options_are_checked_and_shown() {
 }
 
 #[test]
-fn a_choice_holds_for_one_command_or_transaction() {
+fn client_caching_applies_to_one_command_or_transaction() {
     for (options, lines, expected) in [
         ("off", "GET a; SET a 1", [Nothing, Nothing]),
         ("on", "GET a; KEYS *", [Reads, Nothing]),
@@ -70,7 +70,7 @@ fn a_choice_holds_for_one_command_or_transaction() {
 }
 
 #[test]
-fn footprints_are_taken_however_the_replies_are_cut() {
+fn take_footprints_handles_any_chunk_boundary() {
     let requests = requests("on", "GET a; KEYS *; GET b");
     let mut footprint = Footprint::default();
     footprint.add_read(b"a\r\n");

@@ -12,7 +12,7 @@ use std::time::Duration;
 const RESOLUTION: Duration = Duration::from_millis(50);
 
 /// The maximum number of records, which is enough to cover the longest pause.
-const MOST_READS: usize = 2048;
+const MAX_READS: usize = 2048;
 
 /// The arrival times of a connection's input. Kept from the first read behind a waiting batch until
 /// the input is consumed.
@@ -30,7 +30,7 @@ impl Arrivals {
             Some((at, sum)) if now < *at + RESOLUTION => *sum += bytes,
             _ => self.reads.push_back((now, bytes)),
         }
-        if self.reads.len() > MOST_READS {
+        if self.reads.len() > MAX_READS {
             self.reads.pop_front();
         }
     }

@@ -273,7 +273,7 @@ impl Invalidator<'_> {
         let Some(caching) = self.caching.as_ref().filter(|_| has_room || redirects) else { return };
         let own = caching.cache.take_except(|_, _| false, |all| self.redirect(all));
         if has_room && !own.is_empty() {
-            self.tell(now, own, false);
+            self.push_invalidations(now, own, false);
         }
     }
 
@@ -287,7 +287,7 @@ impl Invalidator<'_> {
         if let Some(node) = self.core.batcher.registration.as_ref().filter(|_| is_settled)
             && self.takes_invalidations()
         {
-            self.tell(now, node.client.redirected.take(), true);
+            self.push_invalidations(now, node.client.redirected.take(), true);
         }
     }
 
@@ -417,7 +417,7 @@ impl Invalidator<'_> {
         }
     }
 
-    fn tell(&mut self, now: Duration, all: Vec<Invalidation>, is_redirected: bool) {
+    fn push_invalidations(&mut self, now: Duration, all: Vec<Invalidation>, is_redirected: bool) {
         let mut out = BytesMut::new();
         self.put_invalidations(all, is_redirected, &mut out);
         if !out.is_empty() && self.core.connection.ending.is_none() {

@@ -34,7 +34,7 @@ use crate::connection::{Ending, Step};
 use crate::handler::core::Core;
 
 /// The maximum number of follow-ups in flight.
-const MOST: usize = 16;
+const MAX_FOLLOW_UPS: usize = 16;
 
 /// A follow-up that was sent to the service.
 struct SentFollowUp {
@@ -109,7 +109,7 @@ impl FollowUps {
     fn has_room(&self, core: &Core<RedisDecoder>) -> bool {
         let requests = core.exchange.count + self.sent.iter().map(|it| it.requests).sum::<usize>();
         let bytes = core.batcher.bytes + self.sent.iter().map(|it| it.bytes).sum::<usize>();
-        self.sent.len() < MOST
+        self.sent.len() < MAX_FOLLOW_UPS
             && requests < MAX_BATCH_REQUESTS
             && bytes + core.undecoded_bytes() < MAX_BATCH_BYTES
     }

@@ -224,7 +224,7 @@ impl RedisHandler {
     #[inline]
     pub(super) fn decode(&mut self) {
         self.core.decode();
-        self.follow_decoder();
+        self.publish_decoder_changes();
     }
 
     #[inline]
@@ -625,7 +625,7 @@ impl RedisHandler {
                 &mut self.core,
                 self.subscription.is_subscribed(),
             );
-            self.follow_decoder();
+            self.publish_decoder_changes();
             return step;
         }
         let may_move = self.core.connection.has_successor()
@@ -689,7 +689,7 @@ impl RedisHandler {
 
     /// Reports the effects of the decoded commands to the node and the tracker.
     #[inline]
-    fn follow_decoder(&mut self) {
+    fn publish_decoder_changes(&mut self) {
         self.core.batcher.decoder.show_changes();
         if self.is_in(HandlerState::Tracking) {
             self.invalidator().update_tracking();

@@ -176,7 +176,7 @@ impl Hub {
             // No subscription has taken effect yet, so nobody has missed a message.
             Answer::Missed if cursor.cluster.is_none() => {
                 self.cursor = None;
-                self.register_anew();
+                self.restart_registration();
             }
             _ => self.fail(Dismissal::PortBehind),
         }
@@ -189,7 +189,7 @@ impl Hub {
                 it.poller.stop();
                 self.cursor.get_or_insert(Cursor::new(now, EventId::end_of(index.unsigned_abs())));
             }
-            Outcome::Replied(Reply::Nil) => self.register_anew(),
+            Outcome::Replied(Reply::Nil) => self.restart_registration(),
             Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
                 if self.cursor.is_none() =>
             {
@@ -245,7 +245,7 @@ impl Hub {
     fn take_marker(&mut self, number: &[u8]) {
         if number.is_empty() {
             self.is_unlisted = true;
-            self.register_anew();
+            self.restart_registration();
         } else if number == self.number.to_string().as_bytes()
             && let Some(Registering { is_last, replaces, .. }) = self.registering.take()
         {
@@ -258,7 +258,7 @@ impl Hub {
 
     /// Starts over with a full registration, for example after the leader has presumed this port
     /// dead.
-    fn register_anew(&mut self) {
+    fn restart_registration(&mut self) {
         self.is_registered = false;
         self.registering = None;
         self.subscribers.mark_all_dirty();

@@ -66,7 +66,7 @@ pub(crate) struct PendingSubscription {
 
 impl Table {
     /// Returns a pending subscription, numbered up to `newest`, that `transaction` must wait for.
-    fn obstacle(&self, transaction: &Transaction, newest: u64) -> Option<u64> {
+    fn blocking_subscription(&self, transaction: &Transaction, newest: u64) -> Option<u64> {
         if transaction.needs().interpreter {
             return self.waiting.range(..=newest).next_back().map(|(number, _)| *number);
         }
@@ -124,7 +124,7 @@ impl PendingSubscriptions {
     /// `waker` is woken when that subscription is no longer pending.
     pub(crate) fn blocks(&self, it: &Transaction, newest: u64, waker: &Waker) -> bool {
         let mut table = locked(&self.table);
-        let Some(number) = table.obstacle(it, newest) else { return false };
+        let Some(number) = table.blocking_subscription(it, newest) else { return false };
         let wakers = table.waiting.entry(number).or_default();
         if !wakers.iter().any(|other| other.will_wake(waker)) {
             wakers.push(waker.clone());

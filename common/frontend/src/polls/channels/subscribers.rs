@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of counts in one registration. With typical names, the leader processes that
 /// many in one turn of its loop.
-const MOST_COUNTS: usize = 256;
+const MAX_COUNTS: usize = 256;
 
 /// The reason why a hub dropped a subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -259,7 +259,7 @@ impl Subscribers {
 
     /// Returns the counts for the next registration, if one is needed.
     pub(super) fn next_counts(&mut self) -> Option<Vec<(TopicKind, Bytes, usize)>> {
-        if self.admitted.is_empty() && self.counts.dirty.len() <= MOST_COUNTS {
+        if self.admitted.is_empty() && self.counts.dirty.len() <= MAX_COUNTS {
             std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
         }
         if self.admitted.is_empty() && self.is_clean() {
@@ -270,7 +270,7 @@ impl Subscribers {
             let count = all.get(&key).copied().unwrap_or(0);
             (key.0, key.1, count)
         });
-        Some(counts.take(MOST_COUNTS).collect())
+        Some(counts.take(MAX_COUNTS).collect())
     }
 
     /// Makes the admitted changes take effect, and sends their replies.

@@ -126,7 +126,7 @@ fn a_subscription_begins_at_its_marker_and_the_last_one_leaves_the_hub_idle() {
 }
 
 #[test]
-fn failed_requests_are_repeated_and_a_dropped_port_registers_anew() {
+fn hub_retries_failed_requests_and_reregisters_after_being_dropped() {
     let mut world = World::new();
     let first = world.subscribe("", &["a"]);
     assert_eq!(world.answer_registration(Err(Refusal::OutcomeUnknown)), world.register());
@@ -180,7 +180,7 @@ fn a_user_gets_only_the_notifications_of_its_keys() {
 }
 
 #[test]
-fn whoever_would_miss_a_message_is_dismissed() {
+fn subscriber_that_would_miss_a_message_is_dismissed() {
     let mut world = World::new();
     let early = world.subscribe("", &["a"]);
     world.answer_registration(Err(Refusal::NotUpgraded));
@@ -202,7 +202,7 @@ fn whoever_would_miss_a_message_is_dismissed() {
 }
 
 #[test]
-fn a_first_registration_whose_place_is_gone_is_made_anew() {
+fn first_registration_restarts_if_ring_has_moved_on() {
     let mut world = World::new();
     let subscriber = world.subscribe("", &["a"]);
     world.register();
@@ -214,7 +214,7 @@ fn a_first_registration_whose_place_is_gone_is_made_anew() {
 }
 
 #[test]
-fn an_omission_dismisses_only_those_who_may_have_wanted_it() {
+fn omission_dismisses_only_affected_subscribers() {
     let mut world = World::new();
     let [flooded, other] = ["a", "b"].map(|channel| world.subscribe("", &[channel]));
     world.register();
@@ -232,7 +232,7 @@ fn an_omission_dismisses_only_those_who_may_have_wanted_it() {
 }
 
 #[test]
-fn subscribers_go_on_in_the_next_process_each_from_its_own_place() {
+fn inherited_subscribers_resume_from_their_own_positions() {
     let mut old = World::new();
     let [early, late] = [(); 2].map(|()| old.subscribe("", &["a"]));
     old.register();

@@ -24,7 +24,7 @@ use crate::introspection::Counters;
 const SLOTS: usize = 64 * 1024;
 
 /// The maximum size of [`Caches::announced`]. Changes beyond it are reported twice.
-const MOST_ANNOUNCED: usize = 256 * 1024;
+const MAX_ANNOUNCED: usize = 256 * 1024;
 
 /// If a deleted prefix covers this many tracked keys, everything is invalidated instead.
 const MANY_KEYS: usize = 16 * 1024;
@@ -189,7 +189,7 @@ impl Caches {
     fn announce(&mut self, index: u64, key: &[u8], spared: Option<u64>) {
         if index > self.passed {
             self.invalidate(index, key, spared);
-            if self.announced.len() < MOST_ANNOUNCED {
+            if self.announced.len() < MAX_ANNOUNCED {
                 self.announced.insert((index, hash(key)));
             }
         } else {
@@ -224,7 +224,7 @@ fn slot(key: &[u8]) -> usize {
 // client with a million keys therefore disconnects as quickly as any other.
 
 /// The memory limit for tracked reads. The next constant is the limit for tracked prefixes.
-const MOST_READ_BYTES: usize = 128 * 1024 * 1024;
+const MAX_READ_BYTES: usize = 128 * 1024 * 1024;
 const MOST_PREFIX_BYTES: usize = 64 * 1024 * 1024;
 
 /// The memory overhead of a key, in addition to its length. The next constant is the overhead per
@@ -293,7 +293,7 @@ impl Table {
 
     /// Returns the next key to evict if the table is over its memory limit.
     fn next_victim(&mut self) -> Option<Bytes> {
-        if self.key_bytes + self.readers * READER_BYTES <= MOST_READ_BYTES {
+        if self.key_bytes + self.readers * READER_BYTES <= MAX_READ_BYTES {
             return None;
         }
         let later = self.reads.range::<[u8], _>((Excluded(&self.evicted[..]), Unbounded));

@@ -68,7 +68,7 @@ impl Cursor {
             }
         }
         if let Some(last) = &mut self.last {
-            last.encoded = pass_on(&last.encoded, last.through, caches);
+            last.encoded = process_changes(&last.encoded, last.through, caches);
         }
         let has_more = self.last.as_ref().is_some_and(|last| !last.encoded.is_empty());
         let poll = ChangesPoll { after: self.last.as_ref().map(|last| last.through) };
@@ -113,7 +113,7 @@ impl Cursor {
 }
 
 /// Processes one step's worth of the `encoded` changes, and returns the rest.
-fn pass_on(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
+fn process_changes(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
     let mut rest = &encoded[..];
     let mut work = 0;
     while work < STEP

@@ -11,7 +11,7 @@ use model::transaction::Scope;
 use protocol::{Invalidation, TrackingOptions};
 
 /// The size limit for the queues of all clients of a port together.
-const MOST_BYTES: usize = 64 * 1024 * 1024;
+const MAX_TOTAL_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Mailbox {
     pub(super) options: Arc<TrackingOptions>,
@@ -82,7 +82,7 @@ impl Mailboxes {
             }
             // Spare small queues, so that clients that do not read cannot cause a flush for those
             // that do.
-            let is_crowded = self.bytes > MOST_BYTES && mailbox.bytes > 1024;
+            let is_crowded = self.bytes > MAX_TOTAL_BYTES && mailbox.bytes > 1024;
             if is_crowded || mailbox.bytes > Invalidation::MOST_UNREAD_BYTES {
                 self.post_everything(*id);
                 continue;

@@ -99,7 +99,7 @@ fn told(cache: &Cache) -> String {
 }
 
 #[test]
-fn only_the_first_change_after_the_oldest_read_is_told() {
+fn only_first_change_after_oldest_read_invalidates() {
     let (mut world, [cache]) = World::with([reads()]);
     reply(&cache, 11, &["a"], &[]);
     reply(&cache, 12, &["a", "b"], &[]);
@@ -111,7 +111,7 @@ fn only_the_first_change_after_the_oldest_read_is_told() {
 }
 
 #[test]
-fn a_change_that_overtakes_a_reply_is_told_behind_it() {
+fn change_that_overtakes_a_reply_invalidates_after_it() {
     for change in ["ab", "a*", "*"] {
         let (mut world, caches) = World::with([reads(), broadcast(&["a"])]);
         world.change(12, &[change]);
@@ -126,7 +126,7 @@ fn a_change_that_overtakes_a_reply_is_told_behind_it() {
 }
 
 #[test]
-fn an_own_change_is_told_once_and_at_once_unless_it_is_skipped() {
+fn own_change_invalidates_once_and_immediately_unless_noloop() {
     for options in [reads(), broadcast(&[""])] {
         for (skips_own, is_late) in [(false, false), (false, true), (true, false), (true, true)] {
             let own = TrackingOptions { skips_own, ..options.clone() };
@@ -144,7 +144,7 @@ fn an_own_change_is_told_once_and_at_once_unless_it_is_skipped() {
 }
 
 #[test]
-fn a_skipped_change_hides_none_of_others() {
+fn noloop_does_not_hide_changes_by_other_clients() {
     let (mut world, [cache]) = World::with([TrackingOptions { skips_own: true, ..reads() }]);
     reply(&cache, 10, &["a"], &[]);
     reply(&cache, 11, &["a"], &["a"]);
@@ -154,7 +154,7 @@ fn a_skipped_change_hides_none_of_others() {
 }
 
 #[test]
-fn prefixes_and_users_choose_the_keys() {
+fn invalidations_are_filtered_by_prefix_and_permissions() {
     let (mut world, caches) = World::with([broadcast(&["a", "bb"]), broadcast(&[""]), reads()]);
     assert!(
         caches[1]
@@ -217,7 +217,7 @@ fn nothing_stays_cached_until_the_cluster_is_upgraded() {
 }
 
 #[test]
-fn what_exceeds_a_bound_is_invalidated() {
+fn exceeding_memory_limits_causes_invalidation() {
     let (mut world, [reader, follower]) = World::with([reads(), broadcast(&[""])]);
     let tail = "x".repeat(512 * 1024);
     let mut invalidated = 0;
