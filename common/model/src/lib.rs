@@ -1,8 +1,10 @@
-//! What the store does, in no protocol's words. Pure: no IO, no clock.
+//! The store's data model, independent of any wire protocol. This crate performs no I/O and reads
+//! no clock.
 //!
-//! A client sends a [`request`]. It gets a [`response`], or a refusal that says whether the
-//! request may have been executed. A request that writes carries an [`operation`], whose rule says
-//! what the write means. A [`transaction`] is made of [`commands`], and may use several keys.
+//! A client sends a [`request`], and receives either a [`response`] or a refusal that states
+//! whether the request may have been executed. A write request carries an [`operation`], whose
+//! *rule* defines the meaning of the write. A [`transaction`] consists of [`commands`], and may
+//! access several keys.
 
 pub mod commands;
 pub mod limits;

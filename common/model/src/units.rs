@@ -1,4 +1,4 @@
-//! Sizes and times as people write them.
+//! Parses and formats human-readable sizes and times.
 
 use std::time::Duration;
 
@@ -8,19 +8,21 @@ use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 const MIB: u64 = 1 << 20;
 
-/// The first letters of the units, from 1024 bytes on.
+/// The first letter of each size unit, in ascending order from 1024 bytes.
 const SIZE_UNITS: [&str; 5] = ["k", "m", "g", "t", "p"];
 
-/// From here on, a memory limit without a unit was meant as bytes: as MiB, it would be 8 TiB.
+/// A memory limit without a unit that is at least this large was surely meant as bytes. Read as
+/// MiB, it would be 8 TiB or more.
 const ABSURD_MIB: u64 = 8 << 20;
 
-/// Digits of a fraction that are read. More could not change the number of bytes.
+/// The number of fractional digits that are parsed. Further digits are ignored.
 const MAX_DECIMALS: usize = 18;
 
-/// Parses a number of bytes. `k`, `kb`, `Ki` and `KiB` are all 1024 bytes, and so on up to `p`.
+/// Parses a size in bytes. `k`, `kb`, `Ki` and `KiB` all mean 1024 bytes, and likewise for the
+/// larger units up to `p`.
 ///
 /// # Errors
-/// The text is not a size, or the size is too large for 64 bits.
+/// Fails if the text is not a size or the size does not fit in 64 bits.
 pub fn size(text: &str) -> Result<u64, String> {
     let typed = text.trim();
     let (number, unit) = typed.split_at(typed.find(char::is_alphabetic).unwrap_or(typed.len()));
@@ -28,7 +30,8 @@ pub fn size(text: &str) -> Result<u64, String> {
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
     let is_number = !matches!(number, "" | ".")
         && whole.bytes().chain(decimals.bytes()).all(|byte| byte.is_ascii_digit());
-    // `1.024` bytes has a separator of thousands, or lacks its unit.
+    // Reject a fractional number of bytes such as `1.024`. Either the point is a thousands
+    // separator or the unit is missing.
     let unit = unit_bytes(unit).filter(|unit| is_number && (*unit > 1 || whole == number));
     let Some(unit) = unit else {
         return Err(format!("`{text}` is not a size: write it like 512k, 64m or 1.5g"));
@@ -48,7 +51,8 @@ fn unit_bytes(unit: &str) -> Option<u64> {
     }
 }
 
-/// Multiplies a decimal number. It rounds up, so that no size becomes 0, which often means no limit.
+/// Multiplies the decimal number `whole.decimals` by `unit`. Rounds up so that a small size does
+/// not become 0, which often means unlimited.
 fn times(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
     let whole = format!("0{whole}").parse::<u64>().ok()?.checked_mul(unit)?;
     let decimals = &decimals[..decimals.len().min(MAX_DECIMALS)];
@@ -56,7 +60,8 @@ fn times(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
     whole.checked_add(part.div_ceil(10_u128.pow(decimals.len() as u32)).try_into().ok()?)
 }
 
-/// Writes a size in the largest unit that is exact: `64m`, `1536k`, `1000`. [`size`] reads it back.
+/// Formats a size in the largest unit that represents it exactly, such as `64m`, `1536k` or `1000`.
+/// [`size`] parses the result.
 pub fn size_text(bytes: u64) -> String {
     match (bytes.trailing_zeros() as usize / 10).min(SIZE_UNITS.len()) {
         steps if steps == 0 || bytes == 0 => bytes.to_string(),
@@ -64,11 +69,12 @@ pub fn size_text(bytes: u64) -> String {
     }
 }
 
-/// Parses a memory limit, and returns it in bytes; 0 is no limit. A number without a unit counts
-/// MiB, as memcached's `-m` does.
+/// Parses a memory limit into bytes, where 0 means unlimited. A number without a unit is in MiB, as
+/// with memcached's `-m`.
 ///
 /// # Errors
-/// The text is not a size, is less than 1 MiB, or is a number that can only be meant as bytes.
+/// Fails if the text is not a size, is nonzero but less than 1 MiB, or is a number so large that it
+/// must have been meant as bytes.
 pub fn memory_limit(text: &str) -> Result<u64, String> {
     let (typed, bytes) = (text.trim(), size(text)?);
     match (typed.contains(char::is_alphabetic), bytes) {
@@ -83,7 +89,8 @@ pub fn memory_limit(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Writes a memory limit in bytes so that [`memory_limit`] reads it back: `64m`, `1500000b`, `0`.
+/// Formats a memory limit given in bytes so that [`memory_limit`] can parse it, such as `64m`,
+/// `1500000b` or `0`.
 pub fn memory_limit_text(bytes: u64) -> String {
     match bytes.is_multiple_of(1024) {
         true => size_text(bytes),
@@ -91,13 +98,13 @@ pub fn memory_limit_text(bytes: u64) -> String {
     }
 }
 
-// Lengths of time: `500ms`, `5s`, `1.5m`, `1h30m`, `2 days`, `PT5S`. A day has 24 hours.
-// Points in time: `2026-03-01T12:00:00Z`, `@1772366400`.
+// Durations: `500ms`, `5s`, `1.5m`, `1h30m`, `2 days`, `PT5S`. A day is always 24 hours.
+// Timestamps: `2026-03-01T12:00:00Z`, `@1772366400`.
 
-/// Longest time of an option, so that sums of times do not overflow.
+/// The maximum duration of an option, which keeps sums of durations from overflowing.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// The units that are written, with their lengths in nanoseconds.
+/// The units used for formatting, with their lengths in nanoseconds.
 const TIME_UNITS: [(&str, u128); 7] = [
     ("d", 86_400_000_000_000),
     ("h", 3_600_000_000_000),
@@ -108,10 +115,10 @@ const TIME_UNITS: [(&str, u128); 7] = [
     ("ns", 1),
 ];
 
-/// Parses a time of at most a year. Only 0 needs no unit.
+/// Parses a duration of at most one year. Every value except 0 needs a unit.
 ///
 /// # Errors
-/// The text is not a time, or is longer than a year.
+/// Fails if the text is not a duration or exceeds one year.
 pub fn duration(text: &str) -> Result<Duration, String> {
     match long_duration(text)? {
         duration if duration <= LONGEST => Ok(duration),
@@ -119,10 +126,10 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Like [`duration`], without the limit of a year.
+/// Like [`duration`], but without the one-year limit.
 ///
 /// # Errors
-/// The text is not a time.
+/// Fails if the text is not a duration.
 pub fn long_duration(text: &str) -> Result<Duration, String> {
     let typed = text.trim();
     if typed == "0" {
@@ -138,12 +145,13 @@ pub fn long_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| format!("`{text}` is not a time: write it like 50ms, 5s, 2m, 1h or 7d"))
 }
 
-/// Parses a time with days or weeks, such as `1d12h` or `1.5d`. Months and years have no fixed length.
+/// Parses a duration that includes days or weeks, such as `1d12h` or `1.5d`. Months and years are
+/// rejected because their length varies.
 fn with_days(text: &str) -> Option<SignedDuration> {
     if let Ok(span) = text.parse::<Span>() {
         return span.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
     }
-    // The library knows fractions only of hours and less.
+    // `jiff` supports fractions only for hours and smaller units.
     let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let hours = match unit {
         "d" | "day" | "days" => 24,
@@ -153,7 +161,8 @@ fn with_days(text: &str) -> Option<SignedDuration> {
     format!("{number}h").parse::<SignedDuration>().ok()?.checked_mul(hours)
 }
 
-/// Writes a time in the largest unit that is exact: `90s`, `2h`, `0`. [`duration`] reads it back.
+/// Formats a duration in the largest unit that represents it exactly, such as `90s`, `2h` or `0`.
+/// [`duration`] parses the result.
 pub fn duration_text(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     match TIME_UNITS.iter().find(|(_, length)| nanos > 0 && nanos.is_multiple_of(*length)) {
@@ -162,7 +171,8 @@ pub fn duration_text(duration: Duration) -> String {
     }
 }
 
-/// Parses a point in time: RFC 3339, or `@` and seconds since 1970, whole or with a fraction.
+/// Parses a timestamp, either in RFC 3339 format or as `@` followed by Unix seconds with an
+/// optional fraction.
 pub fn point_in_time(text: &str) -> Option<Timestamp> {
     let Some(seconds) = text.trim().strip_prefix('@') else { return text.trim().parse().ok() };
     let is_number = seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');

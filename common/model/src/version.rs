@@ -1,46 +1,59 @@
-//! The versions of everything that nodes write for each other: messages, log entries, files.
+//! Format versions for everything that nodes write for each other: messages, log entries and files.
 //!
-//! Each program speaks a range of versions, and says so in its hello. A
-//! leader writes the newest version that all members speak. So two releases can run side by side in
-//! one cluster. `docs/reference/upgrades.md` has the promises, and `CHANGELOG.md` the releases.
+//! Each program supports a range of versions and announces the range in its hello message. The
+//! leader writes the newest version that every member supports, so two releases can run side by
+//! side in one cluster. A member that the leader has not yet heard from is assumed to support only
+//! the oldest version. See `docs/reference/upgrades.md` for the compatibility guarantees and
+//! `CHANGELOG.md` for the format of each release.
 //!
-//! A member that the leader has not met yet counts as one that speaks only the oldest version.
+//! # Versions
 //!
-//! Version 3 adds the effects of transactions with their replies, long keys, and the history in
-//! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
-//! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
-//! a forwarded transaction names the version of its origin, a blocking pop has a delivery tag, and
-//! values may exceed the item size. In version 6, a leader without a majority logs its resignation,
-//! polls have a binary form, answers have the causes of their errors, and there are 256 databases.
+//! - Version 3 adds the effects of transactions and their replies, long keys, and the change
+//!   history in checkpoints.
+//! - In version 4, effects may span several entries, writes list the keys that were read before
+//!   them, and nodes send progress notifications, datagrams, and frames larger than 16 MiB.
+//! - In version 5, a forwarded transaction carries the version of the node it originated from, a
+//!   blocking pop has a delivery tag, and values may exceed the item size.
+//! - In version 6, a leader that loses its majority logs its resignation, polls have a binary
+//!   encoding, replies carry the causes of their errors, and there are 256 databases.
+//! - Version 7 adds keys longer than 4 KiB, eviction policies other than LRU, a binary encoding for
+//!   small integer sets, effects that change several parts of a value, and logged `GET` replies
+//!   that refer to the stored value. The log records switchovers. The replicated state counts
+//!   client writes, which rival clusters compare, and records the first watch and client ports that
+//!   have gone silent. Servers save their host's redis.conf or ACL file at another node's request,
+//!   and report whether they were started with a password.
+//! - Version 8 is not released yet. Its servers can start with an eviction policy but no memory
+//!   limit, so the options recorded in a data directory may contain that combination.
 //!
-//! # To change a format
+//! # Changing a format
 //!
-//! 1. Raise `NEWEST`, and keep reading what was there before. Give the version its bits in the
-//!    stamps of entries (`server/state/src/command.rs`), and a golden directory
+//! 1. Raise `NEWEST`, and keep reading the earlier formats. Assign the version its bits in the
+//!    entry stamp (`server/state/src/command.rs`), and add a golden directory for it
 //!    (`docs/internals/testing.md`).
-//! 2. Write the new form only once the cluster's version has reached it. Then every server can read
-//!    it, also one that starts from a file or a snapshot. Messages in JSON may get new fields at
-//!    any time: old programs ignore them, and new programs need a default.
-//! 3. Raise `OLDEST` in a later release, when no supported program speaks the old form. Its files
-//!    and entries stay readable.
+//! 2. Write the new format only after the cluster has reached the new version. Every server can
+//!    then read it, including a server that starts from a file or a snapshot. JSON messages may
+//!    gain fields at any time: old programs ignore them, and new programs need a default value.
+//! 3. Raise `OLDEST` in a later release, once no supported program uses the old format. Files and
+//!    entries in the old format must remain readable.
 //!
-//! With `STORE_REHEARSE=1`, a debug build pretends to have one more version, whose log entries
-//! other builds refuse. `tests/processes/upgrades.rs` rehearses the next upgrade in that way.
+//! With `STORE_REHEARSE=1`, a debug build pretends to support one more version, whose log entries
+//! other builds reject. `tests/processes/upgrades.rs` uses this to rehearse the next upgrade.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The oldest version that this program speaks.
+/// The oldest version that this program supports.
 pub const OLDEST: u32 = 1;
 
-/// The newest version that this program speaks.
+/// The newest version that this program supports.
 pub const NEWEST: u32 = 8;
 
 /// The first version with transactions, databases and hashes.
 pub const TRANSACTIONS: u32 = 3;
 
-/// The first version in which work may take several turns, entries and frames.
+/// The first version in which one operation may span several turns of the server loop, log entries
+/// and frames.
 pub const LONG_WORK: u32 = 4;
 
 /// The first version with lists, sets, sorted sets, streams, and hashes of any size.
@@ -49,44 +62,46 @@ pub const COLLECTIONS: u32 = 4;
 /// The first version in which a user can keep its old password beside a new one.
 pub const TWO_PASSWORDS: u32 = 4;
 
-/// The first version in which a forwarded transaction names its origin's format version as a
-/// number, not as a bit.
+/// The first version in which a forwarded transaction carries the format version of its originating
+/// node as a number instead of a single bit.
 pub const NUMBERED_ORIGIN: u32 = 5;
 
-/// The first version in which a follower tells its leader that it cannot write its log.
+/// The first version in which a follower reports to the leader that it cannot write to its log.
 pub const LOG_TROUBLE: u32 = 5;
 
 /// The first version in which the message ring may [omit](crate::operation::Omission) messages.
 pub const OMISSIONS: u32 = 5;
 
-/// The first version in which the leader keeps a list of load balancers, and names their master.
+/// The first version in which the leader keeps a list of load balancers and designates one as the
+/// master.
 pub const LB_LIST: u32 = 5;
 
-/// The first version in which a blocking pop has a delivery tag, and its elements are kept until
-/// its node acknowledges it.
+/// The first version in which a blocking pop has a delivery tag, and the popped elements are
+/// retained until the client's node acknowledges the tag.
 pub const DELIVERY_TAGS: u32 = 5;
 
-/// The first version in which the leader keeps a blocking command's first poll and answers it early
-/// with a receipt, and in which the pop itself ends the waiter's claim.
+/// The first version in which the leader parks a blocking command's first poll and replies early
+/// with a receipt, and in which the pop itself releases the waiter's claim.
 pub const RECEIPTS: u32 = 5;
 
-/// The first version in which the cluster keeps the state of `store migrate`'s moves and copies
-/// into it.
+/// The first version in which the cluster stores the state of moves and copies into it by `store
+/// migrate`.
 pub const MOVES: u32 = 5;
 
-/// The first version with strings in chunks, and with values beyond the item size.
+/// The first version with chunked strings and with values larger than the item size.
 pub const LARGE_VALUES: u32 = 5;
 
 /// The first version in which the transactions of a batch may share an entry.
 pub const BUNDLES: u32 = 5;
 
-/// The first version whose forwarders allow for writes that do not prolong their session.
+/// The first version whose forwarders account for writes that do not extend the lifetime of their
+/// session.
 pub const UNLOGGED_WRITES: u32 = 5;
 
-/// The first version with tracked transactions, and with the poll of changed keys.
+/// The first version with tracked transactions and with polling for changed keys.
 pub const TRACKING: u32 = 5;
 
-/// The first version with libraries of functions.
+/// The first version with function libraries.
 pub const FUNCTIONS: u32 = 5;
 
 /// The first version in which a load balancer confirms the leader for its reads, and sends
@@ -96,32 +111,34 @@ pub const MANDATES: u32 = 5;
 /// The first version whose servers send RDB files.
 pub const RDB_FILES: u32 = 5;
 
-/// The first version in which a leader that loses its majority logs which entries it has committed.
+/// The first version in which a leader that loses its majority logs which of its entries were
+/// committed.
 pub const RESIGNATIONS: u32 = 6;
 
-/// The first version whose servers send an RDB file with only the functions.
+/// The first version whose servers can send an RDB file that contains only the functions.
 pub const FUNCTION_FILES: u32 = 6;
 
-/// The first version in which the cluster's Unix time follows clocks that were set back, without an
-/// operator's help.
+/// The first version in which the cluster's Unix time automatically follows system clocks that were
+/// set back.
 pub const FOLLOWED_CLOCKS: u32 = 6;
 
-/// The first version in which the causes of errors travel beside the replies.
+/// The first version in which the causes of errors are sent along with the replies.
 pub const ERROR_CAUSES: u32 = 6;
 
 /// The first version in which a node can ask for the commands that scripts call, for `MONITOR`.
 pub const SCRIPT_CALLS: u32 = 6;
 
-/// The first version with the databases 16 to 255.
+/// The first version with databases 16 to 255.
 pub const HIGH_DATABASES: u32 = 6;
 
-/// The first version in which a poll is a request of its own kind.
+/// The first version in which a poll is a separate kind of request.
 pub const POLLS: u32 = 6;
 
-/// The first version in which leadership moves to the host that sentinels name.
+/// The first version in which leadership moves to the host that sentinels report as the master.
 pub const COLOCATION: u32 = 6;
 
-/// The first version in which the state counts clients' writes, and rival clusters compare them.
+/// The first version in which the replicated state counts client writes, and rival clusters compare
+/// their counts.
 pub const RIVALS: u32 = 7;
 
 /// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
@@ -130,24 +147,24 @@ pub const ACLS: u32 = 6;
 /// The first version in which a member can be a standby.
 pub const STANDBYS: u32 = 6;
 
-/// The first version in which the log records a switchover, and leaders finish it.
+/// The first version in which a switchover is recorded in the log and completed by the leader.
 pub const RECORDED_SWITCHOVERS: u32 = 7;
 
 /// The first version whose servers save their host's redis.conf or ACL file at another node's
 /// request, and report whether they were started with a password.
 pub const SAVED_FILES: u32 = 7;
 
-/// The first version with keys above 4 KiB.
+/// The first version with keys longer than 4 KiB.
 pub const LONG_KEYS: u32 = 7;
 
-/// The first version in which the replicated state records the first watch, and that a client port
-/// has gone silent.
+/// The first version in which the replicated state records the first watch, and records when a
+/// client port has gone silent.
 pub const UNWATCHED_FEEDS: u32 = 7;
 
 /// The first version with eviction policies other than LRU.
 pub const ALL_POLICIES: u32 = 7;
 
-/// The first version whose servers start with an eviction policy but no memory limit.
+/// The first version whose servers can start with an eviction policy but no memory limit.
 pub const POLICY_WITHOUT_LIMIT: u32 = 8;
 
 /// The first version in which a small set of integers is stored as binary numbers.
@@ -159,7 +176,7 @@ pub const HUNKS: u32 = 7;
 /// The first version in which the logged reply of a `GET` can refer to the stored value.
 pub const READ_REFERENCES: u32 = 7;
 
-/// The versions that a program speaks.
+/// The range of format versions that a program supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {
     /// The oldest version, inclusive.
@@ -169,12 +186,12 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions that this program speaks.
+    /// Returns the versions that this program supports.
     pub fn own() -> Versions {
         Versions { oldest: OLDEST, newest: NEWEST + u32::from(rehearses()) }
     }
 
-    /// The newest version in both ranges. `None` if they do not overlap.
+    /// Returns the newest version in both ranges, or `None` if they do not overlap.
     pub fn shared(self, other: Versions) -> Option<u32> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -190,8 +207,9 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Whether this process plays a later release in a test: a debug build with `STORE_REHEARSE=1`. It
-/// speaks one version more, whose log entries have other codes.
+/// Returns whether this process simulates a later release for a test, which a debug build does if
+/// `STORE_REHEARSE=1` is set. The process then supports one additional version, whose log entries
+/// use different codes.
 #[cfg(debug_assertions)]
 pub fn rehearses() -> bool {
     static REHEARSES: std::sync::LazyLock<bool> =
@@ -199,7 +217,8 @@ pub fn rehearses() -> bool {
     *REHEARSES
 }
 
-/// Whether this process plays a later release in a test. Only a debug build does.
+/// Returns whether this process simulates a later release for a test. Always `false` in release
+/// builds.
 #[cfg(not(debug_assertions))]
 pub fn rehearses() -> bool {
     false

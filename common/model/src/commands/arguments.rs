@@ -1,4 +1,4 @@
-//! Reads the arguments of commands: numbers, indexes, timeouts, databases, the names of options.
+//! Parsers for command arguments: numbers, indexes, timeouts, database numbers and option names.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use super::draft::{Draft, Reply};
 use super::errors::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use super::float::Float;
 
-/// The number that is written in exactly this way: no `+`, no blank, no leading zero, no `-0`.
+/// Parses an integer in canonical form. Rejects a `+` sign, whitespace, leading zeros and `-0`.
 #[inline]
 pub fn integer(word: &[u8]) -> Option<i64> {
     let (sign, digits) = match word {
@@ -28,7 +28,8 @@ pub(super) fn number(word: &[u8]) -> Result<i64, Reply> {
     integer(word).ok_or(NOT_AN_INTEGER)
 }
 
-/// A number that can be negated, because its sign means a direction or a mode.
+/// Parses an integer whose sign selects a direction or mode. Rejects `i64::MIN`, which cannot be
+/// negated.
 pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
     const TOO_SMALL: Reply = Reply::fixed_error(
         "ERR value is out of range, value must between -9223372036854775807 and \
@@ -37,24 +38,24 @@ pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
     Some(number(word)?).filter(|number| *number > i64::MIN).ok_or(TOO_SMALL)
 }
 
-/// A count of at least `least`. Any other word gets this error.
+/// Parses a count of at least `least`, failing with `error` on any other input.
 pub(super) fn count_from(least: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
     let count = integer(word).and_then(|count| usize::try_from(count).ok());
     count.filter(|count| *count >= least).ok_or(Reply::fixed_error(error))
 }
 
-/// The count of `LPOP` and its like.
+/// Parses the count argument of `LPOP` and similar commands.
 pub(super) fn pop_count(word: &[u8]) -> Result<usize, Reply> {
     count_from(0, word, "ERR value is out of range, must be positive")
 }
 
-/// The number of keys of `LMPOP`, `SINTERCARD` and their like.
+/// Parses the `numkeys` argument of `LMPOP`, `SINTERCARD` and similar commands.
 pub(super) fn key_count(word: &[u8]) -> Result<usize, Reply> {
     count_from(1, word, "ERR numkeys should be greater than 0")
 }
 
-/// The ranks from the index `start` through the index `stop`, among `len` elements. The index -1 is
-/// the last element. Without such ranks, it is `0..0`.
+/// Converts the inclusive indexes `start` and `stop` to a range of ranks among `len` elements.
+/// Index -1 is the last element. An empty range is returned as `0..0`.
 pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
     let from_front = |index: i64| i128::from(index) + if index < 0 { len as i128 } else { 0 };
     let within = |rank: i128| rank.clamp(0, len as i128) as usize;
@@ -62,7 +63,7 @@ pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
     if ranks.is_empty() { 0..0 } else { ranks }
 }
 
-/// The timeout of a blocking command, which is given in seconds. 0 is no limit.
+/// Parses a blocking command's timeout, given in seconds, into milliseconds. 0 means no timeout.
 pub(super) fn timeout_ms(draft: &mut Draft<'_>, word: &[u8]) -> Result<u64, Reply> {
     let mut work_bytes = 0;
     let timeout = seconds_as_ms(word, draft.now_ms(), &mut work_bytes);
@@ -70,14 +71,15 @@ pub(super) fn timeout_ms(draft: &mut Draft<'_>, word: &[u8]) -> Result<u64, Repl
     timeout
 }
 
-/// The same at a connection, which has no draft.
+/// Parses a timeout in seconds into milliseconds for a connection handler, which has no `Draft` to
+/// supply the current time.
 pub(super) fn valid_timeout_ms(word: &[u8]) -> Option<u64> {
     seconds_as_ms(word, FAR_FUTURE_MS, &mut 0).ok()
 }
 
 fn seconds_as_ms(word: &[u8], now_ms: i64, work_bytes: &mut usize) -> Result<u64, Reply> {
     const INVALID: Reply = Reply::fixed_error("ERR timeout is not a float or out of range");
-    // Redis reads a `long double`, so that type decides which words are numbers.
+    // Redis parses the timeout as a `long double`, so accept only what is valid for that type.
     let is_valid = integer(word).is_some() || Float::parse(word, work_bytes).is_some();
     let text = str::from_utf8(word).ok().filter(|_| is_valid);
     let seconds: f64 = text.and_then(|text| text.parse().ok()).ok_or(INVALID)?;
@@ -93,13 +95,14 @@ fn seconds_as_ms(word: &[u8], now_ms: i64, work_bytes: &mut usize) -> Result<u64
 /// The arguments of `LMPOP`, `ZMPOP` and their blocking forms.
 pub(super) struct MultiPop<'a, E> {
     pub(super) keys: &'a [Bytes],
-    /// The end from which it pops.
+    /// The end of the collection to pop from.
     pub(super) end: E,
     pub(super) count: usize,
 }
 
 impl<'a, E> MultiPop<'a, E> {
-    /// Reads `numkeys key... end [COUNT count]`. Redis checks these words before a timeout.
+    /// Parses `numkeys key... end [COUNT count]`. Redis validates these arguments before the
+    /// timeout.
     pub(super) fn parse(
         words: &'a [Bytes],
         end: impl FnOnce(&[u8]) -> Result<E, Reply>,
@@ -119,10 +122,10 @@ impl<'a, E> MultiPop<'a, E> {
     }
 }
 
-/// The database with this number.
+/// Parses a database number.
 ///
 /// # Errors
-/// Those of `SELECT`.
+/// Returns the same errors as `SELECT`.
 pub fn database(word: &[u8]) -> Result<u8, Reply> {
     const TOO_LARGE: Reply = Reply::fixed_error(
         "ERR value is out of range, value must between -2147483648 and 2147483647",
@@ -131,13 +134,14 @@ pub fn database(word: &[u8]) -> Result<u8, Reply> {
     u8::try_from(number).or(Err(Reply::fixed_error("ERR DB index is out of range")))
 }
 
-/// Whether a word is this name, in any case.
+/// Returns whether `word` equals `name`, ignoring ASCII case.
 #[inline]
 pub(super) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// Whether these are valid arguments of a flush. Both of its modes take effect at once.
+/// Returns whether `arguments` are valid for a flush command. `SYNC` and `ASYNC` both take effect
+/// immediately.
 pub(super) fn is_flush_mode(arguments: &[impl AsRef<[u8]>]) -> bool {
     match arguments {
         [] => true,
@@ -146,12 +150,13 @@ pub(super) fn is_flush_mode(arguments: &[impl AsRef<[u8]>]) -> bool {
     }
 }
 
-/// Checks a timeout in milliseconds.
+/// Validates a timeout given in milliseconds.
 pub(super) fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply> {
     milliseconds(word, draft.now_ms()).map(drop)
 }
 
-/// A timeout in milliseconds, from this Unix time on.
+/// Parses a timeout in milliseconds, and checks that adding it to the Unix time `now_ms` does not
+/// overflow.
 pub(super) fn milliseconds(word: &[u8], now_ms: i64) -> Result<u64, Reply> {
     Err(Reply::fixed_error(match integer(word) {
         None => "ERR timeout is not an integer or out of range",

@@ -1,4 +1,4 @@
-//! What a blocking command waits for, and how much of that there is.
+//! Describes what a blocking command waits for, and counts the elements available to it.
 
 use std::time::Duration;
 
@@ -7,44 +7,48 @@ use collections::types::{List, SortedSet, Stream, StreamId};
 
 use super::draft::Draft;
 
-/// A connection has no Unix time, and checks timeouts as of the year 2109. A server then refuses
-/// those that overflow.
+/// Connection handlers do not know the Unix time, so they validate timeouts against this time in
+/// the year 2109. The server later rejects timeouts that actually overflow.
 pub(super) const FAR_FUTURE_MS: i64 = 1 << 42;
 
-/// A consumer that was last seen this long ago runs its `XREADGROUP` before it waits. Otherwise its
-/// `idle` would grow, and others would take it for dead.
+/// If a consumer was last seen at least this long ago, its `XREADGROUP` runs once before waiting.
+/// Otherwise the consumer's `idle` time would keep growing, and other clients would consider it
+/// dead.
 const SEEN_FOR_MS: u64 = 100;
 
 /// What a blocking command waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Demand {
-    /// Its keys, each with what it wants there. One of them is enough.
+    /// The command's keys and what it waits for at each. The command can proceed as soon as any key
+    /// is ready.
     pub wants: Vec<(Bytes, Want)>,
-    /// The most elements that it takes.
+    /// The maximum number of elements that the command consumes.
     pub count: usize,
-    /// How long it waits; [`Duration::MAX`] is no limit.
+    /// How long the command waits. [`Duration::MAX`] means no timeout.
     pub timeout: Duration,
-    /// The consumer of an `XREADGROUP`.
+    /// The consumer name, if the command is `XREADGROUP`.
     pub consumer: Option<Bytes>,
 }
 
-/// What is wanted of one key. Waiters with the same want compete, unless they only read.
+/// What a blocking command waits for at one key. Waiters with equal wants compete for elements,
+/// unless they only read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Want {
     /// Elements of a list.
     List,
     /// Members of a sorted set.
     SortedSet,
-    /// Entries of a stream that are new to the group with this name.
+    /// Stream entries not yet delivered to the consumer group with this name.
     Group(Bytes),
-    /// To read the entries of a stream above this id. `None` is `$`.
+    /// Stream entries with a greater ID, which are read but not consumed. `None` stands for `$`.
     Above(Option<StreamId>),
-    /// To read the last entry of a stream, whichever that is: `+`.
+    /// The last entry of a stream, whatever its ID, as requested with `+`. The entry is not
+    /// consumed.
     Last,
 }
 
 impl Demand {
-    /// The demand of a pop. A timeout of 0 is no limit.
+    /// Creates the demand of a blocking pop. A timeout of 0 means no timeout.
     pub(super) fn new(keys: &[Bytes], want: &Want, count: usize, timeout_ms: u64) -> Demand {
         let wants = keys.iter().map(|key| (key.clone(), want.clone())).collect();
         let timeout =
@@ -52,8 +56,8 @@ impl Demand {
         Demand { wants, count, timeout, consumer: None }
     }
 
-    /// Whether the command must run even without elements: it would fail, create its consumer, or
-    /// note that this is alive.
+    /// Returns whether the command must run even if no elements are available, because it would
+    /// fail, create its consumer, or update the consumer's last-seen time.
     pub fn must_run(&self, draft: &mut Draft<'_>) -> bool {
         let now_ms = draft.now_ms().cast_unsigned();
         self.wants.iter().any(|(key, want)| match (want, &self.consumer) {
@@ -67,7 +71,7 @@ impl Demand {
         })
     }
 
-    /// Lets each `$` stand for the last id of its stream. Returns all ids of an `XREAD`.
+    /// Resolves each `$` to the last ID of its stream, and returns all ID arguments of the `XREAD`.
     pub fn resolve_ids(&mut self, draft: &mut Draft<'_>) -> Vec<Bytes> {
         let resolve = |(key, want): &mut (Bytes, Want)| {
             let Want::Above(id) = want else { return (*want == Want::Last).then(|| "+".into()) };
@@ -79,19 +83,22 @@ impl Demand {
 }
 
 impl Want {
-    /// Whether the command takes what it gets, so that no other waiter gets that.
+    /// Returns whether the command consumes the elements, making them unavailable to other waiters.
     pub fn takes(&self) -> bool {
         !matches!(self, Want::Above(_) | Want::Last)
     }
 
-    /// The number of elements for waiters. As in Redis, they wait on if the key has another type. But
-    /// if a group is gone, there is an error for each of its consumers.
+    /// Returns the number of elements available to waiters.
+    ///
+    /// As in Redis, waiters keep waiting if the key has the wrong type. If a consumer group no
+    /// longer exists, the supply is unlimited so that every waiting consumer wakes up and receives
+    /// an error.
     pub fn supply(&self, draft: &mut Draft<'_>, key: &Bytes) -> usize {
         let without_any = if matches!(self, Want::Group(_)) { usize::MAX } else { 0 };
         self.elements(draft, key).unwrap_or(without_any)
     }
 
-    /// `None` if the command would fail.
+    /// Returns the number of available elements, or `None` if the command would fail.
     fn elements(&self, draft: &mut Draft<'_>, key: &Bytes) -> Option<usize> {
         let above = |stream: &Stream, id: StreamId| {
             id.next().map_or(0, |next| stream.len() - stream.count_below(next))

@@ -1,4 +1,5 @@
-//! `COMMAND`, which tells clients what the table says. A connection answers it.
+//! Implements `COMMAND`, which describes the command table to clients. The connection handler
+//! replies to it locally.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -9,17 +10,20 @@ use super::errors::SYNTAX_ERROR;
 use super::spec::{Access, Keys, Rule, Spec};
 use super::{docs, glob, labels};
 
-/// Most names after `COMMAND INFO` or `DOCS`. It is more than Redis has commands, and bounds the reply.
+/// The maximum number of names accepted by `COMMAND INFO` and `COMMAND DOCS`. This bounds the reply
+/// size, and exceeds the number of commands in Redis.
 const MAX_NAMES: usize = 1024;
 
-/// Some libraries ask for this at each new connection.
+/// The reply that describes all commands. It is cached because some client libraries request it on
+/// every new connection.
 static ALL: LazyLock<Reply> = LazyLock::new(|| Reply::Array(Spec::all().map(info).collect()));
 
-/// The entries of all commands and subcommands, by their names. Finding their labels is slow.
+/// The `COMMAND INFO` entries of all commands and subcommands by name. They are cached because
+/// looking up labels is slow.
 static EACH: LazyLock<HashMap<&str, Reply>> =
     LazyLock::new(|| with_subcommands().map(|spec| (spec.name, info(spec))).collect());
 
-/// The reply to a `COMMAND` with these arguments, which [`check`](super::check) has accepted.
+/// Returns the reply to `COMMAND`. The arguments must already have passed [`check`](super::check).
 pub fn describe(arguments: &[&[u8]]) -> Reply {
     let Some((subcommand, rest)) = arguments.split_first() else { return describe(&[b"info"]) };
     match (&subcommand.to_ascii_lowercase()[..], rest.len()) {
@@ -44,7 +48,7 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
     }
 }
 
-/// The reply to the subcommand `HELP` of the command with this name.
+/// Returns the reply to the `HELP` subcommand of the command `name`.
 pub fn help(name: &str) -> Reply {
     let members = Spec::named(name.as_bytes()).into_iter().flat_map(Spec::subcommands);
     let names = members.map(|member| member.name[name.len() + 1..].to_ascii_uppercase());
@@ -52,7 +56,7 @@ pub fn help(name: &str) -> Reply {
     Reply::Array(lines.map(|line| Reply::Status(line.into())).collect())
 }
 
-/// `COMMAND DOCS`
+/// Returns the reply to `COMMAND DOCS`.
 fn documents(specs: impl Iterator<Item = &'static Spec>) -> Reply {
     static ENTRIES: LazyLock<HashMap<&str, (Reply, Reply)>> = LazyLock::new(|| {
         let entry = |spec| docs::entry(spec, |it| key_specifications(it).len());
@@ -87,13 +91,13 @@ fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
     Spec::all().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()))
 }
 
-/// The command with a name like `get` or `client|id`.
+/// Looks up a non-internal command by its full name, such as `get` or `client|id`.
 fn named(name: &[u8]) -> Option<&'static Spec> {
     let spec = Spec::of(name.split(|byte| *byte == b'|'))?;
     (!spec.is_internal() && spec.name.len() == name.len()).then_some(spec)
 }
 
-/// An entry of `COMMAND INFO`.
+/// Builds a command's entry for `COMMAND INFO`.
 fn info(spec: &Spec) -> Reply {
     let flags = set_of(labels::flags(spec));
     let mut parts = vec![Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
@@ -113,16 +117,19 @@ fn set_of(labels: impl Iterator<Item = &'static str>) -> Reply {
     Reply::Set(labels.map(Reply::status).collect())
 }
 
-/// A range is split if its first key has other flags than the rest.
+/// Builds a command's key specifications. A key range is split in two if its first key has
+/// different flags from the rest.
 fn key_specifications(spec: &Spec) -> Vec<Reply> {
     let flags = labels::key_flags(spec);
     let keys = match *spec.keys {
-        // The keys of `BY`, `GET` and `STORE` have no places that a specification could name.
+        // The keys of `BY`, `GET` and `STORE` have no positions that a key specification could
+        // express.
         [first, ref stored @ ..] if matches!(spec.name, "sort" | "sort_ro") => {
             let others = flags[..=stored.len()].iter().map(|flags| key_specification(None, flags));
             return [key_specification(Some(first), flags[0])].into_iter().chain(others).collect();
         }
-        // A client that searches for the keyword must skip the names after `GROUP`.
+        // A client that searches for the keyword must skip the group and consumer names after
+        // `GROUP`.
         [Keys::HalfAfter(keyword, _)] if spec.name == "xreadgroup" => {
             &[Keys::HalfAfter(keyword, 4)][..]
         }
@@ -167,7 +174,8 @@ fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
     map(vec![("flags", set_of(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
 
-/// An array with a part for each key in the words of a command.
+/// Extracts the keys of the command in `words`, and returns an array with the result of `part` for
+/// each key.
 fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     let is_known = |spec: &&Spec| {
         !spec.is_internal() && (words.len() == 1 || !matches!(spec.rule, Rule::Family(_)))
@@ -192,7 +200,8 @@ fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     })
 }
 
-/// `SORT` uses only its last `STORE`. Rights are checked for all.
+/// Returns the keys that a command actually uses. `SORT` uses only its last `STORE` destination,
+/// although permissions are checked for all of them.
 fn used_keys<'a>(spec: &Spec, words: &[&'a [u8]]) -> Vec<&'a [u8]> {
     if spec.name != "sort" {
         return spec.keys_of(words.iter().copied()).collect();

@@ -1,19 +1,21 @@
-//! The entries of `COMMAND DOCS`, from which redis-cli makes its help and its hints.
+//! Builds the entries of `COMMAND DOCS`, which redis-cli uses for its help and hints.
 //!
-//! `docs.txt` has a line for each command, below the name of its group:
+//! `docs.txt` has one line per command, listed under the name of its group:
 //!
 //! ```text
 //! [list]
 //! lmpop numkeys key... <LEFT|RIGHT> [COUNT count] -- Takes elements from ...
 //! ```
 //!
-//! `[]` encloses what is optional, `<>` only groups, `|` separates choices, and `...` repeats. A word
-//! in lower case stands for a value, and its name decides the type.
+//! `[]` marks optional arguments, `<>` groups arguments, `|` separates alternatives, and `...`
+//! marks repetition. A lowercase name is a placeholder for a value, and determines the value's
+//! type.
 
 use super::draft::Reply;
 use super::spec::Spec;
 
-/// The names of the values that are more than a string.
+/// Argument types and the placeholder names that have each type. All other placeholders are
+/// strings.
 const TYPES: [(&str, &str); 5] = [
     ("key", "destination key newkey other-key source"),
     ("pattern", "pattern"),
@@ -27,7 +29,7 @@ const TYPES: [(&str, &str); 5] = [
     ),
 ];
 
-/// A command's line.
+/// A command's line in `docs.txt`.
 struct Line {
     group: &'static str,
     syntax: &'static str,
@@ -55,12 +57,12 @@ impl Line {
 #[derive(Default)]
 struct Argument {
     name: String,
-    /// Redis's name of its type.
+    /// The argument's type, as Redis names it.
     kind: &'static str,
-    /// The keyword before its value.
+    /// The keyword that precedes the argument's value.
     token: Option<&'static str>,
     flags: Vec<&'static str>,
-    /// Those of a `block` or a `oneof`.
+    /// The nested arguments of a `block` or `oneof`.
     parts: Vec<Argument>,
 }
 
@@ -74,7 +76,7 @@ impl Argument {
         Argument { name, kind: row.map_or("string", |row| row.0), ..Argument::default() }
     }
 
-    /// Several arguments as one of this kind.
+    /// Combines `parts` into a single argument of type `kind`.
     fn joined(kind: &'static str, mut parts: Vec<Argument>) -> Argument {
         match &parts[..] {
             [_] => parts.remove(0),
@@ -91,7 +93,8 @@ impl Argument {
         }
     }
 
-    /// `key_specs` yields the number of the key specification for each key.
+    /// Describes the argument for `COMMAND DOCS`. `key_specs` yields the index of the key
+    /// specification for each key argument.
     fn reply(&self, key_specs: &mut dyn Iterator<Item = usize>) -> Reply {
         let name = Reply::bulk(&self.name);
         let mut fields = vec![("name", name.clone()), ("type", Reply::bulk(self.kind))];
@@ -113,7 +116,7 @@ impl Argument {
     }
 }
 
-/// Takes arguments from `rest`, up to the end of a choice or a group.
+/// Consumes arguments from `rest` up to the end of the current alternative or group.
 fn take_sequence(rest: &mut &'static str) -> Vec<Argument> {
     let mut arguments = Vec::new();
     loop {
@@ -159,12 +162,13 @@ fn listed(
     (!arguments.is_empty()).then_some(("arguments", Reply::Array(replies)))
 }
 
-/// The name and the entry of a command. `count_key_specs` tells how many `COMMAND INFO` shows.
+/// Returns a command's name and its `COMMAND DOCS` entry. `count_key_specs` returns the number of
+/// key specifications that `COMMAND INFO` reports.
 pub(super) fn entry(spec: &Spec, count_key_specs: fn(&Spec) -> usize) -> Option<(Reply, Reply)> {
     let Line { group, mut syntax, summary } = Line::of(spec.name)?;
     let mut fields = vec![("summary", Reply::bulk(summary)), ("group", Reply::bulk(group))];
     let last = count_key_specs(spec).saturating_sub(1);
-    // The second specification of `SORT` is for its patterns.
+    // Skip the second key specification of `SORT`, which describes its patterns.
     let step = if spec.name == "sort" { 2 } else { 1 };
     let mut key_specs = (0..last).step_by(step).chain(std::iter::repeat(last));
     fields.extend(listed(&take_sequence(&mut syntax), &mut key_specs));

@@ -1,25 +1,25 @@
-//! Scores and other doubles as text, with the digits of Redis 7.2.
+//! Parses and formats scores and other doubles, producing the same digits as Redis 7.2.
 //!
-//! Redis reads them with C's `strtod`. It prints them with Grisu2 (Loitsch, "Printing
-//! Floating-Point Numbers Quickly and Accurately with Integers", 2010). Those digits always give
-//! the same number again, but they are not always the shortest or the closest, which Rust would
-//! print.
+//! Redis parses doubles with C's `strtod` and formats them with Grisu2 (Loitsch, "Printing
+//! Floating-Point Numbers Quickly and Accurately with Integers", 2010). Grisu2's output always
+//! round-trips, but unlike Rust's it is not always the shortest or closest representation.
 
 use std::ops::RangeInclusive;
 
-/// The number in a word. `None` for NaN, and if it overflows or underflows.
+/// Parses a double. Returns `None` for invalid input, NaN, overflow and underflow.
 pub(super) fn parse(word: &[u8]) -> Option<f64> {
     read(word).filter(|(_, is_in_range)| *is_in_range).map(|(number, _)| number)
 }
 
-/// Like [`parse`], for the end of a range. It may be empty, out of range, or begin with blanks.
+/// Like [`parse`], but for range bounds, which may be empty, be out of range, or have leading
+/// whitespace.
 pub(super) fn parse_leniently(word: &[u8]) -> Option<f64> {
     let word = word.split(|byte| *byte == 0).next().unwrap_or_default();
     let blanks = word.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
     if word.is_empty() { Some(0.0) } else { read(&word[blanks..]).map(|(number, _)| number) }
 }
 
-/// A number, and whether it is in range.
+/// Parses a double, and also returns whether it was in range (neither overflowed nor underflowed).
 fn read(word: &[u8]) -> Option<(f64, bool)> {
     let text = str::from_utf8(word).ok()?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -38,7 +38,8 @@ fn read(word: &[u8]) -> Option<(f64, bool)> {
     (!number.is_nan()).then_some((number, is_in_range))
 }
 
-/// Hexadecimal digits, perhaps with a point, times a power of two.
+/// Parses hexadecimal `digits` with an optional point, and multiplies them by two to the power of
+/// `power`.
 fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let unsigned = power.strip_prefix(['+', '-']).unwrap_or(power);
@@ -55,13 +56,13 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
         if mantissa >> 64 == 0 {
             mantissa = mantissa << 4 | digit;
         } else {
-            // Later digits only break a tie.
+            // Further digits matter only for breaking a tie when rounding.
             mantissa |= u128::from(digit != 0);
             exponent += 4;
         }
     }
     let Some(top) = mantissa.checked_ilog2() else { return Some(0.0) };
-    // The exponent of the last bit that a double can keep.
+    // The exponent of the least significant bit that a double can represent.
     let last = (exponent + i64::from(top) - 52).max(-1074);
     let kept = match last - exponent {
         shift @ ..=0 => mantissa << -shift,
@@ -72,7 +73,7 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
     Some(f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64))
 }
 
-/// The text of a floating-point number in a reply.
+/// Formats a double as it appears in a reply.
 pub fn text(number: f64) -> String {
     if !number.is_finite() || number == 0.0 {
         return number.to_string().to_lowercase();
@@ -101,13 +102,15 @@ pub fn text(number: f64) -> String {
 const FIRST_POWER: i32 = -348;
 const POWER_STEP: i32 = 8;
 
-/// Each eighth power of ten from [`FIRST_POWER`] on: a 64-bit mantissa and a binary exponent.
+/// Every eighth power of ten starting at [`FIRST_POWER`], each as a 64-bit mantissa and a binary
+/// exponent.
 static POWERS: [(u64, i32); 87] = {
     let mut powers = [(0, 0); 87];
     let mut at = 0;
     while at < powers.len() {
         let mut left = FIRST_POWER + POWER_STEP * at as i32;
-        // With 124 bits, the errors of all steps stay far below the last bit that is kept.
+        // With 124 bits of precision, the accumulated error stays far below the last bit that is
+        // kept.
         let (mut mantissa, mut exponent) = (1_u128 << 123, -123);
         while left != 0 {
             mantissa = if left > 0 { mantissa * 10 } else { (mantissa << 4) / 10 };
@@ -122,11 +125,12 @@ static POWERS: [(u64, i32); 87] = {
     powers
 };
 
-/// A power of ten that leaves 32 to 60 bits behind the point of a 64-bit mantissa with this binary
-/// exponent: its mantissa, its decimal exponent, and the number of those bits.
+/// Finds a power of ten that leaves 32 to 60 fractional bits when multiplied by a 64-bit mantissa
+/// with the given binary exponent. Returns the power's mantissa, its decimal exponent, and the
+/// number of fractional bits.
 fn scale(exponent: i32) -> (u64, i32, i32) {
     const FRACTION_BITS: RangeInclusive<i32> = 32..=60;
-    // Two powers may fit. This estimate leads to the one that Redis takes.
+    // Two powers may qualify. Starting from this estimate selects the same power as Redis.
     let estimate = f64::from(-exponent - 87) * std::f64::consts::LOG10_2;
     let mut at = (estimate as i32 - FIRST_POWER) / POWER_STEP;
     loop {
@@ -139,14 +143,15 @@ fn scale(exponent: i32) -> (u64, i32, i32) {
     }
 }
 
-/// A positive, finite number as digits times a power of ten.
+/// Converts a positive, finite number to decimal digits and a power of ten.
 fn grisu2(number: f64) -> (u64, i32) {
     const HIDDEN_BIT: u64 = 1 << 52;
     let (mantissa, exponent) = match (number.to_bits() % HIDDEN_BIT, number.to_bits() >> 52) {
         (fraction, 0) => (fraction, -1074),
         (fraction, biased) => (fraction | HIDDEN_BIT, biased as i32 - 1075),
     };
-    // The number and the midpoints to its neighbours, in quarters of its last bit.
+    // Express the number and the midpoints to its neighbors in quarters of its least significant
+    // bit.
     let quarters = [4 * mantissa - 2 + u64::from(mantissa == HIDDEN_BIT), 4 * mantissa];
     let shift = (4 * mantissa + 2).leading_zeros();
     let (factor, power, bits) = scale(exponent - 2 - shift as i32);
@@ -154,7 +159,7 @@ fn grisu2(number: f64) -> (u64, i32) {
     let [low, exact] = quarters.map(scaled);
     let high = scaled(4 * mantissa + 2) - 1;
 
-    // Takes digits off `high` until what is left of it is within the interval.
+    // Generate digits from `high` until the remainder falls within the rounding interval.
     let (mut width, mut distance) = (high - (low + 1), high - exact);
     let (mut digits, mut rest) = (0, high);
     let (mut unit, mut place) = (1_000_000_000_u128 << bits, 9);
@@ -170,7 +175,7 @@ fn grisu2(number: f64) -> (u64, i32) {
         }
         place -= 1;
     }
-    // Lowers the last digit while that comes closer to the number.
+    // Decrement the last digit as long as that moves the result closer to the exact value.
     while rest + unit <= width && 2 * rest + unit < 2 * distance {
         digits -= 1;
         rest += unit;

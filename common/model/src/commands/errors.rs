@@ -1,4 +1,4 @@
-//! The errors that several commands have in common.
+//! Error replies shared by several commands.
 
 use super::draft::Reply;
 
@@ -8,35 +8,35 @@ pub const NO_PERMISSION: Reply = Reply::fixed_error(
     "NOPERM this user has no permissions to run this command or to access one of its keys",
 );
 
-/// The error for a command that would write a file, at a server that has none.
+/// The error for a command that would write a file on a memory-only server.
 pub const MEMORY_ONLY: Reply = Reply::fixed_error(
     "ERR this server runs with --memory-only, and writes no file: redis-cli --rdb fetches a copy",
 );
 
-/// The error for a command that concerns the connection, in a transaction.
+/// The error for a connection-level command used inside a transaction.
 pub const NOT_IN_A_TRANSACTION: Reply =
     Reply::fixed_error("ERR Command not allowed inside a transaction");
 
-/// The error for an unknown option, or for options that exclude each other.
+/// The error for an unknown option or for mutually exclusive options.
 pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
 
-/// The error for a word that [`integer`](super::integer) refuses.
+/// The error for an argument that [`integer`](super::integer) rejects.
 pub const NOT_AN_INTEGER: Reply = Reply::fixed_error("ERR value is not an integer or out of range");
 
-/// The error for copying or moving an item to where it is.
+/// The error for copying or moving an item onto itself.
 pub(super) const SAME_OBJECT: Reply =
     Reply::fixed_error("ERR source and destination objects are the same");
 
-/// An error quotes at most this many bytes of a client's word.
+/// The maximum number of bytes of a client's argument that an error message quotes.
 const QUOTED_BYTES: usize = 128;
 
-/// The error for a command with too few or too many words.
+/// Returns the error for a command with the wrong number of arguments.
 pub fn wrong_arity(name: &str) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// The error for a command that this store lacks. It begins with the whole text of Redis, which
-/// clients look for.
+/// Returns the error for a command that this store does not implement. The message starts with
+/// Redis's complete message, because clients match on it.
 #[cold]
 pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
     let name = quoted(words.next().unwrap_or_default());
@@ -49,7 +49,8 @@ pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
     Reply::error([begin, name, middle, &arguments, b"(this store lacks the command)"].concat())
 }
 
-/// It points to `HELP` as Redis does, or else lists the subcommands.
+/// Returns the error for an unknown subcommand. Like Redis's, it refers to `HELP` if the command
+/// has that subcommand. Otherwise it lists the subcommands.
 pub(super) fn unknown_subcommand<'a>(
     known: impl Iterator<Item = &'static str>,
     mut words: impl Iterator<Item = &'a [u8]>,
@@ -64,7 +65,8 @@ pub(super) fn unknown_subcommand<'a>(
     quoting("ERR unknown subcommand '", name, &hint)
 }
 
-/// An error with a client's word in it.
+/// Returns an error that quotes a client's argument, truncated if necessary, between `before` and
+/// `after`.
 pub fn quoting(before: &str, word: &[u8], after: &str) -> Reply {
     Reply::error([before.as_bytes(), quoted(word), after.as_bytes()].concat())
 }
@@ -73,7 +75,7 @@ fn quoted(word: &[u8]) -> &[u8] {
     &word[..word.len().min(QUOTED_BYTES)]
 }
 
-/// The error for a command that needs a newer format than its cluster writes.
+/// Returns the error for a command that needs a newer format than the cluster writes.
 #[cold]
 pub(super) fn not_upgraded(name: &str) -> Reply {
     Reply::error(format!(
@@ -81,7 +83,7 @@ pub(super) fn not_upgraded(name: &str) -> Reply {
     ))
 }
 
-/// The error for a command that has come through a node which does not know it.
+/// Returns the error for a command that was forwarded by a node too old to know it.
 #[cold]
 pub(super) fn through_older_node(name: &str) -> Reply {
     Reply::error(format!(

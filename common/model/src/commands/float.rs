@@ -1,22 +1,25 @@
-//! The numbers of `INCRBYFLOAT`: binary floating point with a mantissa of 64 bits.
+//! The arithmetic of `INCRBYFLOAT`: binary floating point with a 64-bit mantissa.
 //!
-//! Redis on x86-64 adds in C's `long double`, and prints 17 decimal places without the zeros at the
-//! end. So 0.1 + 0.2 is `0.3` there, where `f64` would give `0.30000000000000004`. Rust has no such
-//! type. This file computes the same with integers, rounding to the nearest and ties to even.
+//! On x86-64, Redis adds in C's `long double` and prints 17 decimal places without trailing zeros.
+//! The sum 0.1 + 0.2 is therefore `0.3` in Redis, whereas `f64` would give `0.30000000000000004`.
+//! Rust has no such type, so this module emulates it with integers, rounding to nearest with ties
+//! to even.
 
-/// Longest text of a number, as in Redis.
+/// The maximum length of a number's text, as in Redis.
 const MAX_TEXT_BYTES: usize = 5 * 1024 - 1;
 
-/// The decimal places of a result.
+/// The number of decimal places in a result.
 const PLACES: usize = 17;
 
-/// The exponents of the largest number, and of the smallest that is not taken for 0.
+/// The range of exponents, from the smallest number that does not round to 0 to the largest finite
+/// number.
 const EXPONENTS: std::ops::RangeInclusive<i32> = -16_446 - 63..=16_383 - 63;
 
-/// No number in range has more digits before its point, or more zeros behind it.
+/// No representable number has more digits before its decimal point, or more leading zeros after
+/// it.
 const MAX_MAGNITUDE: i64 = 4951;
 
-/// The number `mantissa * 2^exponent`. The highest bit of a mantissa is set, unless it is 0.
+/// The number `mantissa * 2^exponent`. The top bit of the mantissa is set unless the number is 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Float {
     is_negative: bool,
@@ -28,7 +31,8 @@ impl Float {
     pub(super) const ZERO: Float = Float { is_negative: false, mantissa: 0, exponent: 0 };
     const INFINITY: Float = Float { is_negative: false, mantissa: 1 << 63, exponent: i32::MAX };
 
-    /// Reads a text like `-1.5`, `.5e-3` or `inf`. `None` if it is no number, or out of range.
+    /// Parses text such as `-1.5`, `.5e-3` or `inf`. Returns `None` if it is not a number or is out
+    /// of range.
     pub(super) fn parse(text: &[u8], work_bytes: &mut usize) -> Option<Float> {
         if text.len() > MAX_TEXT_BYTES {
             return None;
@@ -58,14 +62,15 @@ impl Float {
         EXPONENTS.contains(&float.exponent).then_some(float)
     }
 
-    /// The nearest number to `digits * 10^power`.
+    /// Returns the number nearest to `digits * 10^power`.
     fn of_decimal(is_negative: bool, digits: &str, power: i32, work_bytes: &mut usize) -> Float {
         let mut number = Natural { limbs: Vec::new(), work_bytes };
         for part in digits.as_bytes().chunks(19) {
             let value = part.iter().fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
             number.multiply_and_add(10_u64.pow(part.len() as u32), value);
         }
-        // A division by ten takes less than 10/3 bits. More bits stay than the mantissa has.
+        // Each division by ten loses fewer than 10/3 bits. Add enough bits that more remain than
+        // the mantissa holds.
         let added_bits = 68 + (-power).max(0) * 10 / 3;
         number.scale(2, added_bits);
         let mut is_inexact = number.scale(10, power);
@@ -75,7 +80,8 @@ impl Float {
         Float::rounded(is_negative, wide | u128::from(is_inexact), dropped_bits - added_bits)
     }
 
-    /// The nearest number to `wide * 2^exponent`. The lowest bit may stand for any further ones.
+    /// Returns the number nearest to `wide * 2^exponent`. The lowest bit of `wide` may be a sticky
+    /// bit that stands for discarded lower bits.
     fn rounded(is_negative: bool, wide: u128, exponent: i32) -> Float {
         if wide == 0 {
             return Float::ZERO;
@@ -94,7 +100,7 @@ impl Float {
         self.exponent <= *EXPONENTS.end()
     }
 
-    /// The sum, if it is finite.
+    /// Returns the sum, or `None` if it is not finite.
     pub(super) fn plus(self, other: Float) -> Option<Float> {
         let mut both = [self, other];
         both.sort_by_key(|it| (it.mantissa != 0, it.exponent, it.mantissa));
@@ -102,7 +108,7 @@ impl Float {
         if small.mantissa == 0 || !large.is_finite() {
             return large.is_finite().then_some(large);
         }
-        // One bit is left for the carry.
+        // Leave one bit for the carry.
         let [of_small, of_large] = both.map(|it| u128::from(it.mantissa) << 63);
         let shift = (large.exponent - small.exponent).min(127) as u32;
         let of_small = of_small >> shift | u128::from(of_small.trailing_zeros() < shift);
@@ -112,7 +118,7 @@ impl Float {
         sum.is_finite().then_some(sum)
     }
 
-    /// A finite number in decimal digits, without an exponent.
+    /// Formats a finite number in decimal, without an exponent.
     pub(super) fn to_text(self, work_bytes: &mut usize) -> String {
         let mut number = Natural { limbs: Vec::new(), work_bytes };
         number.multiply_and_add(1, self.mantissa);
@@ -134,20 +140,21 @@ impl Float {
     }
 }
 
-/// Whether a text begins with a minus, and the text without its sign.
+/// Returns whether `text` starts with a minus sign, and the text without its sign.
 fn signed(text: &str) -> (bool, &str) {
     (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
 }
 
-/// A natural number of any size, which counts the work on it.
+/// An arbitrary-precision natural number that adds the cost of its operations to `work_bytes`.
 struct Natural<'a> {
-    /// Its digits to the base 2^64, the lowest first. The highest is not 0.
+    /// The digits in base 2^64, least significant first. The most significant digit is never 0.
     limbs: Vec<u64>,
     work_bytes: &'a mut usize,
 }
 
 impl Natural<'_> {
-    /// A step with one limb takes at most as long as copying this many bytes.
+    /// An upper bound on the cost of processing one limb, as the number of bytes that could be
+    /// copied in the same time.
     const BYTES_PER_LIMB: usize = 32;
 
     fn bits(&self) -> i32 {
@@ -164,7 +171,7 @@ impl Natural<'_> {
         self.limbs.extend((carry != 0).then_some(carry));
     }
 
-    /// Returns the remainder.
+    /// Divides in place, and returns the remainder.
     fn divide(&mut self, divisor: u64) -> u64 {
         *self.work_bytes += Self::BYTES_PER_LIMB * (1 + self.limbs.len());
         let (divisor, mut remainder) = (u128::from(divisor), 0);
@@ -176,7 +183,8 @@ impl Natural<'_> {
         remainder as u64
     }
 
-    /// Multiplies by `base^power` and rounds down. Returns whether that has dropped a remainder.
+    /// Multiplies by `base^power`, rounding down. Returns whether a nonzero remainder was
+    /// discarded.
     fn scale(&mut self, base: u64, power: i32) -> bool {
         let (mut left, mut is_inexact) = (power.unsigned_abs(), false);
         while left > 0 {

@@ -1,4 +1,4 @@
-//! The patterns of `KEYS`, `SCAN` and `CONFIG GET`.
+//! Glob patterns, as used by `KEYS`, `SCAN` and `CONFIG GET`.
 //!
 //! | pattern | matches |
 //! | --- | --- |
@@ -7,21 +7,24 @@
 //! | `[abc]`, `[a-c]`, `[^a]` | one byte that is in the set, or is not |
 //! | `\x` | the byte `x` |
 //!
-//! A match takes at most the length of the pattern times that of the text. Only the last `*` is
-//! ever tried again: whatever an earlier one could take more, the last one can take instead.
+//! Matching takes time proportional to at most the pattern length times the text length. Only the
+//! most recent `*` is ever backtracked, because any extra bytes that an earlier `*` could consume
+//! can be consumed by the later one instead.
 
 use super::draft::reply::Reply;
 
-/// Longest pattern, in bytes. A match with the longest key then takes some milliseconds at worst.
+/// The maximum pattern length in bytes. Matching against the longest key then takes a few
+/// milliseconds at worst.
 pub const MAX_PATTERN_BYTES: usize = 1024;
 
-/// Looking at a byte of a pattern takes about as long as copying this many bytes.
+/// The cost of examining one byte of a pattern, as the number of bytes that could be copied in the
+/// same time.
 const BYTES_PER_STEP: usize = 4;
 
-/// Checks a client's pattern.
+/// Validates a client's pattern.
 ///
 /// # Errors
-/// It is longer than [`MAX_PATTERN_BYTES`].
+/// Fails if the pattern is longer than [`MAX_PATTERN_BYTES`].
 pub fn check(pattern: &[u8]) -> Result<(), Reply> {
     if pattern.len() > MAX_PATTERN_BYTES {
         return Err(Reply::error(format!(
@@ -31,17 +34,20 @@ pub fn check(pattern: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Whether the pattern matches the whole text. One that [`check`] refuses matches nothing.
+/// Returns whether `pattern` matches all of `text`. A pattern that [`check`] rejects matches
+/// nothing.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_counting(pattern, text, &mut 0)
 }
 
-/// Like [`matches()`]. Adds its work to `work_bytes`, as the bytes that could be copied meanwhile.
+/// Like [`matches()`], but adds the cost to `work_bytes`, as the number of bytes that could be
+/// copied in the same time.
 pub fn matches_counting(pattern: &[u8], text: &[u8], work_bytes: &mut usize) -> bool {
     matches_within(pattern, text, work_bytes, usize::MAX)
 }
 
-/// Like [`matches_counting`], for a text of any length. It gives up once `work_bytes` exceeds `most`.
+/// Like [`matches_counting`], but gives up and returns `false` once `work_bytes` exceeds `most`, so
+/// it is safe for text of any length.
 #[inline]
 pub fn matches_within(
     mut pattern: &[u8],
@@ -53,7 +59,7 @@ pub fn matches_within(
         // As in Redis, `**` does not match an empty text.
         return matches!(pattern, b"" | b"*");
     }
-    // What follows the last `*`, and the text with which that was last compared.
+    // The pattern after the most recent `*`, and the text that it was last tried against.
     let mut retry = None;
     loop {
         *work_bytes += BYTES_PER_STEP;
@@ -75,12 +81,14 @@ pub fn matches_within(
     }
 }
 
-/// Like [`matches_counting`], for a channel. As in Redis, not even `*` matches an empty name.
+/// Like [`matches_counting`], but for a channel name. As in Redis, not even `*` matches an empty
+/// name.
 pub fn matches_channel(pattern: &[u8], name: &[u8], work_bytes: &mut usize) -> bool {
     if name.is_empty() { pattern.is_empty() } else { matches_counting(pattern, name, work_bytes) }
 }
 
-/// Whether the pattern matches every text with this prefix. It must end with a wildcard for that.
+/// Returns whether `pattern` matches every text that starts with `prefix`, which requires it to end
+/// in a `*` wildcard.
 pub fn matches_all_with(pattern: &[u8], prefix: &[u8]) -> bool {
     let mut rest = pattern;
     while rest.len() > 1 {
@@ -89,7 +97,7 @@ pub fn matches_all_with(pattern: &[u8], prefix: &[u8]) -> bool {
     rest == b"*" && matches(pattern, prefix)
 }
 
-/// Whether the first element of a pattern matches this byte, and the rest of the pattern.
+/// Returns whether the first element of `pattern` matches `byte`, and the rest of the pattern.
 fn match_one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),
@@ -103,7 +111,8 @@ fn match_one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     }
 }
 
-/// Like [`match_one`], behind a `[`. A set without its `]` ends with the pattern.
+/// Like [`match_one`], but for the part after a `[`. A set without a closing `]` extends to the end
+/// of the pattern.
 fn match_set(mut set: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut is_in_set = false;
     loop {

@@ -1,5 +1,5 @@
-//! Valkey's labels of a command: its flags, its ACL categories, its tips and the flags of its keys.
-//! `COMMAND` shows them, and rights depend on the categories and on the flags of keys.
+//! The labels that Valkey gives each command: its flags, ACL categories, tips and key flags.
+//! `COMMAND` reports them, and permission checks depend on the categories and key flags.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -10,7 +10,7 @@ use super::spec::{
     Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
 };
 
-/// The category of each title in the table of commands.
+/// The ACL category for each group title in the command table.
 const TITLES: &[(&str, &str)] = &[
     ("strings", "@string"),
     ("numbers", "@string"),
@@ -30,7 +30,7 @@ const TITLES: &[(&str, &str)] = &[
     ("the connection", "@connection"),
 ];
 
-/// Commands with other categories than their title says.
+/// Commands whose categories differ from those implied by their group title.
 const OTHER_CATEGORIES: &[(&str, &str)] = &[
     ("sort sort_ro", "@set @sortedset @list @dangerous"),
     ("flushall flushdb keys restore swapdb", "@keyspace @dangerous"),
@@ -41,7 +41,8 @@ const OTHER_CATEGORIES: &[(&str, &str)] = &[
     ("memory pubsub|help", ""),
 ];
 
-/// Commands, and the flags of their keys. Where these differ, `/` follows those of the first key.
+/// Commands and their key flags. If the first key's flags differ from the others', the two are
+/// separated by `/`.
 const KEY_FLAGS: &[(&str, &str)] = &[
     ("msetnx setnx", "OW insert"),
     ("mset msetex psetex restore setex", "OW update"),
@@ -134,16 +135,16 @@ const TIPS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Valkey lets scripts call these. Here, most of them need a connection.
+/// Commands that Valkey allows in scripts. In this store, most of them need a connection.
 const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 
-/// Valkey runs these while a script is busy.
+/// Commands that Valkey accepts while a script is busy.
 const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
     client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
     select shutdown unwatch watch \
     client|no-touch client|no-evict";
 
-/// The flags of a command, in Redis's order.
+/// Returns a command's flags, in Redis's order.
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let runs_script = spec.access == Access::Script && !spec.keys.is_empty();
     let needs_no_data = needs_no_data(spec);
@@ -174,7 +175,7 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
 }
 
-/// The ACL categories of a command, in Redis's order.
+/// Returns a command's ACL categories, in Redis's order.
 pub(super) fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let title = spec.title();
     let by_title = || TITLES.iter().find(|row| row.0 == title).map(|row| row.1);
@@ -191,7 +192,8 @@ pub(super) fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
     CATEGORIES.split(' ').filter(move |category| all.contains(category))
 }
 
-/// The most that a command does to its first key, and to the others.
+/// Returns the flags for the broadest access that a command may need to its first key and to its
+/// remaining keys.
 pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
     static BY_NAME: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
         KEY_FLAGS.iter().flat_map(|row| row.0.split(' ').map(|name| (name, row.1))).collect()
@@ -203,7 +205,7 @@ pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
     flags.split_once('/').map_or([flags; 2], Into::into)
 }
 
-/// Like [`key_flags`], for what the command does with these words.
+/// Like [`key_flags`], but takes the command's actual arguments into account.
 pub(super) fn key_flags_with(spec: &Spec, words: &[&[u8]]) -> [&'static str; 2] {
     let has = |from, option| words.iter().skip(from).any(|word| is(word, option));
     let flags = match spec.name {
@@ -217,7 +219,7 @@ pub(super) fn key_flags_with(spec: &Spec, words: &[&[u8]]) -> [&'static str; 2] 
     [flags; 2]
 }
 
-/// The tips of a command.
+/// Returns a command's tips for cluster clients and proxies.
 pub(super) fn tips(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let has_none = is_help(spec)
         || is_container(spec)
@@ -251,7 +253,7 @@ fn is_for_channels(spec: &Spec) -> bool {
     !is_help(spec) && spec.title() == "channels"
 }
 
-/// Whether Redis runs it while it loads its data, or has lost its master.
+/// Returns whether Redis accepts the command while loading its data or after losing its master.
 fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
         || is_for_channels(spec)
@@ -263,7 +265,7 @@ fn is_help(spec: &Spec) -> bool {
     spec.name.ends_with("|help")
 }
 
-/// Whether it is nothing without a subcommand.
+/// Returns whether the command requires a subcommand.
 fn is_container(spec: &Spec) -> bool {
     matches!(spec.rule, Rule::Family(_)) && spec.arity != -1
 }
@@ -272,7 +274,7 @@ fn look_up(spec: &Spec, table: &[(&str, &'static str)]) -> Option<&'static str> 
     table.iter().find(|row| is_among(spec, row.0)).map(|row| row.1)
 }
 
-/// The name of a command also stands for its subcommands.
+/// Returns whether the command or its parent command is in the space-separated list `names`.
 fn is_among(spec: &Spec, names: &str) -> bool {
     let first_word = spec.first_word();
     names.split(' ').any(|name| name == spec.name || name == first_word)

@@ -1,16 +1,18 @@
-//! Redis's commands. Names, arguments, replies, errors and the order of checks are those of Redis
-//! 7.4; docs/reference/redis-differences.md lists the differences.
+//! The Redis commands. Names, arguments, replies, errors and the order of checks follow Redis 7.4.
+//! The differences are listed in docs/reference/redis-differences.md.
 //!
-//! Each file in `families/` has the rules of some commands, and their lines in the table. To add a
-//! command, write both, and a line in `docs.txt`. No format changes, because the log holds only
-//! effects. Every rule keeps to this:
+//! Each file in `families/` contains the implementations, called *rules*, of a group of commands,
+//! along with their rows in the command table. To add a command, write its rule and its row, and
+//! add a line to `docs.txt`. No format has to change, because the log holds only effects. Every
+//! rule must meet these requirements:
 //!
-//! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
-//! - For a limit that Redis lacks, its error has the code [`STORELIMIT`](draft::Reply::is_limit).
-//! - It checks the size of a value before it allocates one that is larger than its request.
-//! - It makes each part of a long reply with [`bulk`](draft::Draft::bulk).
-//! - It [charges](draft::Draft::charge) work that grows with a value, and leaves a long loop once the
-//!   transaction has exceeded its limits.
+//! - If it fails, it has changed nothing. As in Redis, only scripts are exempt.
+//! - Errors for limits that Redis does not have use the code
+//!   [`STORELIMIT`](draft::Reply::is_limit).
+//! - It checks the size of a value before allocating one that is larger than the request.
+//! - It builds each element of a long reply with [`bulk`](draft::Draft::bulk).
+//! - It [charges](draft::Draft::charge) for work that grows with the size of a value, and exits
+//!   long loops once the transaction has exceeded its limits.
 
 pub mod acl;
 mod arguments;
@@ -59,11 +61,11 @@ pub(crate) use families::withdrawn::is_withdrawn;
 pub use spec::{Access, Keys, Spec, Verb};
 pub use table::longest_argument;
 
-/// The command of these words from a Redis client.
+/// Looks up and validates a command sent by a Redis client.
 ///
 /// # Errors
-/// What Redis refuses before it queues a command: an unknown command or subcommand, or a wrong
-/// number of arguments. Internal commands count as unknown.
+/// Returns the errors that Redis reports before queuing a command: an unknown command or
+/// subcommand, or the wrong number of arguments. Internal commands are reported as unknown.
 #[inline]
 pub fn check<'a, W>(words: W) -> Result<&'static Spec, Reply>
 where
@@ -81,7 +83,7 @@ where
     }
 }
 
-/// Runs one command, which a node of the format `origin` has let in.
+/// Runs one command. `origin` is the format version of the node that accepted it from the client.
 pub(crate) fn execute(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,

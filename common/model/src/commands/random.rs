@@ -1,4 +1,4 @@
-//! Chooses elements of a collection at random, by their ranks. Each is equally likely.
+//! Picks elements of a collection uniformly at random, by rank.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,16 @@ use super::arguments::{is, symmetric_number};
 use super::draft::{Draft, Reply};
 use super::errors::SYNTAX_ERROR;
 
-/// What `HRANDFIELD` or `ZRANDMEMBER` with a count asks for.
+/// The arguments of `HRANDFIELD` or `ZRANDMEMBER` when a count is given.
 pub(super) struct Sample {
     /// See [`ranks`].
     pub(super) count: i64,
-    /// Whether the reply has the values or the scores.
+    /// Whether the reply includes values or scores.
     pub(super) has_values: bool,
 }
 
 impl Sample {
-    /// Reads `[count [option]]`, where `option` is the name that asks for values or scores.
+    /// Parses `[count [option]]`, where `option` is the keyword that requests values or scores.
     pub(super) fn parse(words: &[Bytes], option: &str) -> Result<Option<Sample>, Reply> {
         let [count, options @ ..] = words else { return Ok(None) };
         let count = symmetric_number(count)?;
@@ -34,13 +34,14 @@ impl Sample {
     }
 }
 
-/// One of `len` ranks. 0 if there is none.
+/// Returns a random rank below `len`, or 0 if `len` is 0.
 pub(super) fn rank(draft: &Draft<'_>, len: usize) -> usize {
     ((u128::from(draft.random()) * len as u128) >> u64::BITS) as usize
 }
 
-/// Up to `count` distinct ranks below `len`, in rising order. With a negative count, exactly so
-/// many, which may repeat. It charges a lookup for each, and refuses more than a reply can hold.
+/// Returns up to `count` distinct ranks below `len`, in ascending order. If `count` is negative,
+/// returns exactly `-count` ranks, which may repeat. Charges one lookup per rank, and fails if they
+/// could not fit in a reply.
 pub(super) fn ranks(
     draft: &mut Draft<'_>,
     len: usize,
@@ -59,7 +60,7 @@ pub(super) fn ranks(
     Ok(ranks.into_iter())
 }
 
-/// Floyd's algorithm, which needs one random number for each rank.
+/// Picks `count` distinct ranks with Floyd's algorithm, which needs one random number per rank.
 fn distinct(draft: &Draft<'_>, len: usize, count: usize) -> BTreeSet<usize> {
     let mut chosen = BTreeSet::new();
     for last in len - count..len {

@@ -1,21 +1,22 @@
-//! Turns what a Redis sends to its replicas, or appends to its AOF, into our commands.
+//! Translates the commands in a Redis replication stream or AOF into this store's commands.
 //!
-//! Most commands stay as they are: the Redis has replaced random choices and scripts by their effects.
-//! But each expiry is [held](held_ms), and newer forms become those of format 4 where it has any. A
-//! Redis sends a command only if it had an effect, so a condition on the whole command can be dropped.
+//! Most commands pass through unchanged, because Redis has already replaced random choices and
+//! scripts with their effects. However, every expiry time is [held](held_ms), and newer command
+//! forms are rewritten to those of format 4 where an equivalent exists. Redis propagates a command
+//! only if it had an effect, so conditions on the command as a whole can be dropped.
 
 use rdb::{Element, Payload, ValueType};
 
 use super::{Spec, held_ms, integer};
 use crate::limits::MAX_ELEMENT_BYTES;
 
-/// A command.
+/// A command's name followed by its arguments.
 pub type Words = Vec<Vec<u8>>;
 
-/// An error shows so many bytes of a command's name.
+/// The maximum number of bytes of a command's name that an error message shows.
 const SHOWN_BYTES: usize = 60;
 
-/// `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
+/// A script that emulates `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
 const SET_FIELDS_KEEPING_EXPIRY: &[u8] = b"\
 for i = 1, #ARGV, 2 do
   local at = redis.call('hpexpiretime', KEYS[1], 'fields', 1, ARGV[i])[1]
@@ -26,30 +27,31 @@ end";
 /// Translates one stream of commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Translator {
-    /// The one database that is followed.
+    /// The only database to follow, or `None` to follow all of them.
     only: Option<u8>,
-    /// The last database that can be followed.
+    /// The highest database number that can be followed.
     pub last_db: u8,
-    /// The selected database of the Redis.
+    /// The database currently selected in the Redis stream.
     db: i64,
-    /// Whether `EVAL` is passed on. Old versions of Redis log scripts in place of their writes.
+    /// Whether `EVAL` is passed through. Old versions of Redis log scripts instead of their writes.
     pub runs_scripts: bool,
-    /// Whether a `MULTI` has had no `EXEC` yet.
+    /// Whether the stream is between a `MULTI` and its `EXEC`.
     pub is_in_multi: bool,
 }
 
-/// Whether a Redis sends this command when something expires.
+/// Returns whether this is a command that Redis sends when a key or field expires.
 pub fn may_be_expiry(words: &Words) -> bool {
     is_among(&words[0], "del unlink hdel")
 }
 
 impl Translator {
-    /// For all databases, or `only` for one.
+    /// Creates a translator that follows all databases, or just the database `only`.
     pub fn new(only: Option<u8>) -> Self {
         Translator { only, last_db: u8::MAX, db: 0, runs_scripts: false, is_in_multi: false }
     }
 
-    /// The commands for one of the Redis, each with its database. An error says why there are none.
+    /// Translates one Redis command into zero or more commands, each paired with its database.
+    /// Returns an explanation if the command cannot be translated.
     pub fn translate(&mut self, mut words: Words, now_ms: u64) -> Result<Vec<(u8, Words)>, String> {
         words[0].make_ascii_lowercase();
         let name = words[0].clone();
@@ -68,12 +70,14 @@ impl Translator {
         match (&name[..], &words[1..]) {
             (b"select", [db]) => self.db = integer(db).ok_or_else(lacking)?,
             (b"multi" | b"exec", _) => self.is_in_multi = name == b"multi",
-            // Subscribers move with their programs. `PFCOUNT` has only cached its result.
+            // Messages need no copying, because subscribers move along with their applications.
+            // `PFCOUNT` is propagated only because it cached its result.
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
             (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, words)]),
             (b"script", _) => {}
             (b"function", _) if self.only.is_none() => return Ok(vec![(0, words)]),
-            // The programs of the cluster's other databases may need a library, so none is removed.
+            // When following a single database, never remove a library, because applications that
+            // use the cluster's other databases may need it.
             (b"function", [verb, .., code]) if is_among(verb, "load") => {
                 return Ok(vec![(0, join(&[&name, verb, b"replace", code], &[]))]);
             }
@@ -118,7 +122,7 @@ impl Translator {
     }
 }
 
-/// The database that `MOVE` or `COPY` writes to.
+/// Returns the database that `MOVE` or `COPY` writes to.
 fn destination(words: &Words) -> Option<&[u8]> {
     match (&words[0][..], &words[1..]) {
         (b"move", [_, db, ..]) => Some(db),
@@ -129,7 +133,7 @@ fn destination(words: &Words) -> Option<&[u8]> {
     }
 }
 
-/// `None` if the store has nothing with the same effect.
+/// Rewrites a command into equivalent commands of this store, or returns `None` if there are none.
 fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
         Some(vec![join(&[b"pexpireat", key, &held(unit, time, now_ms)?], &[])])
@@ -176,7 +180,7 @@ fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
     }
 }
 
-/// A time as held Unix milliseconds. Redis 6 sends times that count from now.
+/// Converts a time argument to held Unix milliseconds. Redis 6 sends relative times.
 fn held(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
     let (step_ms, zero_ms) = match &unit.to_ascii_lowercase()[..] {
         b"ex" => (1000, now_ms),
@@ -189,7 +193,8 @@ fn held(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
     Some(held_ms(unix_ms).to_string().into_bytes())
 }
 
-/// What is left of the options of `SET` and its like: nothing, `keepttl`, or `pxat` and a time.
+/// Reduces the options of `SET` and similar commands to nothing, to `keepttl`, or to `pxat` and a
+/// time.
 fn lifetime(mut options: &[Vec<u8>], now_ms: u64) -> Option<Words> {
     let mut lifetime = Vec::new();
     while let Some(option) = options.split_off_first() {
@@ -204,13 +209,14 @@ fn lifetime(mut options: &[Vec<u8>], now_ms: u64) -> Option<Words> {
     Some(lifetime)
 }
 
-/// Splits a count, so many groups of `width` words, and the rest.
+/// Parses a count, and splits the remaining arguments into that many groups of `width` and the
+/// rest.
 fn split_counted<W: AsRef<[u8]>>(words: &[W], width: usize) -> Option<(&[W], &[W])> {
     let (count, rest) = words.split_first()?;
     rest.split_at_checked(usize::try_from(integer(count.as_ref())?).ok()?.checked_mul(width)?)
 }
 
-/// The words that `FIELDS count` announces, and the options on both sides of them.
+/// Returns the arguments announced by `FIELDS count`, and the options that surround them.
 fn split_fields(words: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], Words)> {
     let at = words.iter().position(|word| is_among(word, "fields"))?;
     let (fields, after) = split_counted(&words[at + 1..], width)?;
@@ -233,7 +239,8 @@ fn set_fields(key: &[u8], pairs: &[Vec<u8>], lifetime: &[Vec<u8>]) -> Vec<Words>
     }
 }
 
-/// Fields that expire are set once more, as the expiries within a payload are not held.
+/// Translates `RESTORE`. Expiring hash fields are set again afterward, because the expiry times
+/// inside the payload are not held.
 fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
     let mut commands = vec![join(&[b"restore", key, b"0", bytes, b"replace"], &[])];
     let payload = Payload::open(bytes)?;
@@ -250,7 +257,8 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
     Some(commands)
 }
 
-/// A Redis makes an approximate trimming exact, but leaves its `LIMIT`, which only replicas accept.
+/// Removes `LIMIT` and `KEEPREF` from `XADD` or `XTRIM`. Redis rewrites approximate trimming as
+/// exact trimming but keeps the `LIMIT`, a combination that only replicas accept.
 fn without_limit(mut words: Words) -> Words {
     let mut at = 2;
     while let [option, next, ..] = words.get(at..).unwrap_or_default() {

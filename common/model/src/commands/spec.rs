@@ -1,4 +1,4 @@
-//! What is known about a command before it runs: its arity, its keys, what it needs.
+//! Static information about each command: its arity, keys and requirements.
 
 use bytes::Bytes;
 
@@ -23,8 +23,8 @@ pub(super) type PlainRule = fn(&mut Draft<'_>, &[Bytes]) -> Answer;
 pub(super) type ScriptRule =
     fn(&mut Draft<'_>, &mut dyn Interpreter, &[Bytes]) -> Result<Reply, Aborted>;
 
-/// A command's implementation. A rule gets all arguments, with the command's name first. Their
-/// number already fits the arity.
+/// A command's implementation. A rule receives the command's name followed by its arguments, whose
+/// number has already been checked against the arity.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
     Plain(PlainRule),
@@ -35,7 +35,7 @@ pub(super) enum Rule {
     Connection,
 }
 
-/// The properties of a command, a bit for each.
+/// A bit set of command properties.
 type Flags = u64;
 
 /// The command is *blind*: its rule never reads the draft, so stored data cannot change its result.
@@ -50,15 +50,15 @@ pub(super) const FULL_RIGHTS: Flags = 1 << 3;
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
-/// The command exists since format 3.
+/// The command was introduced in format 3.
 pub(super) const FORMAT_3: Flags = since(TRANSACTIONS);
-/// See [`Spec::needs_leader`]. It counts only together with [`ANY_KEY`].
+/// See [`Spec::needs_leader`]. Takes effect only in combination with [`ANY_KEY`].
 pub(super) const AT_LEADER: Flags = 1 << 40;
 /// See [`Spec::is_standalone`].
 pub(super) const STANDALONE: Flags = 1 << 7;
 /// Redis's `denyoom`: the command may need more memory.
 pub(super) const DENY_OOM: Flags = 1 << 8;
-/// The command takes an element from a queue. So it runs at the memory limit, even with
+/// The command takes an element from a queue, so it is allowed at the memory limit even if it has
 /// [`DENY_OOM`].
 pub(super) const DRAINS: Flags = 1 << 9;
 /// Redis's `fast`.
@@ -68,14 +68,15 @@ pub(super) const BLOCKING: Flags = 1 << 11;
 /// For this command, a key like `changes:PREFIX` names the history of changes. The code that reads
 /// the history checks the permissions.
 pub(super) const READS_CHANGES: Flags = 1 << 12;
-/// The command only reads here, but writes in Redis. So a read-only script may not call it.
+/// The command is read-only here but is a write in Redis, so a read-only script may not call it.
 pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
 /// See [`Spec::needs_no_login`].
 pub(super) const NO_AUTH: Flags = 1 << 14;
 /// Redis's `readonly`, for a script or a command without keys. A command that reads keys is
 /// `readonly` without this flag.
 pub(super) const READ_ONLY: Flags = 1 << 15;
-/// The command publishes to the channel in its first argument. Redis does not call that a write.
+/// The command publishes to the channel in its first argument, which Redis does not consider a
+/// write.
 pub(super) const PUBLISHES: Flags = 1 << 24;
 /// The arguments are another command, and the permissions are checked for that inner command.
 pub(super) const WRAPS: Flags = 1 << 25;
@@ -83,7 +84,8 @@ pub(super) const WRAPS: Flags = 1 << 25;
 /// The flag bits from this position up hold a format version: see `since`.
 const SINCE_SHIFT: u32 = 56;
 
-/// The flag of a command that exists since this format. Without such a flag, format 4 is assumed.
+/// Returns the flag for a command introduced in format `version`. Without such a flag, format 4 is
+/// assumed.
 pub(super) const fn since(version: u32) -> Flags {
     (version as Flags) << SINCE_SHIFT
 }
@@ -99,7 +101,8 @@ pub struct Spec {
     pub access: Access,
     /// Which arguments are keys.
     pub keys: &'static [Keys],
-    /// What the connection's handler does with the command. `None` if it just goes to a server.
+    /// What the connection's handler does with the command, or `None` if it simply forwards it to a
+    /// server.
     pub verb: Option<Verb>,
     flags: Flags,
     since: u32,
@@ -141,7 +144,8 @@ impl Spec {
         Spec { access: Access::Script, ..spec }.with(NO_SCRIPT | ANY_KEY)
     }
 
-    /// A command that only the handler answers. No server runs it, so it needs no newer format.
+    /// Describes a command that only the connection's handler answers. No server runs it, so it
+    /// needs no newer format.
     pub(super) const fn connection(
         name: &'static str,
         arity: i32,
@@ -160,7 +164,7 @@ impl Spec {
         Spec { verb: Some(verb), ..self }
     }
 
-    /// Lets the handler answer this family's name without a subcommand, too.
+    /// Lets the handler also answer this command when it is sent without a subcommand.
     pub(super) const fn also_alone(self, verb: Verb) -> Spec {
         Spec { arity: -1, ..self.by(verb) }
     }
@@ -175,45 +179,46 @@ impl Spec {
 }
 
 impl Spec {
-    /// The first format version that has the command.
+    /// Returns the first format version that has the command.
     #[inline]
     pub fn since(&self) -> u32 {
         self.since
     }
 
-    /// The subcommands, if the command is a family.
+    /// Returns the command's subcommands, if it has any.
     pub fn subcommands(&self) -> impl Iterator<Item = &'static Spec> + use<> {
         if let Rule::Family(members) = self.rule { members.iter() } else { [].iter() }
     }
 
-    /// Whether the command is for the store's own programs. No Redis client or script can call it.
+    /// Returns whether the command is reserved for the store's own programs. Redis clients and
+    /// scripts cannot call it.
     pub fn is_internal(&self) -> bool {
         self.has(INTERNAL)
     }
 
-    /// Whether the command only reads, but goes to the leader because successive calls must reach
-    /// the same server.
+    /// Returns whether the command is read-only but must go to the leader, because successive calls
+    /// have to reach the same server.
     pub fn needs_leader(&self) -> bool {
         self.has(AT_LEADER)
     }
 
-    /// Whether only the handler of a Redis connection can answer the command.
+    /// Returns whether only the handler of a Redis connection can answer the command.
     pub fn needs_connection(&self) -> bool {
         self.verb.is_some() && matches!(self.rule, Rule::Connection | Rule::Family(_))
     }
 
-    /// Whether a script may call the command.
+    /// Returns whether a script may call the command.
     pub fn is_for_scripts(&self) -> bool {
         !self.has(NO_SCRIPT | INTERNAL)
     }
 
-    /// Whether a client may send the command before it has logged in.
+    /// Returns whether a client may send the command before logging in.
     pub fn needs_no_login(&self) -> bool {
         self.has(NO_AUTH)
     }
 
-    /// Whether this call is [standalone](crate::transaction::Transaction::is_standalone). A command
-    /// with keys is standalone only if one of them names the history.
+    /// Returns whether this call is [standalone](crate::transaction::Transaction::is_standalone). A
+    /// command with keys is standalone only if one of them names the change history.
     #[inline]
     pub fn is_standalone<'a, W>(&self, words: W) -> bool
     where
@@ -223,7 +228,7 @@ impl Spec {
             && (self.keys.is_empty() || self.keys_of(words).any(|key| self.names_history(key)))
     }
 
-    /// Whether this call may wait for an element. Stream commands wait only with `BLOCK`.
+    /// Returns whether this call may wait for an element. Stream commands wait only with `BLOCK`.
     #[inline]
     pub fn may_block<'a>(&self, mut words: impl Iterator<Item = &'a [u8]>) -> bool {
         self.has(BLOCKING) && (self.name.starts_with('b') || words.any(|word| is(word, "block")))
@@ -233,7 +238,7 @@ impl Spec {
         self.has(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
     }
 
-    /// The arguments that are keys. Their number need not fit the arity.
+    /// Returns the arguments that are keys. The number of arguments need not match the arity.
     #[inline]
     pub fn keys_of<'a, W>(&self, words: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
@@ -242,43 +247,43 @@ impl Spec {
         self.keys.iter().flat_map(move |keys| keys.among(words.clone()))
     }
 
-    /// Whether the effects and the reply of this call are the same in any state of the store.
+    /// Returns whether this call's effects and reply are independent of the stored data.
     #[inline]
     pub fn is_blind<'a>(&self, words: impl Iterator<Item = &'a [u8]>) -> bool {
-        // Another option's argument may be mistaken for one of these options. That errs on the safe
-        // side.
+        // Another option's argument may be mistaken for one of these options, which errs on the
+        // safe side.
         const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
         let reads = |word| READING.iter().any(|name| is(word, name));
         let has_options = self.has(SET_OPTIONS) && words.size_hint().1 != Some(3);
         self.has(BLIND) && !(has_options && words.skip(3).any(reads))
     }
 
-    /// Whether the command may use any key, not only those of [`Spec::keys_of`] in the first
-    /// database.
+    /// Returns whether the command may access keys other than those of [`Spec::keys_of`] in the
+    /// initially selected database.
     #[inline]
     pub fn reaches_any_key(&self) -> bool {
         self.has(ANY_KEY)
     }
 
-    /// Whether the command publishes to the channel in its first argument.
+    /// Returns whether the command publishes to the channel in its first argument.
     #[inline]
     pub fn publishes(&self) -> bool {
         self.has(PUBLISHES)
     }
 
-    /// Whether the command may change users, which servers before [`ACLS`] cannot do.
+    /// Returns whether the command may change users, which servers older than [`ACLS`] cannot do.
     #[inline]
     pub fn changes_users(&self) -> bool {
         self.since == ACLS && self.access == Access::Write
     }
 
-    /// Whether the command may be refused at the memory limit.
+    /// Returns whether the command may be rejected at the memory limit.
     #[inline]
     pub(super) fn needs_room(&self) -> bool {
         self.has(DENY_OOM) && !self.has(DRAINS)
     }
 
-    /// Whether some server of the cluster might be unable to read the command's effects.
+    /// Returns whether some server in the cluster might be unable to read the command's effects.
     #[inline]
     pub(super) fn is_too_new(&self, draft: &Draft<'_>) -> bool {
         self.since > TRANSACTIONS && draft.is_logged && draft.version() < self.since
@@ -305,7 +310,7 @@ impl Spec {
         }
     }
 
-    /// Whether this number of arguments, counting the name, fits the arity.
+    /// Returns whether `words` arguments, including the command name, match the arity.
     #[inline]
     pub(super) fn takes(&self, words: usize) -> bool {
         let least = self.arity.unsigned_abs() as usize;
@@ -318,8 +323,8 @@ impl Spec {
     }
 }
 
-// Key specifications: which arguments of a command are keys. Permission checks depend on them, so
-// they must name each key that the rule may use.
+// Key specifications describe which arguments of a command are keys. Permission checks depend on
+// them, so they must cover every key that the rule may access.
 
 pub(super) const NO_KEY: &[Keys] = &[];
 pub(super) const ONE_KEY: &[Keys] = &[Keys::at(1)];
@@ -327,7 +332,8 @@ pub(super) const TWO_KEYS: &[Keys] = &[Keys::Range { first: 1, last: 2, step: 1 
 pub(super) const ALL_KEYS: &[Keys] = &[Keys::Range { first: 1, last: -1, step: 1 }];
 pub(super) const PAIRS: &[Keys] = &[Keys::Range { first: 1, last: -1, step: 2 }];
 
-/// A key specification: where some keys of a command are. The command's name is at position 0.
+/// A key specification, which locates some of a command's keys. The command's name is at
+/// position 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
     /// Keys at fixed positions.
@@ -343,20 +349,22 @@ pub enum Keys {
     Counted(usize),
     /// The argument at this position says how many pairs of a key and a value follow it.
     CountedPairs(usize),
-    /// The argument after each occurrence of the keyword, searched from a position on: `STORE key`.
+    /// The argument after each occurrence of the keyword, searching from the given position, as in
+    /// `STORE key`.
     After(&'static str, usize),
-    /// The first half of the arguments after the keyword, searched from a position on:
+    /// The first half of the arguments after the keyword, searching from the given position, as in
     /// `STREAMS a b 0 0`. The search skips the two names after `GROUP`.
     HalfAfter(&'static str, usize),
 }
 
 impl Keys {
-    /// One key at this position.
+    /// Returns the specification of a single key at position `place`.
     pub const fn at(place: usize) -> Keys {
         Keys::Range { first: place, last: place.cast_signed(), step: 1 }
     }
 
-    /// The keys that this specification selects from `words`. Their number need not fit the arity.
+    /// Returns the keys that this specification selects from `words`. The number of arguments need
+    /// not match the arity.
     #[inline]
     pub(super) fn among<'a, W>(self, words: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
@@ -405,8 +413,8 @@ pub enum Verb {
     Command,
     /// `CONFIG GET`. A server answers it, and the handler adds the parameters of its own node.
     ConfigGet,
-    /// A change of settings or users, such as `CONFIG SET` or `ACL SETUSER`. The node obeys the
-    /// change before the next command.
+    /// A change to settings or users, such as `CONFIG SET` or `ACL SETUSER`. The node applies the
+    /// change before the client's next command.
     Configure,
     Discard,
     Echo,

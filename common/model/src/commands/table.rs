@@ -1,12 +1,12 @@
-//! The table of commands, and the lookup of a name in it.
+//! The command table, and lookup of commands by name.
 
 use super::arguments::is;
 use super::families;
 use super::spec::{DENY_OOM, Rule, Spec};
 use crate::limits::Sizes;
 
-/// Each with its row in the manual's table. The most frequent commands come first: they get the
-/// slots that are tried first.
+/// All command groups, each with the title of its row in the manual's table. The most frequent
+/// commands come first so that they get the hash slots that are probed first.
 static FAMILIES: &[(&str, &[Spec])] = &[
     ("strings", families::strings::COMMANDS),
     ("numbers", families::counters::COMMANDS),
@@ -48,8 +48,8 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("pops in doubt", families::unacked::COMMANDS),
 ];
 
-/// The longest argument that the command with this name can store or publish. `None` if it does not
-/// keep its arguments as they are.
+/// Returns the maximum length of an argument that the command `name` can store or publish, or
+/// `None` if the command does not store its arguments verbatim.
 pub fn longest_argument(name: &[u8], sizes: Sizes) -> Option<usize> {
     let spec = Spec::named(name).filter(|spec| spec.has(DENY_OOM) || spec.publishes())?;
     match FAMILIES.iter().find(|(_, specs)| specs.iter().any(|it| it.name == spec.name))?.0 {
@@ -61,15 +61,15 @@ pub fn longest_argument(name: &[u8], sizes: Sizes) -> Option<usize> {
     }
 }
 
-/// A name of up to this length fits into one number, together with its length.
+/// The maximum length of a name that fits in a `u128` together with its length.
 const SHORT_NAME_BYTES: usize = size_of::<u128>() - 1;
 
-/// No command has a longer name.
+/// An upper bound on the length of a command name.
 const MAX_NAME_BYTES: usize = 64;
 
 const SLOT_BITS: u32 = 10;
 
-/// A hash table with linear probing: the [`code`] of each name with its command.
+/// A hash table with linear probing that maps the [`code`] of each name to its command.
 static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
     let mut slots = [None; 1 << SLOT_BITS];
     let (mut families, mut count) = (FAMILIES, 0);
@@ -91,7 +91,8 @@ static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
     slots
 };
 
-/// The length of a name, then its bytes in lower case. Of a long name, only the end is left.
+/// Packs a name's length and its lowercase bytes into one number. For a long name, only the last
+/// bytes are retained.
 #[inline]
 const fn code(mut name: &[u8]) -> u128 {
     let mut code = name.len() as u128;
@@ -101,36 +102,37 @@ const fn code(mut name: &[u8]) -> u128 {
     code
 }
 
-/// Fibonacci hashing of the last eight bytes.
+/// Returns the first slot to probe, using Fibonacci hashing of the last eight bytes.
 #[inline]
 const fn first_slot(code: u128) -> usize {
     ((code as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_BITS)) as usize
 }
 
 impl Spec {
-    /// The commands that Redis clients can name, without subcommands.
+    /// Returns the commands available to Redis clients, excluding subcommands.
     pub fn all() -> impl Iterator<Item = &'static Spec> {
         Spec::with_internal().filter(|spec| !spec.is_internal())
     }
 
-    /// The same, with the internal ones.
+    /// Returns all commands, including internal ones but excluding subcommands.
     pub(crate) fn with_internal() -> impl Iterator<Item = &'static Spec> {
         FAMILIES.iter().flat_map(|(_, family)| *family)
     }
 
-    /// Its row in the manual's table.
+    /// Returns the title of the command's row in the manual's table.
     pub(super) fn title(&self) -> &'static str {
         let name = self.first_word();
         let row = FAMILIES.iter().find(|(_, family)| family.iter().any(|spec| spec.name == name));
         row.map_or("", |(title, _)| title)
     }
 
-    /// Its name without a subcommand.
+    /// Returns the command's name without the subcommand.
     pub fn first_word(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(first, _)| first)
     }
 
-    /// The command with this name, in any case. Each `GET` and `SET` comes here several times.
+    /// Looks up a command by name, ignoring case. This is a hot path: every `GET` and `SET` calls
+    /// it several times.
     #[inline]
     pub fn named(name: &[u8]) -> Option<&'static Spec> {
         if name.len() > MAX_NAME_BYTES {
@@ -147,7 +149,7 @@ impl Spec {
         }
     }
 
-    /// The command of these words, or its subcommand if they name one.
+    /// Looks up the command that `words` invoke, or its subcommand if they name one.
     #[inline]
     pub fn of<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Option<&'static Spec> {
         let spec = Spec::named(words.next()?)?;
@@ -167,7 +169,7 @@ mod tests {
 
     const HEAD: &str = "| for | commands |\n| --- | --- |\n";
 
-    /// What the manual has in place of a title or a name.
+    /// Substitutions that add links and notes to the generated table in the manual.
     const NOTES: &[(&str, &str)] = &[
         ("| transactions |", "| [transactions](#transactions) |"),
         ("| channels |", "| [channels](channels.md) |"),
@@ -177,7 +179,8 @@ mod tests {
         ("`SET`", "`SET` (also with `IFEQ`, `IFNE`, `IFDEQ`, `IFDNE`)"),
     ];
 
-    /// Like "`GET`", "`CONFIG GET`" or "`SCRIPT` (`LOAD`, `FLUSH`)".
+    /// Formats a command for the manual, such as "`GET`", "`CONFIG GET`" or "`SCRIPT` (`LOAD`,
+    /// `FLUSH`)".
     fn entry(spec: &Spec) -> String {
         let code = |name: &str| format!("`{}`", name.replace('|', " ").to_uppercase());
         match &Vec::from_iter(spec.subcommands())[..] {

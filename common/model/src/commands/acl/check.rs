@@ -1,8 +1,8 @@
-//! Decides whether a client may run a command. A request of another protocol, and an internal command,
-//! count as the Redis command that does the same.
+//! Decides whether a client may run a command. Requests of other protocols and internal commands
+//! are checked as if they were the equivalent Redis command.
 //!
-//! A command must stay within the user's prefix, and must not write if the user is read-only. Then one
-//! selector must have the command together with all its keys and channels.
+//! A command must stay within the user's key prefix, and must not write if the user is read-only.
+//! In addition, a single selector must permit both the command and all of its keys and channels.
 
 use smallvec::SmallVec;
 
@@ -15,35 +15,35 @@ use crate::commands::labels;
 use crate::commands::spec::{Access, FULL_RIGHTS, READS_CHANGES, Spec, Verb, WRAPS};
 use crate::operation::TopicKind;
 
-/// How the error begins with which a script's call is denied.
+/// The prefix of the error returned when a command called by a script is denied.
 pub const SCRIPT_FAILURE: &str = "ERR ACL failure in script: ";
 
-/// A denial keeps at most so many bytes of a key or a channel.
+/// The maximum number of bytes of a key or channel name that a denial retains.
 const SHOWN_BYTES: usize = 1024;
 
-/// What a user lacks for a command.
+/// The permission that a user lacks to run a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Denial {
-    /// The command with this name.
+    /// The user may not run the command with this name.
     Command(&'static str),
-    /// This key.
+    /// The user may not access this key.
     Key(Vec<u8>),
-    /// This channel.
+    /// The user may not access this channel.
     Channel(Vec<u8>),
 }
 
-/// The keys that a request of another protocol uses.
+/// The keys accessed by a request of a protocol other than Redis's.
 #[derive(Clone, Copy, Debug)]
 pub enum Keyspace<'a> {
-    /// None by name.
+    /// The request names no key.
     Unnamed,
-    /// This one.
+    /// The request accesses a single key.
     Key(&'a [u8]),
-    /// Any with this prefix.
+    /// The request may access any key with this prefix.
     Prefix(&'a [u8]),
 }
 
-/// One thing that a command uses.
+/// A key or channel, or a set of them, that a command accesses.
 #[derive(Clone, Copy)]
 enum Object<'a> {
     Key(&'a [u8], KeyUse),
@@ -72,10 +72,10 @@ impl Object<'_> {
 }
 
 impl Scope {
-    /// Checks a command. There may be any number of words.
+    /// Checks whether the user may run a command. The command's arity need not have been validated.
     ///
     /// # Errors
-    /// What the user lacks.
+    /// Returns the permission that the user lacks.
     #[inline]
     pub fn check<'a>(
         &self,
@@ -127,14 +127,16 @@ impl Scope {
         })
     }
 
-    /// The history shows the present and former values of strings and hashes.
+    /// Checks access to the change history of `prefix`. The history reveals current and past values
+    /// of strings and hashes, so the user also needs permission to read those.
     fn check_history(&self, prefix: &[u8]) -> Result<(), Denial> {
         ["xread", "get", "hgetall", CHANGES]
             .into_iter()
             .try_for_each(|name| self.decide_as(name, Keyspace::Prefix(prefix)))
     }
 
-    /// Subscriptions and the history are narrowed to the prefix where they are read.
+    /// Enforces the user's key prefix and read-only flag. Subscriptions and reads of the change
+    /// history pass here because their results are filtered by the prefix later.
     fn check_confinement(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
         let prefix = &self.prefix[..];
         self.check_kind(spec)?;
@@ -143,7 +145,8 @@ impl Scope {
             return Ok(());
         }
         let foreign = if spec.publishes() {
-            // With a prefix like `_`, the channel may be that of a notification about another's key.
+            // With a prefix such as `_`, the channel could be a keyspace notification channel for
+            // another user's key.
             let payload = words.get(2).copied().unwrap_or(prefix);
             let is_own =
                 |channel: &[u8]| channel.starts_with(prefix) && may_hear(prefix, channel, payload);
@@ -170,7 +173,7 @@ impl Scope {
         };
         let watches = |prefix: &&[u8]| self.check_history(prefix);
         match spec.name {
-            // The command within a waiter's poll is checked when it is parsed.
+            // The command embedded in a waiter's poll is checked when it is parsed.
             "item.echo" | "waiters.poll" => Ok(()),
             "item.watch" => on_keys("watch"),
             "item.get" => on_keys("get").and_then(|()| on_keys("hgetall")),
@@ -179,18 +182,20 @@ impl Scope {
             "item.page" => on_keys("dump"),
             "changes.poll" => words.iter().skip(4).try_for_each(watches),
             "changes.list" => words.iter().skip(1).take(1).try_for_each(watches),
-            // `Transaction::check_names` leaves it to the node, so the text is that of its file.
+            // `Transaction::check_names` allows only the node itself to issue this command, so the
+            // argument is the content of the node's ACL file.
             "acl.load" => self.decide_as("acl|load", Keyspace::Unnamed),
             _ if spec.access == Access::Write && !spec.keys.is_empty() => on_keys("restore"),
             name => Err(Denial::Command(name)),
         }
     }
 
-    /// Checks a request of another protocol, which does what the Redis command `name` does. Such a
-    /// request cannot know a new name, so it is denied if that command is renamed.
+    /// Checks a request of another protocol that is equivalent to the Redis command `name`. Such a
+    /// request has no way to supply a command's new name, so it is denied if the command has been
+    /// renamed.
     ///
     /// # Errors
-    /// What the user lacks.
+    /// Returns the permission that the user lacks.
     pub fn check_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
         let spec = Spec::of(name.split('|').map(str::as_bytes)).ok_or(Denial::Command(name))?;
         self.check_name(spec)?;
@@ -203,28 +208,30 @@ impl Scope {
         }
     }
 
-    /// Checks that a command has its own name.
+    /// Checks that a command is still available under its original name.
     ///
     /// # Errors
-    /// It is renamed or disabled.
+    /// Fails if the command has been renamed or disabled.
     pub fn check_name(&self, spec: &Spec) -> Result<(), Denial> {
         let name = spec.first_word().as_bytes();
         if self.resolve(name) == Some(name) { Ok(()) } else { Err(Denial::Command(spec.name)) }
     }
 
-    /// See [`Renames::resolve`](super::Renames::resolve).
+    /// Maps a command name sent by a client to the original name. See
+    /// [`Renames::resolve`](super::Renames::resolve).
     #[inline]
     pub fn resolve<'a>(&'a self, word: &'a [u8]) -> Option<&'a [u8]> {
         self.rules.as_ref().map_or(Some(word), |rules| rules.renames.resolve(word))
     }
 
-    /// Like [`Scope::check_as`], but asks only the selectors.
+    /// Like [`Scope::check_as`], but checks only the selectors, and ignores renames, the prefix and
+    /// the read-only flag.
     ///
     /// # Errors
-    /// What the user lacks.
+    /// Returns the permission that the user lacks.
     pub fn decide_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
         self.decide(name, None, |[most, _], varies| {
-            // Without its options, `SET` returns nothing.
+            // `SET` without options does not return the old value, so it needs no read permission.
             let wanted = KeyUse { reads: most.reads && !varies, ..most };
             SmallVec::from_iter(match keys {
                 Keyspace::Unnamed => None,
@@ -234,7 +241,8 @@ impl Scope {
         })
     }
 
-    /// As in Redis, the denial is that of the selector which has come furthest.
+    /// Succeeds if any selector permits the command and all of its objects. Otherwise, as in Redis,
+    /// returns the denial of the selector that passed the most checks.
     fn decide<'a>(
         &self,
         name: &'static str,
@@ -263,19 +271,20 @@ impl Scope {
         self.rules.as_ref().map_or(&[], |rules| &rules.selectors)
     }
 
-    /// Whether no command is denied. Some may have other names.
+    /// Returns whether the user may run every command. Commands may still have been renamed.
     #[inline]
     pub fn has_all_rights(&self) -> bool {
         !self.is_confined() && self.selectors().is_empty()
     }
 
-    /// Whether the user may use a key in this way, by whichever command.
+    /// Returns whether the user may access `key` as described by `wanted`, regardless of the
+    /// command.
     #[inline]
     pub fn has_key(&self, key: &[u8], wanted: KeyUse) -> bool {
         key.starts_with(&self.prefix) && self.has(Object::Key(key, wanted))
     }
 
-    /// Whether a subscription may go on.
+    /// Returns whether the user may stay subscribed to a channel or pattern.
     pub fn has_topic(&self, kind: TopicKind, name: &[u8]) -> bool {
         self.has(if kind == TopicKind::Pattern {
             Object::Pattern(name)
@@ -288,12 +297,13 @@ impl Scope {
         self.selectors().is_empty() || self.selectors().iter().any(|it| object.is_in(it))
     }
 
-    /// The error for a client.
+    /// Returns the error reply that reports `denial` to a client.
     pub fn refusal(&self, denial: &Denial) -> Reply {
         self.reason(denial).map_or(NO_PERMISSION, |why| Reply::error(format!("NOPERM {why}")))
     }
 
-    /// The error for a script. It ends with the key or the channel, for the log at the client's node.
+    /// Returns the error that reports `denial` to a script. The message ends with the key or
+    /// channel so that the client's node can record it in the ACL log.
     pub(crate) fn refusal_in_script(&self, denial: &Denial) -> Reply {
         const GENERAL: &str =
             "this user has no permissions to run this command or to access one of its keys";
@@ -306,7 +316,8 @@ impl Scope {
         })
     }
 
-    /// `None` for a user without selectors, who gets one text for all.
+    /// Returns the explanation of `denial`, or `None` if the user has no selectors. Such a user
+    /// gets the same generic message for every denial.
     fn reason(&self, denial: &Denial) -> Option<String> {
         let user = self.rules.as_ref().filter(|it| !it.selectors.is_empty())?.user();
         Some(match denial {
@@ -318,7 +329,7 @@ impl Scope {
 }
 
 impl Denial {
-    /// Its kind and its object, as in `ACL LOG`.
+    /// Returns the kind of denial and the name of the denied object, as shown by `ACL LOG`.
     pub fn parts(&self) -> (&'static str, &[u8]) {
         match self {
             Denial::Command(name) => ("command", name.as_bytes()),
@@ -327,7 +338,7 @@ impl Denial {
         }
     }
 
-    /// The text of `ACL DRYRUN`.
+    /// Returns the message that `ACL DRYRUN` reports for this denial.
     pub fn in_words(&self, user: &str) -> String {
         let (kind, object) = self.parts();
         let verb = if let Denial::Command(_) = self { "run" } else { "access" };
@@ -337,7 +348,8 @@ impl Denial {
         )
     }
 
-    /// The denial with which a script has ended, if this is such an error.
+    /// Parses the denial from a script's error message. Returns `None` if the error is not an ACL
+    /// failure.
     pub fn of_script(error: &[u8]) -> Option<Denial> {
         let text = str::from_utf8(error.strip_prefix(SCRIPT_FAILURE.as_bytes())?).ok()?;
         let (start, object) = text.rsplit_once('\'')?.0.split_once(" '")?;
@@ -349,7 +361,8 @@ impl Denial {
     }
 }
 
-/// The prefix whose history a key like `changes:PREFIX` names.
+/// Returns `PREFIX` if `key` has the form `changes:PREFIX` and the command can read the change
+/// history.
 fn history_prefix<'a>(spec: &Spec, key: &'a [u8]) -> Option<&'a [u8]> {
     key.strip_prefix(CHANGES_PREFIX).filter(|_| spec.has(READS_CHANGES))
 }

@@ -1,4 +1,4 @@
-//! Reads users: from the lines of an ACL file, and from the settings.
+//! Loads users from ACL files and from the cluster settings.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,12 @@ use super::user::{Password, User};
 use crate::settings::{ClusterSettings, DEFAULT_USER, RedisConf};
 
 impl User {
-    /// Reads the words after `user` in a line, and adds the user to the `others` of its file.
+    /// Parses the arguments of a `user` line and adds the user to `others`, the users already read
+    /// from the same file.
     ///
     /// # Errors
-    /// The reason. It quotes nothing that may be a password.
+    /// Fails if the line is invalid or the user is a duplicate. The message never quotes anything
+    /// that could be a password.
     pub fn declare<'a>(
         mut words: impl Iterator<Item = &'a [u8]>,
         all_channels: bool,
@@ -31,10 +33,10 @@ impl User {
     }
 }
 
-/// The users of an ACL file, by their names.
+/// Parses an ACL file and returns its users by name.
 ///
 /// # Errors
-/// The first line that is wrong, with the reason.
+/// Reports the number of the first invalid line and the reason.
 pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, User>, String> {
     let mut users = BTreeMap::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
@@ -49,20 +51,20 @@ pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, Us
     Ok(users)
 }
 
-/// The users that are defined by rules, at a node that goes by this `conf`. One whose rules this
-/// program cannot enforce is left out.
+/// Returns the users defined by ACL rules on a node configured with `conf`. Users with rules that
+/// this release cannot enforce are omitted.
 pub fn defined_users(settings: &ClusterSettings, conf: RedisConf<'_>) -> BTreeMap<String, User> {
     let each = settings.acl_users(conf);
     each.filter_map(|(name, text)| Some((name.to_owned(), User::from_stored(text)?))).collect()
 }
 
-/// The lines of a [`RedisConf`] for the users of a host that has this `requirepass`.
+/// Formats `users` as lines of a [`RedisConf`], taking the host's `requirepass` into account.
 pub fn lines_for_nodes(
     mut users: BTreeMap<String, User>,
     requirepass: Option<Password>,
 ) -> Vec<String> {
     users.retain(|name, user| name != DEFAULT_USER || *user != User::open());
-    // Redis would drop the password.
+    // Keep `requirepass` in force for a `nopass` default user. Redis would discard the password.
     if let Some((default, password)) =
         users.get_mut(DEFAULT_USER).filter(|it| it.is_nopass).zip(requirepass)
     {

@@ -1,5 +1,5 @@
-//! Users and their rights, in the terms of Redis's ACLs. The rules and their errors are those of
-//! Valkey 7.2. Two rules are the store's own: `prefix=TEXT` and `read-only`.
+//! Users and their permissions, modeled on Redis's ACLs. The rules and error messages match Valkey
+//! 7.2. The store adds two rules of its own: `prefix=TEXT` and `read-only`.
 //!
 //! | file | contents |
 //! | --- | --- |

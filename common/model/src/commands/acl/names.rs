@@ -1,4 +1,5 @@
-//! The commands and categories that a rule may name, and what the rights need to know of each command.
+//! The command and category names that are valid in ACL rules, and the properties of each command
+//! that permission checks need.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -8,7 +9,8 @@ use crate::commands::arguments::is;
 use crate::commands::labels;
 use crate::commands::spec::Spec;
 
-/// Commands of Redis or Valkey that this store may lack. Their files name them, mostly to forbid them.
+/// Redis and Valkey commands that this store may not implement. They are accepted in rules because
+/// existing ACL files mention them, usually to deny them.
 const ELSEWHERE: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset asking client|capa client|import-source \
@@ -22,23 +24,25 @@ const ELSEWHERE: &str = "\
     module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
     slaveof trimslots xcfgset xidmprecord xnack";
 
-/// The permission for the history of changes. That shows values which are gone, so only `@all` has it.
+/// The pseudo-command that grants access to the change history. The history reveals overwritten and
+/// deleted values, so no category other than `@all` includes it.
 pub(super) const CHANGES: &str = "changes";
 
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
-/// The labels of a command, in a form that is quick to check.
+/// A command's labels, precomputed for fast permission checks.
 #[derive(Clone, Copy)]
 pub(super) struct Traits {
-    /// As in Redis, a rule for a category of a command holds for all its subcommands.
+    /// A bit mask of the command's categories. As in Redis, subcommands inherit the categories of
+    /// their parent command.
     pub(super) categories: u32,
-    /// The most that it does with its first key, and with the others.
+    /// The broadest access that the command may need to its first key and to its remaining keys.
     pub(super) keys: [KeyUse; 2],
-    /// Whether it does less with some options.
+    /// Whether the command needs less access with some options.
     pub(super) varies: bool,
 }
 
-/// The traits of a command that Redis clients can name.
+/// Returns the traits of a command, or `None` if it is not available to Redis clients.
 pub(super) fn traits(name: &str) -> Option<Traits> {
     static ALL: LazyLock<HashMap<&str, Traits>> = LazyLock::new(|| {
         let bits = |spec: &Spec| labels::categories(spec).map(category_bit).sum::<u32>();
@@ -58,20 +62,21 @@ pub(super) fn traits(name: &str) -> Option<Traits> {
     ALL.get(name).copied()
 }
 
-/// What these flags of a key stand for.
+/// Converts the flags of a key specification to the access that they require.
 pub(super) fn key_use(flags: &str) -> KeyUse {
     let writes = ["insert", "update", "delete"].iter().any(|flag| flags.contains(flag));
     KeyUse { reads: flags.contains("access"), writes }
 }
 
-/// Whether this store, Redis or Valkey has a command with this name in lower case.
+/// Returns whether `name`, which must be lowercase, is a command of this store, Redis or Valkey.
 pub fn is_command(name: &str) -> bool {
     let spec = Spec::of(name.split('|').map(str::as_bytes));
     spec.is_some_and(|it| it.name == name && !it.is_internal())
         || ELSEWHERE.split(' ').any(|it| it == name)
 }
 
-/// Checks the name in a rule that begins with `+` or `-`.
+/// Validates the command or category name of a rule that starts with `+` or `-`. Other rules always
+/// pass.
 pub(super) fn check(rule: &str) -> Result<(), &'static str> {
     let Some(name) = rule.strip_prefix(['+', '-']).map(str::to_ascii_lowercase) else {
         return Ok(());
@@ -92,12 +97,12 @@ pub(super) fn check(rule: &str) -> Result<(), &'static str> {
     }
 }
 
-/// The names of all categories, without `@`.
+/// Returns the names of all categories, without the leading `@`.
 pub fn categories() -> impl Iterator<Item = &'static str> {
     CATEGORIES.split(' ').map(|name| &name[1..])
 }
 
-/// The commands and subcommands of a category.
+/// Returns the names of the commands and subcommands in a category.
 pub fn commands_in(category: &[u8]) -> impl Iterator<Item = &'static str> {
     let all = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
     all.filter(|spec| labels::categories(spec).any(|it| is(category, &it[1..]))).map(|it| it.name)

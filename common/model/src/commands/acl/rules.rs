@@ -1,7 +1,8 @@
-//! What limits a client besides its prefix: its user's selectors, and the renamed commands.
+//! The restrictions on a client other than its key prefix: the user's selectors and the renamed
+//! commands.
 //!
-//! A server needs them for what only it can check, such as the calls of a script. They travel as three
-//! lines, each with tabs between its parts:
+//! The server needs these for checks that only it can perform, such as on the commands that a
+//! script calls. They are encoded as three lines of tab-separated items:
 //!
 //! ```text
 //! the user's name
@@ -11,24 +12,25 @@
 
 use super::selector::Selector;
 
-/// What `rename-command` has done.
+/// The commands that were renamed or disabled with `rename-command`.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Renames(Vec<(String, String)>);
 
 impl Renames {
-    /// Reads values such as `keys list-all`, in lower case. Without a new name, a command is disabled.
+    /// Parses lowercase values such as `keys list-all`. A value without a new name disables the
+    /// command.
     pub fn parse<'a>(values: impl Iterator<Item = &'a str>) -> Renames {
         let pairs = values.map(|value| value.split_once(' ').unwrap_or((value, "")));
         Renames(pairs.map(|(old, new)| (old.to_owned(), new.to_owned())).collect())
     }
 
-    /// Whether every command has its own name.
+    /// Returns whether no command is renamed or disabled.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The own name of the command that clients call by this word. `None` if the word has lost its
-    /// command.
+    /// Returns the original name of the command that clients invoke as `word`, or `None` if `word`
+    /// is the old name of a renamed or disabled command.
     #[inline]
     pub fn resolve<'a>(&'a self, word: &'a [u8]) -> Option<&'a [u8]> {
         self.0.iter().try_rfold(word, |word, (old, new)| {
@@ -39,8 +41,8 @@ impl Renames {
         })
     }
 
-    /// The name by which clients call the command whose own name is `own`. `None` if the command is
-    /// disabled.
+    /// Returns the name under which clients invoke the command originally named `own`, or `None` if
+    /// the command is disabled.
     pub fn current_name<'a>(&'a self, own: &'a str) -> Option<&'a str> {
         self.0.iter().try_fold(own, |name, (old, new)| match name.eq_ignore_ascii_case(old) {
             true => Some(new.as_str()).filter(|new| !new.is_empty()),
@@ -48,9 +50,12 @@ impl Renames {
         })
     }
 
-    /// Replaces a command name from an AOF or a replication stream with the command's own name.
-    /// Redis logs a client's command under its new name, but the commands that it generates itself,
-    /// such as `SELECT` and `PEXPIREAT`, under their own. So a name that has lost its command stays.
+    /// Replaces a command name read from an AOF or a replication stream with the command's original
+    /// name.
+    ///
+    /// Redis logs client commands under their new names, but logs the commands that it generates
+    /// itself, such as `SELECT` and `PEXPIREAT`, under their original names. A name that no longer
+    /// resolves is therefore left unchanged.
     pub fn restore(&self, name: &mut Vec<u8>) {
         if let Some(own) = self.resolve(name).filter(|own| own != name) {
             *name = own.to_vec();
@@ -58,18 +63,18 @@ impl Renames {
     }
 }
 
-/// See the top of this file.
+/// A user's selectors and the renamed commands, which are sent to the server with a transaction.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Rules {
     text: String,
-    /// None for a user who has one with everything.
+    /// Empty if the user has a selector that permits everything.
     pub(super) selectors: Vec<Selector>,
-    /// The renamed commands.
+    /// The commands that are renamed or disabled.
     pub renames: Renames,
 }
 
 impl Rules {
-    /// `None` if they would limit nothing.
+    /// Returns `None` if the rules would impose no restriction.
     pub(super) fn new(user: &str, selectors: &[Selector], renames: &Renames) -> Option<Rules> {
         let selectors = if selectors.contains(&Selector::EVERYTHING) { &[] } else { selectors };
         if selectors.is_empty() && renames.is_empty() {
@@ -81,12 +86,12 @@ impl Rules {
         Some(Rules { text, selectors: selectors.to_vec(), renames: renames.clone() })
     }
 
-    /// The form in which they travel.
+    /// Returns the rules in their wire format.
     pub fn encoded(&self) -> &[u8] {
         self.text.as_bytes()
     }
 
-    /// Reads that form. `None` if it is malformed.
+    /// Parses the wire format. Returns `None` if `bytes` is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Rules> {
         let text = str::from_utf8(bytes).ok()?;
         let (selectors, renames) = text.split_once('\n')?.1.split_once('\n')?;

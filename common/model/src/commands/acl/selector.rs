@@ -1,4 +1,4 @@
-//! A selector: some commands, with the keys and channels that they may use.
+//! ACL selectors. A selector permits a set of commands on a set of keys and channels.
 
 use crate::commands::glob;
 
@@ -16,17 +16,18 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
     is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of \
     channels";
 
-/// The bit of a category such as `@read`, or 0.
+/// Returns the bit for a category such as `@read`, or 0 if the category is unknown.
 pub(super) fn category_bit(name: &str) -> u32 {
     CATEGORIES.split(' ').position(|it| it == name).map_or(0, |place| 1 << place)
 }
 
-/// What is done with a key. With neither, only its type, size or existence is asked for.
+/// How a command accesses a key. If neither flag is set, the command only queries the key's type,
+/// size or existence.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct KeyUse {
-    /// Its value is returned.
+    /// Whether the command returns the key's value.
     pub reads: bool,
-    /// It is changed.
+    /// Whether the command modifies the key.
     pub writes: bool,
 }
 
@@ -38,21 +39,21 @@ impl KeyUse {
     }
 }
 
-/// `+name` or `-name`.
+/// A rule of the form `+name` or `-name`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct CommandRule {
     allows: bool,
-    /// Like `get`, `client|id`, `select|0` or `@read`.
+    /// The name without its sign, such as `get`, `client|id`, `select|0` or `@read`.
     name: String,
     category: u32,
 }
 
-/// The default allows nothing.
+/// A set of permitted commands, keys and channels. The default selector permits nothing.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Selector {
-    /// What holds for a command that no rule names.
+    /// Whether commands that match no rule are permitted.
     all_commands: bool,
-    /// The last one that names a command decides.
+    /// The last rule that matches a command takes precedence.
     commands: Vec<CommandRule>,
     all_keys: bool,
     keys: Vec<(KeyUse, String)>,
@@ -70,12 +71,12 @@ impl Selector {
         channels: Vec::new(),
     };
 
-    /// A selector without commands and keys.
+    /// Creates a selector that permits no commands and no keys.
     pub(super) fn new(all_channels: bool) -> Selector {
         Selector { all_channels, ..Selector::default() }
     }
 
-    /// Applies one rule. It does not check the names of commands.
+    /// Applies a single rule, without validating command names.
     pub(super) fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
         if rule.contains(is_separator) {
             return Err(SYNTAX);
@@ -97,7 +98,7 @@ impl Selector {
                 self.all_commands = lower.starts_with(['a', '+']);
                 self.commands.clear();
             }
-            // Valkey 9.1 writes this into its files.
+            // Accepted because Valkey 9.1 writes this rule to its ACL files.
             ("alldbs", _) => {}
             (_, Some(b'~' | b'%')) => self.add_keys(rule)?,
             (_, Some(b'&')) if self.all_channels => return Err(AFTER_ALL_CHANNELS),
@@ -114,7 +115,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Applies one of [`Selector::rules`]. These have no pattern twice, so none is searched for.
+    /// Applies a rule produced by [`Selector::rules`]. Those rules contain no duplicate patterns,
+    /// so this skips the search for duplicates.
     pub(super) fn restore(&mut self, rule: &str) -> Result<(), &'static str> {
         let mut keys = std::mem::take(&mut self.keys);
         let mut channels = std::mem::take(&mut self.channels);
@@ -144,7 +146,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether it has the command with this name, these categories, and this first argument.
+    /// Returns whether the selector permits a command, given its name, categories and first
+    /// argument.
     pub(super) fn has_command(&self, name: &str, categories: u32, argument: Option<&[u8]>) -> bool {
         let is_named = |rule: &&CommandRule| {
             let wanted = rule.name.strip_prefix(name).and_then(|rest| rest.strip_prefix('|'));
@@ -161,7 +164,7 @@ impl Selector {
         self.all_keys || self.patterns_for(wanted).any(|it| glob::matches(it, key))
     }
 
-    /// Whether one pattern has all keys with this prefix.
+    /// Returns whether a single pattern permits every key that starts with `prefix`.
     pub(super) fn has_prefix(&self, prefix: &[u8], wanted: KeyUse) -> bool {
         self.all_keys || self.patterns_for(wanted).any(|it| glob::matches_all_with(it, prefix))
     }
@@ -170,14 +173,17 @@ impl Selector {
         self.keys.iter().filter(move |it| it.0.includes(wanted)).map(|it| it.1.as_bytes())
     }
 
-    /// The pattern of a subscription must be one of the selector's, letter by letter.
+    /// Returns whether the selector permits a channel. A subscription pattern is permitted only if
+    /// it is identical to one of the selector's patterns.
     pub(super) fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let fits = |own: &[u8]| if is_pattern { own == name } else { glob::matches(own, name) };
         self.all_channels || self.channels.iter().map(String::as_bytes).any(fits)
     }
 
-    /// Its rules for keys, channels and commands. Redis shows `%RW~*` as `~*`, which would read as
-    /// another rule. So that stays as it is if the rules are `to_read_back`.
+    /// Returns the rules for keys, channels and commands, in that order.
+    ///
+    /// Redis displays `%RW~*` as `~*`, which parses as a different rule. If `to_read_back` is set,
+    /// the rule is kept as `%RW~*` so that it round-trips.
     pub(super) fn parts(&self, to_read_back: bool) -> [Vec<String>; 3] {
         let keys =
             self.keys.iter().map(|(allowed, pattern)| match (allowed.reads, allowed.writes) {
@@ -196,7 +202,7 @@ impl Selector {
         ]
     }
 
-    /// The rules that make it of any new selector.
+    /// Returns the rules that reproduce this selector when applied to any new selector.
     pub(super) fn rules(&self) -> Vec<String> {
         let [mut all, channels, commands] = self.parts(true);
         all.extend((!self.all_channels).then(|| "resetchannels".to_owned()));
@@ -205,12 +211,12 @@ impl Selector {
     }
 }
 
-/// Whether no name and no pattern may have this letter.
+/// Returns whether `letter` is a separator, which names and patterns may not contain.
 pub(super) fn is_separator(letter: char) -> bool {
     letter.is_ascii_whitespace() || ['\0', '\x0b'].contains(&letter)
 }
 
-/// Whether `name` is `outer`, or one of its subcommands.
+/// Returns whether `name` is the command `outer` or one of its subcommands.
 fn is_within(name: &str, outer: &str) -> bool {
     name.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
 }

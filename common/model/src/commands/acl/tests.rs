@@ -1,4 +1,5 @@
-//! What the comparison with Valkey cannot show: stored forms, and the store's own commands and rules.
+//! Tests for behavior that cannot be compared with Valkey: the stored formats and the store's own
+//! commands and rules.
 
 use super::*;
 use crate::commands::Spec;

@@ -1,4 +1,4 @@
-//! A user: its passwords and its rights, and the rules that change them.
+//! ACL users, their passwords and permissions, and the rules that modify them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::selector::{SYNTAX, Selector, is_separator};
 use crate::commands::draft::{Reply, Scope};
 use crate::settings::PasswordHash;
 
-/// The most bytes of a user's rules.
+/// The maximum total size of a user's rules.
 const MAX_RULES_BYTES: usize = 256 * 1024;
 
 const TOO_LONG: &str = "The rules of a user have at most 256 KiB in this store";
@@ -22,14 +22,14 @@ const NO_HASH: &str = "The password hash must be exactly 64 characters and conta
 /// The hash of a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Password {
-    /// As Redis keeps it, in hexadecimal digits.
+    /// An unsalted SHA-256 hash in hexadecimal, as Redis stores it.
     Sha256(String),
-    /// From `store user`, or from a file of users.
+    /// A salted hash created by `store user` or read from a users file.
     Salted(PasswordHash),
 }
 
 impl Password {
-    /// Hashes a password as Redis does.
+    /// Hashes a password with unsalted SHA-256, as Redis does.
     pub fn of(plain: &[u8]) -> Password {
         let hash = digest(&SHA256, plain);
         Password::Sha256(hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
@@ -42,7 +42,7 @@ impl Password {
         text.parse().ok().filter(PasswordHash::is_affordable).map(Password::Salted).ok_or(NO_HASH)
     }
 
-    /// The hash as a rule has it.
+    /// Returns the hash as it appears in a rule.
     pub fn text(&self) -> String {
         match self {
             Password::Sha256(digits) => digits.clone(),
@@ -58,28 +58,29 @@ impl Password {
     }
 }
 
-/// A user.
+/// An ACL user with its passwords and permissions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
-    /// Whether it can log in. Its open connections stay either way.
+    /// Whether the user can log in. Disabling a user does not close its existing connections.
     pub is_enabled: bool,
-    /// Whether any password is right.
+    /// Whether any password is accepted.
     pub is_nopass: bool,
-    /// Its passwords.
+    /// The hashes of the passwords that the user can log in with.
     pub passwords: Vec<Password>,
-    /// The revision at which `ACL SETUSER` has made it, or 0. It tells the user from a deleted one of
-    /// the same name.
+    /// The revision at which `ACL SETUSER` created the user, or 0. Distinguishes the user from a
+    /// deleted user with the same name.
     pub created: u64,
-    /// It is only shown: all payloads are checked.
+    /// Only displayed. Payloads are always validated, regardless of this flag.
     skips_sanitizing: bool,
     prefix: Bytes,
     is_read_only: bool,
-    /// The root selector, then the others.
+    /// The root selector, followed by any additional selectors.
     selectors: Vec<Selector>,
 }
 
 impl User {
-    /// A new user, who may do nothing. `all_channels` is Redis's `acl-pubsub-default`.
+    /// Creates a disabled user that may run no commands. `all_channels` corresponds to Redis's
+    /// `acl-pubsub-default`.
     pub fn new(all_channels: bool) -> User {
         User {
             is_enabled: false,
@@ -88,7 +89,8 @@ impl User {
         }
     }
 
-    /// A user of `store user` or of a file of users, without its passwords.
+    /// Creates a user of the kind defined by `store user` or a users file, which is restricted only
+    /// by a key prefix and write access. The user has no passwords yet.
     pub fn confined(prefix: &[u8], writes: bool) -> User {
         User {
             is_enabled: true,
@@ -102,15 +104,15 @@ impl User {
         }
     }
 
-    /// The user `default` of a store that asks for no login.
+    /// Returns the `default` user of a store that does not require authentication.
     pub fn open() -> User {
         User { is_nopass: true, ..User::confined(b"", true) }
     }
 
-    /// Checks the name of a user.
+    /// Validates a user name and returns it as a string.
     ///
     /// # Errors
-    /// Why no user can have it.
+    /// Returns the reason if the name is invalid.
     pub fn check_name(name: &[u8]) -> Result<&str, &'static str> {
         match str::from_utf8(name) {
             Ok(name) if name.contains(is_separator) => {
@@ -121,10 +123,11 @@ impl User {
         }
     }
 
-    /// Applies rules, of which a selector may take several words.
+    /// Applies a list of rules. A selector in parentheses may span several arguments.
     ///
     /// # Errors
-    /// The rule that is wrong, with the reason. That is `None` for a selector without its end.
+    /// Returns the invalid rule and the reason. The reason is `None` if a selector lacks its
+    /// closing parenthesis.
     pub fn with_rules<'a>(
         mut self,
         words: impl IntoIterator<Item = &'a [u8]>,
@@ -192,7 +195,7 @@ impl User {
         Ok(())
     }
 
-    /// Adds a password, and ends `nopass`.
+    /// Adds a password and clears the `nopass` flag.
     pub fn add_password(&mut self, password: Password) {
         self.is_nopass = false;
         if !self.passwords.contains(&password) {
@@ -200,7 +203,8 @@ impl User {
         }
     }
 
-    /// Hashes those of its passwords that are `known` as Redis does, which reads no salted ones.
+    /// Rehashes the passwords whose plaintext is in `known` with unsalted SHA-256, because Redis
+    /// cannot read salted hashes.
     pub fn unsalt(&mut self, known: &[Vec<u8>]) {
         for password in &mut self.passwords {
             if let Some(plain) = known.iter().find(|plain| password.is_of(plain)) {
@@ -219,7 +223,7 @@ impl User {
         }
     }
 
-    /// What its clients may do.
+    /// Returns the permissions of clients that are logged in as this user.
     pub fn scope(&self, name: &[u8], renames: &Renames) -> Scope {
         let rules = Rules::new(&String::from_utf8_lossy(name), &self.selectors, renames);
         Scope {
@@ -242,19 +246,21 @@ impl User {
         flags.into_iter().filter(|flag| flag.0).map(|flag| flag.1.to_owned()).chain(prefix)
     }
 
-    /// The rules that make it of a new user.
+    /// Returns the rules that reproduce this user when applied to a new user.
     pub fn rules(&self) -> Vec<String> {
         let passwords = self.passwords.iter().map(|it| format!("#{}", it.text()));
         let others = self.selectors[1..].iter().map(|it| format!("({})", it.rules().join(" ")));
         self.flags().chain(passwords).chain(self.selectors[0].rules()).chain(others).collect()
     }
 
-    /// Its form in the settings: see [`ACL_USER`](crate::settings::ACL_USER).
+    /// Serializes the user for the cluster settings. See [`ACL_USER`](crate::settings::ACL_USER)
+    /// for the format.
     pub fn stored(&self) -> String {
         format!("{}\t{}", self.created, self.rules().join("\t"))
     }
 
-    /// Reads that form. `None` if it has a rule that this program cannot enforce.
+    /// Parses the output of `stored`. Returns `None` if it contains a rule that this release cannot
+    /// enforce.
     pub fn from_stored(text: &str) -> Option<User> {
         let mut parts = text.split('\t');
         let mut user = User { created: parts.next()?.parse().ok()?, ..User::new(false) };
@@ -267,7 +273,7 @@ impl User {
         Some(user)
     }
 
-    /// The reply to `ACL GETUSER`.
+    /// Returns the reply to `ACL GETUSER`.
     pub fn describe(&self) -> Reply {
         let field = |name: &str, value: Reply| (Reply::bulk(name), value);
         let fields = |selector: &Selector| {
@@ -287,7 +293,7 @@ impl User {
     }
 }
 
-/// Any bytes as one word. A blank is `%20`.
+/// Percent-encodes arbitrary bytes as a single argument. For example, a space becomes `%20`.
 fn escape(bytes: &[u8]) -> String {
     let each = bytes.iter().map(|byte| match byte.is_ascii_graphic() && *byte != b'%' {
         true => char::from(*byte).to_string(),

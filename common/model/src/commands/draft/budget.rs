@@ -1,7 +1,8 @@
-//! How much one run of a transaction may do.
+//! Resource limits for one run of a transaction.
 //!
-//! A transaction first runs on its server's loop, with [`Budget::TURN`]. If that is too little, it
-//! runs again on a thread, with [`Budget::whole`]. Only the second refuses anything.
+//! A transaction first runs on the server's main loop with [`Budget::TURN`]. If it exceeds that
+//! budget, it runs again on a separate thread with [`Budget::whole`]. Only exceeding the second
+//! budget causes the transaction to be rejected.
 
 use std::time::Duration;
 
@@ -10,24 +11,26 @@ use crate::version::{LARGE_VALUES, LONG_WORK};
 
 const MIB: usize = 1024 * 1024;
 
-/// Looking at an item takes about as long as copying this many bytes.
+/// The cost of examining one item, as the number of bytes that could be copied in the same time.
 pub const BYTES_PER_ITEM: usize = 512;
 
-/// The limits of one run.
+/// The resource limits for one run of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
-    /// Most work, as the bytes that could be copied in that time.
+    /// The maximum amount of work, measured as the number of bytes that could be copied in the same
+    /// time.
     pub work_bytes: usize,
-    /// Most memory for the items that it changes.
+    /// The maximum memory used by the items that the transaction changes.
     pub draft_bytes: usize,
-    /// Most bytes of its reply.
+    /// The maximum size of the reply.
     pub reply_bytes: usize,
-    /// Most bytes of its effects with its reply, if it needs the log.
+    /// The maximum combined size of the effects and the reply, if the transaction is logged.
     pub effects_bytes: usize,
 }
 
 impl Budget {
-    /// A few milliseconds of work, and effects that fit into one entry.
+    /// The budget on the main loop: a few milliseconds of work, and effects that fit in one log
+    /// entry.
     pub const TURN: Budget = Budget {
         work_bytes: 4 * MIB,
         draft_bytes: 4 * MIB,
@@ -35,7 +38,7 @@ impl Budget {
         effects_bytes: 2 * MIB,
     };
 
-    /// For effects that enter no log.
+    /// An effectively unlimited budget, for effects that are never written to a log.
     pub const UNLIMITED: Budget = Budget {
         work_bytes: usize::MAX / 8,
         draft_bytes: usize::MAX / 8,
@@ -43,13 +46,13 @@ impl Budget {
         effects_bytes: usize::MAX / 8,
     };
 
-    /// The limits of a transaction in a cluster that writes this version. Its commands may take
-    /// about as long as its scripts.
+    /// Returns the full budget of a transaction in a cluster that writes format `version`. Commands
+    /// may run for about as long as scripts may, which is `script_time`.
     pub fn whole(version: u32, script_time: Duration) -> Budget {
-        /// Without parts, the effects must fit into one frame.
+        /// Formats that cannot split effects across entries require them to fit in one frame.
         const ONE_ENTRY_BYTES: usize = 15 * MIB;
         const WORK_PER_MS: usize = 4 * MIB;
-        /// A short time for scripts does not refuse plain commands.
+        /// A lower bound, so that a short script time limit does not reject ordinary commands.
         const LEAST_TIME: Duration = Duration::from_secs(5);
         let ms = script_time.max(LEAST_TIME).as_millis() as usize;
         Budget {

@@ -1,4 +1,4 @@
-//! The items that a transaction has changed, and the effects that they become.
+//! Tracks the items that a transaction has changed, and encodes the changes as effects for the log.
 
 use bytes::Bytes;
 use collections::types::{Chunks, FieldDeadlines, Hash, StringView, Type};
@@ -10,41 +10,43 @@ use super::hunks::{self, Hunk, Hunks, equal_ends};
 use super::small_map::SmallMap;
 use crate::operation::{DATABASES, Db, ItemType};
 
-/// Values from this length on are logged as a change of the old one.
+/// Values of at least this length are logged as a diff against the old value.
 const SPLICED_FROM: usize = 256;
 
-/// One change of a tree ends after so many bytes, or so many splices.
+/// A tree's change is split into several effects after this many bytes or `CHANGE_SPLICES` splices.
 const CHANGE_BYTES: usize = 32 * 1024;
 const CHANGE_SPLICES: usize = 64;
 
-/// The usual fields of a [`Put`] take less, besides its key and its value.
+/// An upper bound on the typical encoded size of a [`Put`], excluding its key and value.
 const PUT_FIELDS_BYTES: usize = 24;
 
-/// The fields of a change with one splice take less, besides its key and its entries.
+/// An upper bound on the encoded size of a change with one splice, excluding its key and entries.
 const SPLICE_FIELDS_BYTES: usize = 64;
 
 /// An item, as commands read and write it.
 #[derive(Clone, Debug)]
 pub struct Item {
-    /// How its value is to be read.
+    /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
-    /// Its value, or the entries of a packed collection.
+    /// The bytes of a string, or the entries of a packed collection.
     pub value: Bytes,
-    /// The entries of a large collection, or the chunks of a string. The value means nothing then.
+    /// The entries of a large collection, or the chunks of a string. If this is set, `value` is
+    /// unused.
     pub tree: Option<Box<Journaled>>,
-    /// The flags of memcached's clients.
+    /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
-    /// The last millisecond in which it lives, as Unix time. `None`: it does not expire.
+    /// The last millisecond, in Unix time, during which the item exists, or `None` if it never
+    /// expires.
     pub expires_ms: Option<i64>,
 }
 
 impl Item {
-    /// An item without flags that does not expire.
+    /// Creates an item with no flags and no expiry.
     pub fn new(item_type: ItemType, value: impl Into<Bytes>) -> Item {
         Item { item_type, value: value.into(), tree: None, flags: 0, expires_ms: None }
     }
 
-    /// Like [`Item::new`], for a collection.
+    /// Creates an item that holds a collection, with no flags and no expiry.
     pub fn of_collection(item_type: ItemType, collection: Collection) -> Item {
         match collection.into_contents() {
             Contents::Packed(packed) => Item::new(item_type, packed),
@@ -52,18 +54,18 @@ impl Item {
         }
     }
 
-    /// The bytes of an item that is a string.
+    /// Returns the contents of a string item.
     #[inline]
     pub fn string(&self) -> StringView<'_> {
         StringView::of_item(&self.value, self.tree.as_deref().map(Journaled::tree))
     }
 
-    /// The entries of an item that is no string.
+    /// Converts an item that is not a string into its collection.
     pub fn into_collection(self) -> Collection {
         self.tree.map_or(Contents::Packed(self.value), |tree| Contents::Tree(*tree)).into()
     }
 
-    /// The deadlines of its fields, if it is a hash that has any.
+    /// Returns the field deadlines if the item is a hash with expiring fields.
     #[inline]
     pub(super) fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
         FieldDeadlines::of_journaled(
@@ -71,7 +73,9 @@ impl Item {
         )
     }
 
-    /// A hash may be stored with the deadline of its last field. So its own goes into its tree.
+    /// Records the item's own deadline in its tree if the item is a hash with expiring fields. Such
+    /// a hash may be stored with the deadline of its last field instead, which would otherwise lose
+    /// the item's own.
     #[inline]
     pub(super) fn keeping_own_deadline(self, offset_ms: u64) -> Item {
         if self.field_deadlines().is_none() {
@@ -83,7 +87,7 @@ impl Item {
         Item { flags, expires_ms, ..Item::of_collection(item_type, hash.into_collection()) }
     }
 
-    /// The memory that a transaction needs for it.
+    /// Returns the memory that a transaction needs to hold this item as a change.
     pub(super) fn changed_bytes(&self) -> usize {
         self.tree.as_ref().map_or(self.value.len(), |tree| tree.changed_bytes())
     }
@@ -93,25 +97,26 @@ impl Item {
 #[derive(Clone)]
 pub(super) struct Changed {
     pub(super) item: Item,
-    /// See [`Put::token`]. 0 if only its deadline has changed.
+    /// See [`Put::token`]. 0 if only the item's deadline has changed.
     pub(super) token: u32,
 }
 
-/// The changes by database and key. `None` for a removed item.
+/// A transaction's changes by database and key. `None` marks a removed item.
 pub(super) type Changes = SmallMap<(Db, Bytes), Option<Changed>>;
 
-/// Writes changes as effects.
+/// Encodes a transaction's changes as effects.
 pub(super) struct Encoder<'a, F> {
     pub(super) flushes: Flushes<'a>,
     /// The replicated clock minus Unix time.
     pub(super) offset_ms: u64,
-    /// Longer effects are refused, so no further tree is written then.
+    /// The maximum size of the effects. Larger effects are rejected anyway, so encoding stops at
+    /// this size.
     pub(super) most_bytes: usize,
-    /// A longer string of a client is stored in chunks.
+    /// Client strings longer than this are stored in chunks.
     pub(super) most_flat_bytes: usize,
-    /// Whether the cluster's format has changes with several hunks.
+    /// Whether the cluster's format supports changes with several hunks.
     pub(super) has_hunks: bool,
-    /// The value that a key will have when the effects are applied, if that is known.
+    /// Returns the value that a key will have just before the effects are applied, if known.
     pub(super) old_value: F,
 }
 
@@ -153,7 +158,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         }
     }
 
-    /// Writes a value that is in one piece, without the parts that the old one has.
+    /// Encodes an unchunked value, omitting the parts that it shares with the old value.
     #[inline]
     fn encode_put(
         &self,
@@ -166,7 +171,8 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         let (front, back) = old.as_ref().map_or((0, 0), |old| equal_ends(old, value));
         let mut first = Hunk { front, back, middle: &value[front..value.len() - back] };
         let mut further = Vec::new();
-        // A string is mostly replaced as a whole, so searching it would be in vain.
+        // Strings are usually replaced entirely, so searching them for unchanged parts is not
+        // worthwhile.
         if let Some(old) = old.filter(|_| self.has_hunks && item_type != ItemType::String)
             && let Some(all) = hunks::split(first, &old)
         {
@@ -180,12 +186,13 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         Effect { db: *db, key, edit: Edit::Put(put) }.encode(out);
     }
 
-    /// Whether a tree needs a hold to get from its origin to this place.
+    /// Returns whether a tree needs an `Edit::Hold` to get from `origin` to `place`, because it
+    /// moves or its database is flushed.
     fn is_held(&self, origin @ (db, _): &(Db, Bytes), place: &(Db, Bytes)) -> bool {
         origin != place || self.flushes.contains(*db)
     }
 
-    /// `held` counts the held trees that were used so far.
+    /// Encodes the changes to a tree. `held` counts the held trees used so far.
     #[inline(never)]
     fn encode_tree(
         &self,
@@ -245,7 +252,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         }
     }
 
-    /// Writes a string that is in one piece as a new tree, without building that.
+    /// Encodes an unchunked string as a new tree of chunks, without building the tree in memory.
     #[inline(never)]
     fn encode_in_chunks(
         &self,
@@ -282,17 +289,19 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     }
 }
 
-/// The deadline, on the replicated clock, of what lives through this millisecond of Unix time.
+/// Converts the last Unix millisecond of an item's life to a deadline on the replicated clock.
 pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
     (last_ms.unsigned_abs() + 1).saturating_add(offset_ms)
 }
 
-/// The stored tree of which this one is logged as a change.
+/// Returns the location of the stored tree that `tree` is logged as a diff against, or `None` if it
+/// is logged in full.
 fn origin(tree: &Journaled) -> Option<&(Db, Bytes)> {
     tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.bytes())
 }
 
-/// Splices that do the same as this one, and insert little each.
+/// Splits a splice into an equivalent sequence of splices that each insert about `CHANGE_BYTES` at
+/// most.
 fn shortened(splice: Splice<'_>) -> impl Iterator<Item = Splice<'_>> {
     let mut left = Some(splice);
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! What a transaction gets from its cluster besides items: facts, random numbers and settings.
+//! Gives a transaction access to server facts, random numbers and cluster settings.
 
 use std::sync::LazyLock;
 
@@ -9,23 +9,24 @@ use crate::operation::{CHANNELS_DB, Db};
 use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
-    /// A random number. Only effects and replies depend on it, so replicas need not agree.
+    /// Returns a random number. Only effects and replies depend on it, so replicas need not agree
+    /// on it.
     pub fn random(&self) -> u64 {
         self.source.random()
     }
 
-    /// The index of the last entry before the transaction.
+    /// Returns the index of the last log entry before the transaction.
     pub fn revision(&self) -> u64 {
         self.learned.revision.set(true);
         self.source.revision()
     }
 
-    /// The last cas token that was given before the transaction.
+    /// Returns the last CAS token issued before the transaction.
     pub fn last_token(&self) -> u64 {
         self.source.cas_counter()
     }
 
-    /// Facts about this server and its cluster.
+    /// Returns facts about this server and its cluster.
     pub fn facts(&self) -> Facts {
         self.source.facts()
     }
@@ -45,23 +46,23 @@ impl<'a> Draft<'a> {
         self.source.random_cursor()
     }
 
-    /// The cluster's settings, with the changes so far.
+    /// Returns the cluster settings, including changes made by this transaction.
     pub fn settings(&self) -> &ClusterSettings {
         static NONE: LazyLock<ClusterSettings> = LazyLock::new(ClusterSettings::default);
         self.changed_settings.as_deref().or_else(|| self.source.settings()).unwrap_or(&NONE)
     }
 
-    /// The cluster's entry for a setting.
+    /// Returns the cluster's entry for the setting `name`, if there is one.
     pub fn setting(&self, name: &str) -> Option<&Entry> {
         self.settings().entry(name)
     }
 
-    /// Whether clients are told that this is a Redis Cluster.
+    /// Returns whether the store presents itself to clients as a Redis Cluster.
     pub fn is_cluster_enabled(&self) -> bool {
         self.setting(CLUSTER_CLIENTS).is_some_and(|entry| entry.value == "true")
     }
 
-    /// Changes a setting if the transaction takes effect. The cluster must write format 4.
+    /// Changes a setting, provided that the transaction takes effect. Requires format 4 or later.
     pub fn configure(&mut self, name: &str, value: &str) {
         let (key, value) = (name.as_bytes(), value.as_bytes());
         Effect { db: CHANNELS_DB, key, edit: Edit::Configure(value) }.encode(&mut self.messages);

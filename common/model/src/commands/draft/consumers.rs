@@ -1,18 +1,20 @@
-//! Reads and keeps the times of consumers: in their stream, or in `sightings`.
+//! Reads and updates the last-seen times of stream consumers, which are kept either in the stream
+//! or in memory (see `sightings`).
 
 use collections::types::{Consumer, Group, Stream};
 
 use super::items::Draft;
 
 impl Draft<'_> {
-    /// When a consumer of the stream under `key` has last asked for entries.
+    /// Returns when a consumer of the stream at `key` last requested entries.
     pub(crate) fn seen_ms(&self, key: &[u8], stored: &Consumer) -> u64 {
         let noted =
             self.source.sightings().and_then(|it| it.get(it.place((self.db(), key), stored)));
         noted.unwrap_or(stored.seen_ms)
     }
 
-    /// Stores a consumer that has just asked for entries, unless it is enough to note the time.
+    /// Records that a consumer has just requested entries. The consumer is written to the stream
+    /// only if noting the time in memory is not sufficient.
     pub(crate) fn keep_consumer(
         &self,
         (key, stream): (&[u8], &mut Stream),

@@ -1,4 +1,4 @@
-//! Flushes, measures and swaps whole databases of a draft.
+//! Operations on entire databases of a draft: flushing, measuring and swapping.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,11 @@ use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB};
 use crate::version::HIGH_DATABASES;
 
 impl Draft<'_> {
-    /// The database that a client has named.
+    /// Converts a database number given by a client to a `Db`.
     ///
     /// # Errors
-    /// It is a high one, and a server or the client's node has an earlier release.
+    /// Fails for databases 16 and above if a server or the client's node runs a release that does
+    /// not support them.
     #[inline]
     pub fn reach(&self, db: u8) -> Result<Db, Reply> {
         if db < FIRST_HIGH_DB || self.has_high_databases() {
@@ -31,14 +32,16 @@ impl Draft<'_> {
         ))
     }
 
-    /// A read has the format of the last entry, which may be older than all servers are.
+    /// Returns whether databases 16 and above may be used. A read sees the format of the last log
+    /// entry, which may be older than the format that all servers support, so reads check the
+    /// servers' releases instead.
     pub(crate) fn has_high_databases(&self) -> bool {
         self.origin >= HIGH_DATABASES
             && (self.version() >= HIGH_DATABASES
                 || !(self.is_logged || self.facts().has_server_without_high_databases))
     }
 
-    /// The clients' databases, without the high ones that are known to be empty.
+    /// Returns the client databases, omitting those from 16 up that are known to be empty.
     pub fn databases_in_use(&mut self) -> impl Iterator<Item = Db> + use<> {
         self.has_read = true;
         self.charge(self.changed.len() * BYTES_PER_ITEM / 8);
@@ -49,7 +52,7 @@ impl Draft<'_> {
         (0..high.start).chain(used.filter(|db| high.contains(db)).collect::<BTreeSet<_>>())
     }
 
-    /// Empties a database. In database 0, locks stay.
+    /// Removes all items from a database, except for locks in database 0.
     pub fn flush(&mut self, db: Db) {
         self.flushes.insert(db);
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM / 8);
@@ -58,8 +61,8 @@ impl Draft<'_> {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
                 !is_lock((db, key), item.item_type, item.string(), deadline_ms)
             });
-            // The flush takes an item that only its new deadline or a swap makes a lock, so it is
-            // stored anew.
+            // The flush would remove an item that is a lock only because of its new deadline or a
+            // swap, so store the item again.
             let origin = self.numbering.origin(db, key);
             if let Some(Changed { token: token @ 0, .. }) = changed
                 && self.source.get(origin, key).is_some_and(|it| it.deadline_ms == 0 || origin != 0)
@@ -70,7 +73,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The size of a database. Only its number of items includes the changes so far.
+    /// Returns the size of a database. The item counts include this transaction's changes, but the
+    /// byte count does not.
     pub fn size(&mut self, db: Db) -> Size {
         self.has_read = true;
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM);
@@ -93,19 +97,20 @@ impl Draft<'_> {
         size
     }
 
-    /// The number of changed keys that a pass over a database examines.
+    /// Returns the number of changed keys that a pass over the database has to examine.
     fn unapplied_keys(&self, db: Db) -> usize {
         self.changed.len() + self.source.unapplied_keys(self.numbering.swap().origin(db))
     }
 }
 
-// Exchanges the items of two databases.
+// Swapping two databases.
 //
-// The two exchange their numbers, which takes the same time at any size. Their watchers must then list
-// them again. So small databases are flushed instead, and their items are stored anew, each with its
-// event.
+// A swap normally exchanges the databases' numbers, which takes constant time but forces their
+// watchers to list them again. Small databases are therefore flushed instead, and their items are
+// stored again, producing one event each.
 
-/// Two databases are small up to so many items and bytes together.
+/// Two databases count as small if together they have at most this many items and `SMALL_BYTES`
+/// bytes.
 const SMALL_ITEMS: u64 = 100;
 const SMALL_BYTES: u64 = 1024 * 1024;
 
@@ -120,15 +125,18 @@ const LOCK_IN_THE_WAY: Reply = Reply::fixed_error(
 );
 
 impl Draft<'_> {
-    /// Swaps two different databases, without notifications. As at a flush, locks stay.
+    /// Swaps two distinct databases without keyspace notifications. As with a flush, locks stay in
+    /// database 0.
     ///
     /// # Errors
-    /// An item would replace a lock, or the transaction has changed one. Also as [`Draft::step`].
+    /// Fails if an item would replace a lock, if the transaction has changed a lock, or as
+    /// [`Draft::step`] does.
     pub fn swap(&mut self, both: [Db; 2]) -> Result<(), Reply> {
         let [one, other] = both.map(|db| self.size(db));
         let is_small =
             one.items + other.items <= SMALL_ITEMS && one.bytes + other.bytes <= SMALL_BYTES;
-        // A flush spares only the locks of the source, not those that a swap has brought.
+        // After an earlier swap, always renumber: a flush spares only the source's locks, not locks
+        // that a swap has brought in.
         if is_small && self.numbering.0.is_none() {
             self.move_items(both)
         } else {
@@ -147,7 +155,7 @@ impl Draft<'_> {
         }
         let Some(swapped) = &mut self.numbering.0 else { unreachable!("it was just set") };
         swapped.swap = swapped.swap.view().then(both);
-        // The next scan rebuilds the index, with the locks.
+        // The next scan rebuilds the index so that it includes the locks.
         self.scan_index = None;
         self.flushes = step.origins(self.flushes.view());
         for ((db, key), mut changed) in self.changed.drain() {
@@ -162,7 +170,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Checks that the locks can stay while database `other` gets the number 0.
+    /// Checks that the locks can stay in place when database `other` becomes database 0.
     fn check_locks(&self, other: Db) -> Result<(), Reply> {
         for key in self.numbering.0.iter().flat_map(|swapped| &swapped.locks) {
             if self.change_of(0, key).is_some() {
@@ -177,7 +185,8 @@ impl Draft<'_> {
         if has_new { Err(LOCK_CHANGED) } else { Ok(()) }
     }
 
-    /// Appends the effect of all swaps. Returns the flushes by the numbers before them.
+    /// Appends one effect for all swaps. Returns the flushed databases, numbered as they were
+    /// before the swaps.
     #[cold]
     pub(super) fn encode_swap(&self, out: &mut Vec<u8>) -> OwnedFlushes {
         let swap = self.numbering.swap();
@@ -204,7 +213,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The items that go from the selected database to `to`.
+    /// Returns the items that move from the selected database to `to`.
     fn leaving(&mut self, to: Db) -> Result<Vec<(Bytes, Item)>, Reply> {
         let mut items = Vec::new();
         let mut cursor = 0;

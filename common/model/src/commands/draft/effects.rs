@@ -1,4 +1,5 @@
-//! What a transaction has done, as the log holds it. Applying effects runs no command and no script.
+//! The effects of a transaction, as stored in the log. Applying effects never runs a command or a
+//! script.
 //!
 //! ```text
 //! effects  has_guard:u8 [guard:u64] flushes:number reply:bytes change*
@@ -17,23 +18,27 @@
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
-//! The flushes come first: bit n stands for slot n. Then each key has one change. A new value
-//! keeps `front` and `back` bytes of the old one, so a small change of a large item is a small entry.
+//! Flushes are applied first, with bit n standing for slot n. They are followed by one change per
+//! key. A new value retains the first `front` and last `back` bytes of the old value, so a small
+//! change to a large item produces a small entry.
 //!
-//! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
-//! its name. A hold gets the tree even if these effects flush its database. Many splices of one
-//! tree take several changes in a row, each of which is quick to apply. Format 4 also adds
+//! Format 4 adds trees. A *hold* keeps a reference to an item's tree for use by later changes.
+//! Holds precede all other changes, so `RENAME` can move a tree of any size by naming its key. A
+//! hold captures the tree even if the same effects flush its database. A long run of splices to one
+//! tree is split into consecutive changes, each of which is quick to apply. Format 4 also adds
 //! messages and settings, which follow all other changes.
 //!
-//! Format 5 adds trees for strings. Where a base is a string in one piece, it stands for the tree of
-//! that string's chunks. So the first small change of a long string is a small entry, too. And a
-//! reply may refer to an old string (`server/state/src/keystore/sessions/body.rs`).
+//! Format 5 adds trees for strings. A base that is an unchunked string stands for the tree of that
+//! string's chunks, so even the first small change to a long string produces a small entry. A reply
+//! may also refer to an old string instead of copying it
+//! (`server/state/src/keystore/sessions/body.rs`).
 //!
-//! Format 5 also adds the swap, which can only be the first change. Byte n of its 16 origins is the old
-//! number of database n. So the flushes have the old numbers, and all other changes the new ones.
+//! Format 5 also adds the swap, which must be the first change. Byte n of its 16 origins is the old
+//! number of database n. The flushes therefore use the old numbers, and all other changes use the
+//! new ones.
 //!
-//! A [slot](crate::operation::slot_of) is a number that names a database. Format 6 adds those from 18 on,
-//! and swaps with up to 256 origins. Format 7 adds the change 8.
+//! A [slot](crate::operation::slot_of) is the number that identifies a database in the log. Format
+//! 6 adds slots 18 and above, and swaps with up to 256 origins. Format 7 adds change type 8.
 
 use bytes::BufMut;
 use collections::Splices;
@@ -45,165 +50,168 @@ use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{Audience, Db, ItemType, put_fields, put_slot, take_slot};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
-/// Most bytes of effects before those of their reply, unless they flush a high database.
+/// The maximum size of the fields that precede the reply, unless a database from 16 up is flushed.
 const FIELDS_BYTES: usize = 24;
 
-/// Most of these bytes besides the flushes.
+/// The maximum size of the fields that precede the reply, excluding the flushes.
 const OTHER_FIELDS_BYTES: usize = 19;
 
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Effects<'a> {
-    /// Which earlier entries the leader has expected to be skipped. The effects count only if it was
-    /// right. `None`: they depend on no state.
+    /// Identifies the earlier entries that the leader expected to be skipped. The effects are
+    /// applied only if that expectation was correct. `None` if the effects do not depend on any
+    /// state.
     pub guard: Option<u64>,
-    /// The databases that are emptied.
+    /// The databases to empty.
     pub flushes: Flushes<'a>,
     /// The reply in its [binary form](super::Reply::encode).
     pub reply: &'a [u8],
-    /// The changes, each as [`Effect::encode`] writes it.
+    /// The concatenated changes, each encoded by [`Effect::encode`].
     pub changes: &'a [u8],
 }
 
-/// The change of one item.
+/// A single change within a transaction's effects, usually to one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effect<'a> {
-    /// The database.
+    /// The database of the item.
     pub db: Db,
-    /// The key.
+    /// The item's key, or the name of a channel or setting.
     pub key: &'a [u8],
-    /// The change.
+    /// The operation to apply.
     pub edit: Edit<'a>,
 }
 
-/// What happens to an item. Deadlines are on the replicated clock; 0 is never.
+/// The operation that an effect performs. Deadlines use the replicated clock, and 0 means no
+/// expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Edit<'a> {
-    /// It is removed.
+    /// Removes the item.
     Remove,
-    /// It gets this deadline. Its value and its cas token stay.
+    /// Sets the item's deadline, keeping its value and CAS token.
     Deadline(u64),
-    /// It gets a new value.
+    /// Stores a new value.
     Put(Put<'a>),
-    /// It stays, and its tree is the next [`Base::Held`].
+    /// Leaves the item unchanged, and makes its tree available as the next [`Base::Held`].
     Hold,
-    /// It gets a new tree.
+    /// Stores a new tree.
     Splice(Spliced<'a>),
-    /// No item changes. The key is a channel, which gets this message.
+    /// Publishes a message to the channel named by the key. No item changes.
     Publish(Audience, &'a [u8]),
-    /// No item changes. The key is the name of a setting, which gets this value.
+    /// Assigns a value to the setting named by the key. No item changes.
     Configure(&'a [u8]),
-    /// The databases get other numbers. Locks stay in database 0.
+    /// Renumbers the databases. Locks stay in database 0.
     Swap(Swap<'a>),
 }
 
-/// The new content of a large collection, or of a string in chunks.
+/// The new contents of a large collection or a chunked string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Spliced<'a> {
-    /// Its deadline.
+    /// The item's deadline on the replicated clock, or 0 for none.
     pub deadline_ms: u64,
-    /// Its type.
+    /// The item's type after the change.
     pub item_type: ItemType,
-    /// The flags of memcached's clients.
+    /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
-    /// As [`Put::token`].
+    /// The offset of the item's new CAS token. See [`Put::token`].
     pub token: u32,
-    /// The tree that the splices change.
+    /// The tree to which the splices are applied.
     pub base: Base,
-    /// Whether no further change of this item follows.
+    /// Whether this is the last change to the item in these effects.
     pub is_last: bool,
-    /// The length of its packed entries after the last change.
+    /// The size of the tree's packed entries after the last change.
     pub tree_bytes: usize,
-    /// The splices.
+    /// The splices to apply to `base`, in order.
     pub splices: Splices<'a>,
 }
 
-/// The tree from which a new one is made.
+/// The tree from which a new tree is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Base {
-    /// One without entries.
+    /// An empty tree.
     Empty,
-    /// That of the item itself.
+    /// The item's current tree.
     Own,
-    /// That of an [`Edit::Hold`] of the same effects. They count from 0.
+    /// The tree captured by the [`Edit::Hold`] with this zero-based index in the same effects.
     Held(usize),
 }
 
-/// The new content of an item.
+/// The new contents of an item, expressed as a diff against its old value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Put<'a> {
-    /// Its deadline.
+    /// The item's deadline on the replicated clock, or 0 for none.
     pub deadline_ms: u64,
-    /// Its type.
+    /// The item's type after the change.
     pub item_type: ItemType,
-    /// The flags of memcached's clients.
+    /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
-    /// Its cas token is this much more than the last one before the entry.
+    /// The item's new CAS token, as an offset from the last token issued before this entry.
     pub token: u32,
-    /// So many bytes at the front of the old value stay.
+    /// The number of bytes retained from the start of the old value.
     pub front: usize,
-    /// So many bytes at its end stay.
+    /// The number of bytes retained from the end of the old value.
     pub back: usize,
-    /// The bytes between the two.
+    /// The new bytes between the retained start and end.
     pub middle: &'a [u8],
-    /// The changes of later parts of the value.
+    /// Additional changes to later parts of the value.
     pub further: Hunks<'a>,
 }
 
 impl<'a> Put<'a> {
-    /// Its changes of the value, in their order.
+    /// Returns all changes to the value, in order.
     #[inline]
     pub fn hunks(&self) -> impl Iterator<Item = Hunk<'a>> + use<'a> {
         let Put { front, back, middle, .. } = *self;
         [Hunk { front, back, middle }].into_iter().chain(self.further)
     }
 
-    /// The length of the new value.
+    /// Returns the length of the new value.
     #[inline]
     pub fn value_bytes(&self) -> usize {
         self.hunks().last().map_or(0, |last| last.result_bytes())
     }
 
-    /// The new value.
+    /// Builds the new value from the old one.
     pub fn value(&self, old: &[u8]) -> Vec<u8> {
         super::hunks::apply(self.hunks(), old)
     }
 }
 
 impl<'a> Effects<'a> {
-    /// The changes in their order.
+    /// Returns an iterator over the changes, in order.
     pub fn iter(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut changes = self.changes;
         std::iter::from_fn(move || Effect::take(&mut changes))
     }
 
-    /// The database and the key of the first change.
+    /// Returns the database and key of the first change.
     #[inline]
     pub fn first_key(&self) -> Option<(Db, &'a [u8])> {
         let mut rest = self.changes.get(1..)?;
         Some((take_slot(&mut rest)?, take_bytes(&mut rest)?))
     }
 
-    /// Whether the first change is an [`Edit::Splice`].
+    /// Returns whether the first change is an [`Edit::Splice`].
     #[inline]
     pub fn begins_with_splice(&self) -> bool {
         self.changes.first() == Some(&4)
     }
 
-    /// How they swap databases, if they do.
+    /// Returns the database swap, if the effects contain one.
     #[inline]
     pub fn swap(&self) -> Option<Swap<'a>> {
         let [7, _, 0, rest @ ..] = self.changes else { return None };
         Swap::decode(take_bytes(&mut { rest })?)
     }
 
-    /// Whether they flush or swap databases, and so change items that they do not name.
+    /// Returns whether the effects flush or swap databases, and so change items that they do not
+    /// name.
     #[inline]
     pub fn change_databases(&self) -> bool {
         !self.flushes.is_empty() || self.changes.first() == Some(&7)
     }
 
-    /// The changes, each with the length of its binary form.
+    /// Returns an iterator over the changes and their encoded lengths.
     pub fn sized(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
         let mut changes = self.changes;
         std::iter::from_fn(move || {
@@ -212,20 +220,20 @@ impl<'a> Effects<'a> {
         })
     }
 
-    /// The databases that are emptied.
+    /// Returns the databases that the effects empty.
     #[inline]
     pub fn flushed(&self) -> impl Iterator<Item = Db> + use<'a> {
         self.flushes.databases()
     }
 
-    /// The most bytes of the binary form.
+    /// Returns an upper bound on the encoded size.
     pub fn encoded_bytes(&self) -> usize {
         FIELDS_BYTES.max(self.flushes.bytes() + OTHER_FIELDS_BYTES)
             + self.reply.len()
             + self.changes.len()
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded effects to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         put_fields::<{ OTHER_FIELDS_BYTES + Flushes::MOST_BYTES }>(out, |out| {
             out.put_u8(u8::from(self.guard.is_some()));
@@ -237,7 +245,7 @@ impl<'a> Effects<'a> {
         out.put_slice(self.changes);
     }
 
-    /// Decodes the binary form. `None` if the bytes are invalid.
+    /// Decodes effects. Returns `None` if the input is invalid.
     pub fn decode(mut input: &'a [u8]) -> Option<Self> {
         let guard = match take_u8(&mut input)? {
             0 => None,
@@ -254,7 +262,7 @@ impl<'a> Effects<'a> {
 }
 
 impl<'a> Effect<'a> {
-    /// Appends the binary form.
+    /// Appends the encoded change to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(match self.edit {
             Edit::Remove => 0,

@@ -1,7 +1,8 @@
-//! The databases that a transaction empties.
+//! The set of databases that a transaction empties.
 //!
-//! The set is a number of any length, whose bit n stands for the database in [slot](slot_of) n. Each
-//! byte has 7 bits, the lowest first; its highest bit says that another byte follows.
+//! The set is a variable-length integer in which bit n stands for the database in [slot](slot_of)
+//! n. Each byte holds 7 bits, least significant first, and its top bit is set if another byte
+//! follows.
 
 use bytes::BufMut;
 
@@ -10,29 +11,29 @@ use crate::operation::{ALL_DATABASES, Db, db_in_slot, slot_of};
 const BITS: u16 = 7;
 const CONTINUES: u8 = 0x80;
 
-/// A set of databases in its binary form. The empty one has no bytes.
+/// An encoded set of databases. The empty set is represented by an empty slice.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Flushes<'a>(&'a [u8]);
 
 impl<'a> Flushes<'a> {
-    /// No database is emptied.
+    /// The empty set.
     pub const NONE: Self = Flushes(&[]);
 
     pub(super) const MOST_BYTES: usize = ALL_DATABASES.div_ceil(BITS) as usize;
 
-    /// Whether it has no database.
+    /// Returns whether the set contains no databases.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether this database is emptied.
+    /// Returns whether `db` is in the set.
     #[inline]
     pub fn contains(self, db: Db) -> bool {
         !self.is_empty() && self.has_slot(slot_of(db))
     }
 
-    /// The databases, in the order of their slots.
+    /// Returns the databases in slot order.
     #[inline]
     pub(super) fn databases(self) -> impl Iterator<Item = Db> + use<'a> {
         self.slots().map(db_in_slot)
@@ -69,12 +70,12 @@ impl<'a> Flushes<'a> {
     }
 }
 
-/// [`Flushes`] that can grow.
+/// An owned, growable version of [`Flushes`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct OwnedFlushes(Vec<u8>);
 
 impl OwnedFlushes {
-    /// The set as effects have it.
+    /// Borrows the set in the form used by effects.
     #[inline]
     pub fn view(&self) -> Flushes<'_> {
         Flushes(&self.0)

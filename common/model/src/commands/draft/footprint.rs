@@ -1,8 +1,9 @@
-//! What a transaction has read and changed, for a client with a cache of its own.
+//! Records the keys that a transaction read and changed, for client-side caching.
 //!
-//! Only the server knows which keys a script has read, and whether a `SET NX` has changed anything. So a
-//! tracked transaction is answered with the array `[footprint, reply]`, which the client's node unwraps.
-//! The log keeps that whole array, so a repeat gets the footprint of the first run.
+//! Only the server knows which keys a script read, or whether a `SET NX` changed anything. The
+//! server therefore replies to a tracked transaction with the array `[footprint, reply]`, which the
+//! client's node unwraps. The log stores the entire array, so a retry receives the footprint of the
+//! first run.
 //!
 //! ```text
 //! footprint  index:number flags:u8 read:bytes changed:bytes     each of these is key:bytes*
@@ -15,29 +16,32 @@ use super::effects::{Edit, Effects};
 use super::reply::Reply;
 use crate::operation::DATABASES;
 
-/// A footprint with more bytes of keys is [partial](Footprint::is_partial).
+/// The maximum total size of the keys. Beyond this, the footprint becomes
+/// [partial](Footprint::is_partial).
 const MOST_BYTES: usize = 1024 * 1024;
 
-/// See the top of this file. As in Redis, its keys have no database.
+/// The keys that a transaction read and changed. As in Redis's client tracking, keys are not
+/// qualified by database.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Footprint {
-    /// The transaction has seen all entries up to this index. Its own entry is later, usually the next.
+    /// The index of the last log entry that the transaction saw. The transaction's own entry comes
+    /// later, usually next.
     pub index: u64,
-    /// Whether it has emptied or swapped a database.
+    /// Whether the transaction flushed or swapped a database.
     pub flushes: bool,
-    /// Whether keys are left out.
+    /// Whether keys were omitted because of the size limit.
     pub is_partial: bool,
     read: Vec<u8>,
     changed: Vec<u8>,
 }
 
 impl Footprint {
-    /// The keys of its commands that only read.
+    /// Returns the keys of the transaction's read-only commands.
     pub fn read(&self) -> impl Iterator<Item = &[u8]> {
         keys_in(&self.read)
     }
 
-    /// The keys that it has changed.
+    /// Returns the keys that the transaction changed.
     pub fn changed(&self) -> impl Iterator<Item = &[u8]> {
         keys_in(&self.changed)
     }
@@ -70,7 +74,7 @@ impl Footprint {
         !self.is_partial
     }
 
-    /// The array of this footprint and `reply`.
+    /// Wraps `reply` in the array `[footprint, reply]`.
     pub fn around(&self, reply: Reply) -> Reply {
         let mut encoded = Vec::with_capacity(20 + self.read.len() + self.changed.len());
         put_number(self.index, &mut encoded);
@@ -80,7 +84,7 @@ impl Footprint {
         Reply::Array(vec![Reply::Bulk(Bytes::from(encoded)), reply])
     }
 
-    /// Decodes the first part of such an array, and ignores what follows it.
+    /// Decodes the first element of a `[footprint, reply]` array, ignoring any trailing bytes.
     pub fn decode(mut bytes: &[u8]) -> Option<Footprint> {
         let index = take_number(&mut bytes)?;
         let flags = take_u8(&mut bytes)?;

@@ -1,11 +1,12 @@
-//! The differences between two versions of a value, so that the log gets only what has changed.
+//! Computes the differences between two versions of a value, so that only the changed bytes are
+//! logged.
 //!
 //! ```text
 //! old      a=1 b=2 ... y=3 z=4
 //! hunks    front 0, "a=7", back 16     front 16, "z=8", back 0
 //! ```
 //!
-//! Each hunk applies to the result of the previous hunk, and changes bytes further back.
+//! Each hunk applies to the result of the previous hunk, and changes bytes closer to the end.
 
 use collections::packing::{put_bytes, put_number, take_bytes, take_length};
 
@@ -19,7 +20,7 @@ const ANCHOR_BYTES: usize = 128;
 /// The maximum depth to which a difference is split, which yields up to 64 hunks.
 const MOST_SPLITS: u32 = 6;
 
-/// One change of a value.
+/// A replacement of one contiguous range of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hunk<'a> {
     /// The number of unchanged bytes at the start of the value.
@@ -44,15 +45,15 @@ impl Hunk<'_> {
     }
 }
 
-/// Encoded hunks. The iteration ends early at bytes that are not a valid hunk.
+/// An iterator over encoded hunks. Iteration stops early at bytes that are not a valid hunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hunks<'a>(pub &'a [u8]);
 
 impl<'a> Hunks<'a> {
-    /// No hunk.
+    /// An empty list of hunks.
     pub const NONE: Hunks<'static> = Hunks(&[]);
 
-    /// `None` unless the bytes are one or more whole hunks.
+    /// Returns `None` unless `bytes` consists of one or more complete hunks.
     #[cold]
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = Hunks(bytes);
@@ -85,8 +86,8 @@ pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Ve
     new
 }
 
-/// Splits `only`, the single hunk of a change to `old`, around the unchanged parts inside it.
-/// `None` if the hunk is short.
+/// Splits `only`, a single hunk that covers the entire change to `old`, around the unchanged parts
+/// inside it. Returns `None` if the hunk is too short to be worth splitting.
 pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
     (only.middle.len() >= SEARCHED_FROM).then(|| {
         let mut hunks = Vec::new();
@@ -95,7 +96,8 @@ pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
     })
 }
 
-/// Splits `hunk` recursively into `hunks`. `replaced` has the old bytes that its middle replaces.
+/// Recursively splits `hunk` and appends the results to `hunks`. `replaced` holds the old bytes
+/// that the hunk replaces.
 fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], splits: u32, hunks: &mut Vec<Hunk<'a>>) {
     let Hunk { front, back, middle } = hunk;
     let length = ANCHOR_BYTES.min(middle.len() / 4);
@@ -118,8 +120,8 @@ fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], splits: u32, hunks: &mut Vec<
 /// Values are compared in pieces of this many bytes, which is much faster than byte by byte.
 const PIECE: usize = 64;
 
-/// The lengths of the common prefix of both values, and of the common suffix of the rest. Both are
-/// rounded down to whole pieces.
+/// Returns the length of the common prefix of both values, and of the common suffix of the
+/// remainder. Both are rounded down to a multiple of 64 bytes.
 pub fn equal_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
     let front = equal_front_pieces(old, new);
     (front, equal_back_pieces(&old[front..], &new[front..]))

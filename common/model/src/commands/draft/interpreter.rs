@@ -1,4 +1,4 @@
-//! What commands need of the interpreter of scripts and functions.
+//! The interface between commands and the interpreter that runs scripts and functions.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::reply::Reply;
 
-/// Ends a script from another thread, and shows what it would end. Its clones are the same switch.
+/// A handle for aborting a script from another thread and for inspecting what is running. Clones
+/// refer to the same switch.
 #[derive(Clone, Default, Debug)]
 pub struct KillSwitch(Arc<Switch>);
 
@@ -16,28 +17,28 @@ struct Switch {
     function: Mutex<Option<RunningFunction>>,
 }
 
-/// What `FUNCTION STATS` tells of a call.
+/// A running function call, as reported by `FUNCTION STATS`.
 #[derive(Clone, Debug)]
 pub struct RunningFunction {
-    /// The words of its `FCALL`.
+    /// The `FCALL` command and its arguments.
     pub command: Arc<[Bytes]>,
-    /// The time of its transaction, in Unix milliseconds.
+    /// The timestamp of the calling transaction, in Unix milliseconds.
     pub began_ms: i64,
 }
 
 impl KillSwitch {
-    /// Ends the script with this error, unless it has one.
+    /// Aborts the script with `error`, unless an error has already been set.
     pub fn turn_on(&self, error: Reply) {
         _ = self.0.error.set(error);
     }
 
-    /// The error with which the script must end.
+    /// Returns the error with which the script must abort, if the switch has been turned on.
     #[inline]
     pub fn error(&self) -> Option<&Reply> {
         self.0.error.get()
     }
 
-    /// Notes what runs from now on.
+    /// Records what is about to run, so that `function` can report it.
     pub fn show(&self, purpose: Purpose<'_>) {
         *self.0.function.lock().unwrap_or_else(PoisonError::into_inner) = match purpose {
             Purpose::Call { command, began_ms, .. } => {
@@ -47,25 +48,25 @@ impl KillSwitch {
         };
     }
 
-    /// The function that runs, unless it is a plain script.
+    /// Returns the running function, or `None` if no function is running, as during a plain script.
     pub fn function(&self) -> Option<RunningFunction> {
         self.0.function.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// What a source is run for.
+/// The reason for running Lua source code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose<'a> {
-    /// It is a plain script.
+    /// Runs a plain script.
     Eval,
-    /// It is a library, and calls no command. The reply is an array of the functions that it
-    /// registers. Each is an array of its name, its description or nil, and an array of its flags.
+    /// Loads a library, which may not call commands. The reply is an array of the registered
+    /// functions, each an array of the name, the description or nil, and an array of flags.
     Register,
-    /// It is a library, and one of its functions is called.
+    /// Calls a function of a library.
     Call {
-        /// The function's place among those that the library registers, from 0.
+        /// The function's zero-based index among those that the library registers.
         rank: usize,
-        /// The words of the `FCALL`.
+        /// The `FCALL` command and its arguments.
         command: &'a [Bytes],
         /// The time of the transaction, in Unix milliseconds.
         began_ms: i64,
@@ -77,40 +78,42 @@ pub enum Purpose<'a> {
 pub struct Script<'a> {
     /// The SHA-1 of the source, as 40 hexadecimal digits in lower case.
     pub sha: &'a str,
-    /// Its source.
+    /// The Lua source code.
     pub source: &'a [u8],
-    /// What it is run for.
+    /// The reason for running the source.
     pub purpose: Purpose<'a>,
-    /// The table `KEYS`.
+    /// The contents of the Lua table `KEYS`.
     pub keys: &'a [Bytes],
-    /// The table `ARGV`.
+    /// The contents of the Lua table `ARGV`.
     pub arguments: &'a [Bytes],
 }
 
-/// The end of a transaction that has exceeded a limit, with the error for its client. It has no
-/// effect.
+/// The error for a transaction that exceeded a limit, containing the reply for the client. An
+/// aborted transaction has no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Aborted(pub Reply);
 
-/// Runs one command for a script: its name, then its arguments. The flag says whether the script has
-/// chosen RESP3.
+/// A callback that runs one command for a script. It receives the command's name and arguments, and
+/// whether the script has selected RESP3.
 pub type Call<'a> = dyn FnMut(&[Bytes], bool) -> Result<Reply, Aborted> + 'a;
 
-/// Runs scripts. All scripts of one transaction share one limit of time.
+/// Runs scripts. All scripts in a transaction share a single time limit.
 pub trait Interpreter {
-    /// Checks a script without running it.
+    /// Compiles a script without running it.
     ///
     /// # Errors
-    /// The reply that says why it is invalid.
+    /// Returns an error reply if the script is invalid.
     fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply>;
 
-    /// Runs a script. One that fails returns a [`Reply::Error`], and its writes so far stay.
+    /// Runs a script. If the script fails, the result is a [`Reply::Error`], and the writes that it
+    /// has already made are kept.
     ///
     /// # Errors
-    /// The script has exceeded a limit, or `call` has. The script cannot catch that.
+    /// Fails if the script or `call` exceeds a limit. The script cannot catch this error.
     fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted>;
 
-    /// Whether a script of the current transaction has exceeded a limit, also while it was compiled.
+    /// Returns whether any script in the current transaction has exceeded a limit, including during
+    /// compilation.
     fn has_exceeded(&self) -> bool {
         false
     }

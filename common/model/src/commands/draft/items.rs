@@ -1,4 +1,5 @@
-//! The state as the commands of one transaction see it: the source, with their changes so far.
+//! Defines `Draft`, the state that the commands of one transaction see: a read-only `Source`
+//! overlaid with the transaction's changes so far.
 
 use bytes::Bytes;
 use collections::types::{FieldDeadlines, Set, StringView};
@@ -21,17 +22,19 @@ use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::{COLLECTIONS, HUNKS, INTEGER_SETS, NEWEST};
 
-/// The memory of a change besides its key and its value.
+/// The memory overhead of one change, excluding its key and value.
 const CHANGE_BYTES: usize = 192;
 
-/// Making one part of a reply takes about as long as copying this many bytes.
+/// The cost of building one element of a reply, as the number of bytes that could be copied in the
+/// same time.
 const BYTES_PER_PART: usize = 128;
 
 const TOO_MUCH_WORK: Reply = Reply::fixed_error(
     "STORELIMIT the transaction or script reads or writes too much, not executed: split it",
 );
 
-/// See the top of this file. Keys are those of the [selected](Draft::select) database.
+/// The state that a transaction's commands see: a read-only `Source` overlaid with the changes so
+/// far. Keys refer to the [selected](Draft::select) database.
 pub struct Draft<'a> {
     pub(super) source: &'a dyn Source,
     pub(super) numbering: Numbering,
@@ -41,12 +44,12 @@ pub struct Draft<'a> {
     budget: Budget,
     db: Db,
     pub(super) changed: Changes,
-    /// The memory of `changed`.
+    /// The memory used by `changed`.
     changed_bytes: usize,
     /// `None` until a scan needs it.
     pub(super) scan_index: Option<Box<ScanIndex>>,
     pub(super) flushes: OwnedFlushes,
-    /// What it has published and configured, as effects.
+    /// The published messages and changed settings, encoded as effects.
     pub(super) messages: Vec<u8>,
     pub(super) changed_settings: Option<Box<ClusterSettings>>,
     pub(super) events: KeyspaceEvents,
@@ -54,33 +57,33 @@ pub struct Draft<'a> {
     work_bytes: usize,
     /// Whether the effects may depend on the source.
     pub(super) has_read: bool,
-    /// The keys that were [read](Draft::read), and those of them with an item.
+    /// The number of keys [read](Draft::read), and how many of them existed.
     pub(crate) reads: (u64, u64),
     /// The size of the current command's reply so far.
     pub(crate) reply_bytes: usize,
-    /// Whether that reply is for RESP3.
+    /// Whether the current command's reply will be encoded as RESP3.
     pub(crate) is_resp3: bool,
-    /// Whether no item that it reads counts as used.
+    /// Whether reads leave the items' usage data for eviction untouched.
     pub(crate) peeks: bool,
-    /// Whether a script has called the current command.
+    /// Whether the current command was called by a script.
     pub(crate) is_in_script: bool,
-    /// Whether the transaction gets an entry of the log.
+    /// Whether the transaction gets a log entry.
     pub(crate) is_logged: bool,
-    /// The newest format of its client's node.
+    /// The newest format that the client's node supports.
     pub(crate) origin: u32,
-    /// Whether it has run a command that the memory limit may refuse.
+    /// Whether the transaction has run a command that the memory limit may reject.
     pub(crate) needs_room: bool,
-    /// Whether that limit has refused an earlier run.
+    /// Whether the memory limit rejected an earlier run of the transaction.
     pub(crate) is_full: bool,
-    /// Set if its client tracks the keys that it reads.
+    /// Set if the client tracks the keys that it reads.
     pub(crate) footprint: Option<Box<Footprint>>,
-    /// Set if its client's node has a monitor.
+    /// Set if the client's node has a `MONITOR` client.
     pub(crate) calls: Option<Box<ScriptCalls>>,
     pub(crate) learned: Learned,
 }
 
 impl<'a> Draft<'a> {
-    /// A draft without changes, in database 0.
+    /// Creates a draft with no changes and with database 0 selected.
     pub fn new(
         source: &'a dyn Source,
         scope: &'a Scope,
@@ -120,7 +123,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The time in Unix milliseconds. It stands still for the whole transaction.
+    /// Returns the time in Unix milliseconds, which is constant for the entire transaction.
     pub fn now_ms(&self) -> i64 {
         self.now.unix_ms().cast_signed()
     }
@@ -130,61 +133,68 @@ impl<'a> Draft<'a> {
         self.source.passed_ms()
     }
 
-    /// The deadline, on the replicated clock, of what lives through this millisecond of Unix time.
+    /// Converts the last Unix millisecond of an item's life to a deadline on the replicated clock.
     pub fn deadline_after(&self, last_ms: i64) -> u64 {
         deadline_after(last_ms, self.now.offset_ms)
     }
 
-    /// The inverse of [`Draft::deadline_after`], for what has not expired. 0 gives `None`.
+    /// The inverse of [`Draft::deadline_after`], for deadlines that have not passed. Returns `None`
+    /// for 0, which means no expiry.
     #[inline]
     pub fn last_ms_before(&self, deadline_ms: u64) -> Option<i64> {
         let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1)?;
-        // A server that reads may be a little ahead of the clock that decides about expiry.
+        // During a read, the server's time may be slightly ahead of the clock that decides expiry,
+        // so never report a time in the past.
         Some(i64::try_from(last_ms).unwrap_or(i64::MAX).max(self.now_ms()))
     }
 
-    /// The format that its cluster writes.
+    /// Returns the format version that the cluster writes.
     pub fn version(&self) -> u32 {
         self.now.version
     }
 
-    /// Whether the reply is for RESP3. Some commands arrange theirs in another way then.
+    /// Returns whether the reply will be encoded as RESP3. Some commands structure their replies
+    /// differently for RESP3.
     pub fn is_resp3(&self) -> bool {
         self.is_resp3
     }
 
-    /// What the client may do.
+    /// Returns the client's permissions.
     pub fn scope(&self) -> &'a Scope {
         self.scope
     }
 
-    /// The sizes that its client may use.
+    /// Returns the size limits that apply to the client.
     #[inline]
     pub fn sizes(&self) -> Sizes {
         Sizes::of(self.max_value_bytes, self.now.version)
     }
 
-    /// The limits of this run.
+    /// Returns the resource limits of this run.
     pub fn budget(&self) -> Budget {
         self.budget
     }
 
-    /// The selected database.
+    /// Returns the selected database.
     pub fn db(&self) -> Db {
         self.db
     }
 
-    /// The same outside of the internal databases, where all commands begin.
+    /// Returns the selected database as a client's database number. Every command starts with a
+    /// client database selected.
+    ///
+    /// # Panics
+    /// Panics if an internal database is selected.
     pub fn client_db(&self) -> u8 {
         u8::try_from(self.db).expect("clients cannot select an internal database")
     }
 
-    /// Selects a database. Returns the one before.
+    /// Selects a database, and returns the previously selected one.
     pub fn select(&mut self, db: Db) -> Db {
         std::mem::replace(&mut self.db, db)
     }
 
-    /// Does some work in another database.
+    /// Runs `work` with `db` temporarily selected.
     pub fn within<T>(&mut self, db: Db, work: impl FnOnce(&mut Self) -> T) -> T {
         let selected = self.select(db);
         let result = work(self);
@@ -192,17 +202,19 @@ impl<'a> Draft<'a> {
         result
     }
 
-    /// The expiry that the item under `key` had before this transaction, in Unix milliseconds.
+    /// Returns the expiry time that the item at `key` had before this transaction, in Unix
+    /// milliseconds.
     pub fn stored_expiry_ms(&self, key: &[u8]) -> Option<i64> {
         self.last_ms_before(self.stored(self.db, key)?.deadline_ms)
     }
 
-    /// The item under `key`.
+    /// Returns the item at `key`.
     pub fn get(&mut self, key: &Bytes) -> Option<Item> {
         self.with_token(key).map(|(item, _)| item)
     }
 
-    /// Like [`Draft::get`], for a command that returns what it reads. It counts as a hit or a miss.
+    /// Like [`Draft::get`], but also counts a keyspace hit or miss. Used by commands that return
+    /// what they read.
     pub fn read(&mut self, key: &Bytes) -> Option<Item> {
         let item = self.get(key);
         self.reads.0 += 1;
@@ -210,7 +222,7 @@ impl<'a> Draft<'a> {
         item
     }
 
-    /// Like [`Draft::get`], but the item does not count as used.
+    /// Like [`Draft::get`], but does not mark the item as used for eviction purposes.
     pub fn peek(&mut self, key: &Bytes) -> Option<Item> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
@@ -220,7 +232,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The item under `key`, with its cas token.
+    /// Returns the item at `key` and its CAS token.
     pub fn with_token(&mut self, key: &Bytes) -> Option<(Item, u64)> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
@@ -242,10 +254,11 @@ impl<'a> Draft<'a> {
         Some((item, cas))
     }
 
-    /// Stores an item with a new cas token. One that has expired already removes the old one.
+    /// Stores an item with a new CAS token. Storing an item that has already expired removes the
+    /// old item.
     ///
     /// # Errors
-    /// As [`Draft::check`] and [`check_stream_name`]. Nothing has changed then.
+    /// Fails without changing anything if [`Draft::check`] or [`check_stream_name`] fails.
     pub fn put(&mut self, key: &Bytes, mut item: Item) -> Result<(), Reply> {
         if item.item_type == ItemType::Stream {
             check_stream_name(key)?;
@@ -267,8 +280,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Changes when an item expires. Its cas token stays, unless it has fields with deadlines.
-    /// Returns whether there is such an item.
+    /// Sets an item's expiry time, and returns whether the item exists. The CAS token is preserved
+    /// unless the item is a hash with expiring fields.
     pub fn set_expiry(&mut self, key: &Bytes, expires_ms: Option<i64>) -> bool {
         let Some(item) = self.get(key) else { return false };
         if item.field_deadlines().is_some() {
@@ -276,23 +289,24 @@ impl<'a> Draft<'a> {
             self.change_contents(key, Item { expires_ms, ..item });
             return true;
         }
-        // Each server stores the item anew.
+        // Charge for the value, because every server stores the item again.
         self.charge(item.value.len());
         let token = self.change_of(self.db, key).flatten().map_or(0, |changed| changed.token);
         self.change(key, Some(Changed { item: Item { expires_ms, ..item }, token }));
         true
     }
 
-    /// Removes an item. Returns whether there was one.
+    /// Removes an item, and returns whether it existed.
     pub fn remove(&mut self, key: &Bytes) -> bool {
         let Some(item) = self.get(key) else { return false };
-        // Each server takes the item out of its hash of the contents, which is faster than a copy.
+        // Every server must remove the item from its content digest, which is faster than copying
+        // the value.
         self.charge(item.value.len() / 8);
         self.change(key, None);
         true
     }
 
-    /// Like [`Source::idle_s`]. An item that this transaction has changed was used just now.
+    /// Like [`Source::idle_s`], but returns 0 for an item that this transaction has changed.
     pub fn idle_s(&self, key: &Bytes) -> u64 {
         let origin = self.numbering.origin(self.db, key);
         self.change_of(self.db, key).map_or_else(|| self.source.idle_s(origin, key), |_| 0)
@@ -308,7 +322,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Notes a command that a script has called, if a monitor wants to see it.
+    /// Records a command called by a script, if the client's node has a `MONITOR` client.
     #[inline]
     pub(crate) fn note_call(&mut self, words: &[Bytes]) {
         if let Some(calls) = &mut self.calls
@@ -318,50 +332,52 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Counts work that takes about as long as copying so many bytes.
+    /// Charges the budget for work that takes about as long as copying `bytes` bytes.
     pub fn charge(&mut self, bytes: usize) {
         self.work_bytes = self.work_bytes.saturating_add(bytes);
     }
 
-    /// Counts a lookup, or another step of a command's loop.
+    /// Charges the budget for a lookup or another iteration of a command's loop.
     ///
     /// # Errors
-    /// The transaction has exceeded its limits. The command must end.
+    /// Fails if the transaction has exceeded its budget. The command must then return.
     pub fn step(&mut self) -> Result<(), Reply> {
         self.spend(BYTES_PER_ITEM)
     }
 
-    /// Like [`Draft::step`], for work that takes about as long as copying so many bytes.
+    /// Like [`Draft::step`], but charges for work that takes about as long as copying `bytes`
+    /// bytes.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn spend(&mut self, bytes: usize) -> Result<(), Reply> {
         self.charge(bytes);
         self.within_limits().map_err(|Aborted(error)| error)
     }
 
-    /// A copy of these bytes as a part of the reply. It is counted before it takes memory.
+    /// Copies `bytes` into a bulk string for the reply, charging the budget before allocating.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn bulk(&mut self, bytes: &[u8]) -> Result<Reply, Reply> {
         self.reply_bytes += Reply::Nil.bytes() + bytes.len();
         self.spend(BYTES_PER_PART + bytes.len()).map(|()| Reply::bulk(bytes))
     }
 
-    /// Like [`Draft::bulk`], for the text of a floating-point number.
+    /// Like [`Draft::bulk`], but for a formatted floating-point number.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn double(&mut self, text: String) -> Result<Reply, Reply> {
         self.reply_bytes += Reply::Nil.bytes() + text.len();
         self.step().map(|()| Reply::Double(text.into()))
     }
 
-    /// Checks that a reply can have so many parts, before any of them is made.
+    /// Checks that a reply with `count` elements could fit in the budget, before any of them is
+    /// built.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn expect_parts(&mut self, count: usize) -> Result<(), Reply> {
         let bytes = count.saturating_mul(Reply::Nil.bytes());
         if bytes > self.budget.reply_bytes {
@@ -370,16 +386,16 @@ impl<'a> Draft<'a> {
         self.spend(0)
     }
 
-    /// The work so far: see [`Draft::charge`].
+    /// Returns the total work charged so far. See [`Draft::charge`].
     pub fn work_bytes(&self) -> usize {
         self.work_bytes
     }
 
-    /// Whether the transaction is within its limits of work and memory. A command with a long loop
-    /// stops once it is not.
+    /// Checks that the transaction is within its budget for work and memory. Commands with long
+    /// loops must stop when this fails.
     ///
     /// # Errors
-    /// It is not.
+    /// Fails if the budget is exceeded.
     pub fn within_limits(&self) -> Result<(), Aborted> {
         let is_within = self.work_bytes <= self.budget.work_bytes
             && self.changed_bytes <= self.budget.draft_bytes;
@@ -390,8 +406,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Ends the draft: appends its changes, as [`Effects`](super::Effects) have them. Returns the
-    /// flushes. `has_state`: the source is the very state that they will be applied to.
+    /// Finishes the draft by appending its changes to `out` in the format of
+    /// [`Effects`](super::Effects), and returns the flushed databases. `has_state` indicates that
+    /// the source is exactly the state to which the effects will be applied.
     pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> OwnedFlushes {
         debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
@@ -417,13 +434,13 @@ impl<'a> Draft<'a> {
         self.flushes.view().contains(db)
     }
 
-    /// The item of the source, also if a flush has removed it.
+    /// Returns the item from the source, even if this transaction has flushed it.
     #[inline]
     pub(super) fn in_source(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.source.get(self.numbering.origin(db, key), key)
     }
 
-    /// The item of the source, unless a flush has removed it.
+    /// Returns the item from the source, unless this transaction has flushed it.
     pub(super) fn stored(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.in_source(db, key).filter(|stored| self.stays(db, key, stored))
     }
@@ -485,32 +502,33 @@ pub(super) fn is_lock(
     }
 }
 
-// Checks the lengths of keys, strings and elements.
+// Length checks for keys, strings and elements.
 
-/// As at Redis, it fails only the command that would make a string so long.
+/// As in Redis, this error fails only the command that would create the oversized string, not the
+/// entire transaction.
 const TOO_LONG_FOR_REDIS: Reply =
     Reply::fixed_error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
 impl Draft<'_> {
-    /// The item size.
+    /// Returns the configured maximum item size.
     pub fn max_value_bytes(&self) -> usize {
         self.sizes().item
     }
 
-    /// The length of the longest string.
+    /// Returns the maximum length of a string.
     pub fn max_string_bytes(&self) -> usize {
         self.sizes().string
     }
 
-    /// The length of the longest element or message.
+    /// Returns the maximum length of a collection element or a message.
     pub fn max_element_bytes(&self) -> usize {
         self.sizes().element
     }
 
-    /// Whether an item with this key and a string of this length can be stored.
+    /// Checks that `key` and a string of `value_bytes` bytes are within the size limits.
     ///
     /// # Errors
-    /// The reply that says why not.
+    /// Returns an error reply if the key or the string is too long.
     #[inline]
     pub fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), Reply> {
         let max_bytes = max_key_bytes(self.version());
@@ -527,10 +545,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Checks words that are to become elements of a collection.
+    /// Checks the lengths of arguments that will become elements of a collection.
     ///
     /// # Errors
-    /// One is too long.
+    /// Fails if any argument is too long.
     pub fn check_elements(&self, words: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
         let most = self.max_element_bytes();
         if words.iter().any(|it| it.as_ref().len() > most) {
@@ -541,7 +559,8 @@ impl Draft<'_> {
     }
 }
 
-/// The error for a value that exceeds this one of the [`Sizes`](crate::limits::Sizes).
+/// Returns the error for a value longer than `most`, which is one of the limits in
+/// [`Sizes`](crate::limits::Sizes).
 #[cold]
 pub fn longer_than(most: usize) -> Reply {
     Reply::error(match most {

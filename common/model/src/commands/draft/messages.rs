@@ -1,4 +1,5 @@
-//! The messages of a transaction, and who may hear them.
+//! Publishes a transaction's Pub/Sub messages and keyspace notifications, and decides which users
+//! may receive them.
 
 use bytes::Bytes;
 
@@ -12,8 +13,8 @@ use crate::operation::{Audience, CHANNELS_DB};
 use crate::settings::Class;
 
 impl Draft<'_> {
-    /// Publishes a message if the transaction takes effect. The cluster must write format 4, and the
-    /// channel's name must not exceed [`MAX_CHANNEL_BYTES`].
+    /// Publishes a message, provided that the transaction takes effect. Requires format 4 or later,
+    /// and a channel name of at most [`MAX_CHANNEL_BYTES`].
     pub fn publish(&mut self, channel: &[u8], payload: &[u8]) {
         self.publish_to(Audience::Channel, channel, payload);
     }
@@ -22,7 +23,8 @@ impl Draft<'_> {
     pub fn publish_to(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
         assert!(channel.len() <= MAX_CHANNEL_BYTES, "no server could read the entry");
         self.charge(BYTES_PER_ITEM + channel.len() + payload.len());
-        // Longer effects are refused as a whole.
+        // Once the effects are too large the entire transaction is rejected, so stop accumulating
+        // messages.
         if self.messages.len() <= self.budget().effects_bytes {
             let edit = Edit::Publish(audience, payload);
             Effect { db: CHANNELS_DB, key: channel, edit }.encode(&mut self.messages);
@@ -30,19 +32,20 @@ impl Draft<'_> {
     }
 }
 
-/// Whether a user with this prefix may receive a message: its channel has the prefix, or it is a
-/// keyspace notification about a key that has.
+/// Returns whether a user restricted to `prefix` may receive a message. The channel must start with
+/// the prefix, or the message must be a keyspace notification about a key that does.
 #[inline]
 pub fn may_hear(prefix: &[u8], channel: &[u8], payload: &[u8]) -> bool {
     prefix.is_empty() || subject(channel, payload).starts_with(prefix)
 }
 
-/// Whether a user with this prefix may receive any message of a channel.
+/// Returns whether a user restricted to `prefix` may receive at least some messages on `channel`.
 pub fn may_subscribe(prefix: &[u8], channel: &[u8]) -> bool {
     may_hear(prefix, channel, prefix)
 }
 
-/// The name that decides about the rights to a message.
+/// Returns the name against which permission to receive a message is checked: the key for a
+/// keyspace notification, and otherwise the channel.
 pub fn subject<'a>(channel: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
     let behind = |start: &[u8]| {
         let rest = channel.strip_prefix(start)?;
@@ -51,17 +54,18 @@ pub fn subject<'a>(channel: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
     behind(b"__keyspace@").or_else(|| behind(b"__keyevent@").map(|_| payload)).unwrap_or(channel)
 }
 
-// Keyspace notifications. Each rule names its events, in Redis's order, once nothing can fail.
+// Keyspace notifications. Each command emits its events in the same order as Redis, and only once
+// it can no longer fail.
 
 impl Draft<'_> {
-    /// Whether the events of this class are published.
+    /// Returns whether events of this class are published.
     #[inline]
     pub fn notifies(&self, class: Class) -> bool {
         self.events.has(class)
     }
 
-    /// Publishes an event of a key, if the settings ask for its class. An item must have, or have
-    /// had, that key: a longer one would not fit into the name of a channel.
+    /// Publishes a keyspace event if its class is enabled. `key` must be the key of a current or
+    /// former item, because a longer key would not fit in a channel name.
     #[inline]
     pub fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
         if self.events.is_on() {
@@ -71,8 +75,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Publishes `new` if the key has no item yet. While that class is on, the leader gives even
-    /// blind commands the state at the end of its log.
+    /// Publishes the `new` event if `key` does not exist yet. While that class is enabled, the
+    /// leader runs even blind commands, which otherwise read no state, against the state at the end
+    /// of its log.
     #[cold]
     pub(super) fn notify_if_new(&mut self, key: &Bytes) {
         let is_new = match self.change_of(self.db(), key) {
@@ -84,17 +89,17 @@ impl Draft<'_> {
         }
     }
 
-    /// Like [`Draft::put`], with an event in the class of the item's type.
+    /// Like [`Draft::put`], but also publishes `event` in the class of the item's type.
     ///
     /// # Errors
-    /// As [`Draft::put`].
+    /// Fails as [`Draft::put`] does.
     #[inline]
     pub fn put_as(&mut self, event: &str, key: &Bytes, item: Item) -> Result<(), Reply> {
         let item_type = item.item_type;
         self.put(key, item).map(|()| self.notify(item_type.into(), event, key))
     }
 
-    /// Like [`Draft::remove`], with the event `del`.
+    /// Like [`Draft::remove`], but also publishes the `del` event.
     pub fn delete(&mut self, key: &Bytes) -> bool {
         let was_there = self.remove(key);
         if was_there {
@@ -103,8 +108,9 @@ impl Draft<'_> {
         was_there
     }
 
-    /// Tells of the expiry that an item was stored with. If that is over, the keystore never gets
-    /// the item, and so cannot tell of its end.
+    /// Publishes `expire` for an item that was stored with an expiry time. If that time has already
+    /// passed, also publishes `expired`, because the item never reaches the keystore, which
+    /// normally reports expiry.
     #[inline]
     pub fn notify_expiry(&mut self, key: &[u8], expires_ms: Option<i64>) {
         if let Some(expires_ms) = expires_ms.filter(|_| self.events.is_on()) {

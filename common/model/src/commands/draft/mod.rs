@@ -1,21 +1,25 @@
-//! What a command works on, and what it leaves.
+//! The state that commands operate on, and the results that they produce.
+//!
+//! A transaction's commands read and write a [`Draft`], which overlays their changes on a read-only
+//! `Source`. When the transaction ends, the changes are encoded as *effects*, which the leader logs
+//! and every server applies.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
-//! | `interpreter` | what runs scripts and functions |
-//! | `items` | the [`Draft`]: that state with the changes so far |
-//! | `databases` | its flushes, sizes and swaps |
-//! | `scan`, `scan_index` | its scans |
-//! | `messages` | what it publishes |
-//! | `cluster` | facts and settings |
-//! | `names` | the keys that no stream may have |
-//! | `open` | a collection of the draft, while a command uses it |
-//! | `strings` | reads and changes of strings, in one piece or in chunks |
-//! | `numbering` | the exchange of two databases |
-//! | `changes`, `small_map` | how the changes are kept, and become effects |
-//! | `hunks` | the parts in which a new value differs from the old one |
-//! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results, in the forms that the log holds |
+//! | `source`, `scope`, `budget` | the underlying state, permissions, and resource limits |
+//! | `interpreter` | the interface for running scripts and functions |
+//! | `items` | the `Draft` type and its operations on single items |
+//! | `databases` | flushing, measuring and swapping databases |
+//! | `scan`, `scan_index` | scans that include the draft's changes |
+//! | `messages` | Pub/Sub messages and keyspace notifications |
+//! | `cluster` | server facts and cluster settings |
+//! | `names` | keys that are reserved for change streams |
+//! | `open` | a collection that a command is reading or changing |
+//! | `strings` | reading and editing chunked and unchunked strings |
+//! | `numbering` | database numbers after a swap |
+//! | `changes`, `small_map` | tracking changes and encoding them as effects |
+//! | `hunks` | diffs between old and new values |
+//! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results as stored in the log |
 
 mod budget;
 mod changes;

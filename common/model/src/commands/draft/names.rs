@@ -1,14 +1,14 @@
-//! The names of the streams that tell of changes. No stored stream can have one.
+//! The names reserved for change streams, which stored streams may not use.
 
 use super::reply::Reply;
 
-/// What these names begin with.
+/// The prefix of every change stream's name.
 pub const CHANGES_PREFIX: &[u8] = b"changes:";
 
-/// Checks the key of a stored stream.
+/// Checks that `key` may be used for a stored stream.
 ///
 /// # Errors
-/// It is such a name.
+/// Fails if the key is reserved for change streams.
 pub fn check_stream_name(key: &[u8]) -> Result<(), Reply> {
     const RESERVED: Reply = Reply::fixed_error(
         "STORELIMIT a stream named changes:PREFIX tells of the store's changes, and takes only XREAD and \

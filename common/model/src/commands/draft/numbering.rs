@@ -1,4 +1,4 @@
-//! The numbers of the databases after a transaction's swaps, and where its source has their keys.
+//! Maps the database numbers that a transaction sees after `SWAPDB` to the numbers in its source.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +8,24 @@ use super::flushes::{Flushes, OwnedFlushes};
 use super::source::{Size, Source};
 use crate::operation::{Db, FIRST_HIGH_DB, ItemType};
 
-/// What one or more `SWAPDB` do: for each number, the one that its database had before. It
-/// leaves out the high databases behind the last one that changes.
+/// The combined result of one or more `SWAPDB` commands: for each database, its previous number
+/// (its *origin*). Databases from 16 up are omitted after the last one that changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Swap<'a>(pub(super) &'a [u8]);
 
 impl<'a> Swap<'a> {
-    /// All databases keep their numbers.
+    /// The identity swap, in which every database keeps its number.
     pub const NONE: Self = Swap(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
-    /// `None` unless the bytes have each number once, and at least those of [`Swap::NONE`].
+    /// Returns `None` unless `bytes` is a permutation that covers at least the databases of
+    /// [`Swap::NONE`].
     #[cold]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let last = u8::try_from(bytes.len().checked_sub(1)?).ok()?;
         (0..=last.max(FIRST_HIGH_DB - 1)).all(|db| bytes.contains(&db)).then_some(Swap(bytes))
     }
 
-    /// This swap, followed by one of these two databases of clients.
+    /// Returns this swap followed by a swap of the two given client databases.
     pub fn then(self, [one, other]: [Db; 2]) -> OwnedSwap {
         let mut origins = self.0.to_vec();
         origins.extend((0..=u8::MAX).take(usize::from(one.max(other)) + 1).skip(origins.len()));
@@ -34,33 +35,33 @@ impl<'a> Swap<'a> {
         OwnedSwap(origins)
     }
 
-    /// The number that database `db` had before.
+    /// Returns the number that database `db` had before the swap.
     pub fn origin(self, db: Db) -> Db {
         self.0.get(usize::from(db)).map_or(db, |origin| Db::from(*origin))
     }
 
-    /// The origin of each database that it does not leave out.
+    /// Returns the origins of all databases that are not omitted, indexed by their new numbers.
     pub fn all_origins(self) -> &'a [u8] {
         self.0
     }
 
-    /// The numbers that go to another database.
+    /// Returns the database numbers that the swap reassigns.
     pub fn changed(self) -> impl Iterator<Item = Db> + use<'a> {
         (0..self.0.len() as Db).filter(move |db| self.origin(*db) != *db)
     }
 
-    /// The origins of a set of databases.
+    /// Maps a set of databases to their origins.
     pub(super) fn origins(self, set: Flushes<'_>) -> OwnedFlushes {
         set.databases().map(|db| self.origin(db)).collect()
     }
 }
 
-/// A [`Swap`] with its own memory.
+/// An owned [`Swap`].
 #[derive(Clone, Debug)]
 pub struct OwnedSwap(Vec<u8>);
 
 impl OwnedSwap {
-    /// The swap as effects have it.
+    /// Borrows the swap in the form used by effects.
     pub fn view(&self) -> Swap<'_> {
         Swap(&self.0)
     }
@@ -72,14 +73,14 @@ impl Default for OwnedSwap {
     }
 }
 
-/// See the top of this file. Most transactions have no swap.
+/// The database swaps that a transaction has performed. `None` for most transactions.
 #[derive(Default)]
 pub(super) struct Numbering(pub(super) Option<Box<Swapped>>);
 
 pub(super) struct Swapped {
     pub(super) swap: OwnedSwap,
-    /// The keys of the source's locks, which stay in database 0. The database that has got this number
-    /// has none of these keys.
+    /// The keys of the source's locks, which stay in database 0. The database that has become
+    /// database 0 contains none of these keys.
     pub(super) locks: BTreeSet<Bytes>,
 }
 
@@ -101,13 +102,14 @@ impl Numbering {
         self.0.as_ref().map_or(Swap::NONE, |swapped| swapped.swap.view())
     }
 
-    /// The database in which the source has a key of database `db`.
+    /// Returns the database of the source that holds `key` of database `db`.
     #[inline(always)]
     pub(super) fn origin(&self, db: Db, key: &[u8]) -> Db {
         self.0.as_ref().map_or(db, |swapped| swapped.origin(db, key))
     }
 
-    /// Like [`Source::size`]. The bytes of locks count in the database that they come from.
+    /// Like [`Source::size`], but accounts for swaps. The bytes of locks are counted in their
+    /// original database.
     pub(super) fn size(&self, source: &dyn Source, db: Db) -> Size {
         let origin = self.swap().origin(db);
         let locks = self.0.as_ref().map_or(0, |swapped| swapped.locks.len() as i64);
@@ -117,7 +119,7 @@ impl Numbering {
         Size { items, expiring, bytes }
     }
 
-    /// Like [`Source::scan`], without the keys for which [`Numbering::is_scanned`] is false.
+    /// Like [`Source::scan`], but skips keys for which [`Numbering::is_scanned`] is false.
     pub(super) fn scan(
         &self,
         source: &dyn Source,
@@ -132,8 +134,8 @@ impl Numbering {
         })
     }
 
-    /// Whether the source has this key of `db` in the same database as the other keys of `db`. A
-    /// lock is the exception, because it does not take part in a swap.
+    /// Returns whether the source holds `key` in the same database as the other keys of `db`. This
+    /// is false only for locks, which do not take part in swaps.
     pub(super) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         self.origin(db, key) == self.swap().origin(db)
     }

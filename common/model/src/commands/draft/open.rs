@@ -1,4 +1,4 @@
-//! A collection while a command reads or changes it. For example, `SADD` is:
+//! Access to a collection while a command reads or changes it. For example, `SADD` works like this:
 //!
 //! ```text
 //! let mut set = draft.open::<Set>(key)?;      a copy, which is empty if there is no item
@@ -18,12 +18,12 @@ use super::reply::{Reply, WRONG_TYPE};
 use crate::operation::ItemType;
 use crate::settings::Class;
 
-/// See the top of this file.
+/// A working copy of a collection. Changes reach the draft only when the collection is saved.
 #[derive(Debug)]
 pub struct Open<T> {
     value: T,
     key: Bytes,
-    /// The flags and the expiry of its item, if there is one.
+    /// The flags and expiry time of the existing item, or `None` if the key did not exist.
     kept: Option<(u32, Option<i64>)>,
 }
 
@@ -38,7 +38,7 @@ impl<T: Type> Open<T> {
         Ok(Open { value, key: key.clone(), kept })
     }
 
-    /// Whether its key had an item when it was opened.
+    /// Returns whether the key existed when the collection was opened.
     pub fn exists(&self) -> bool {
         self.kept.is_some()
     }
@@ -59,26 +59,27 @@ impl<T> DerefMut for Open<T> {
 }
 
 impl Draft<'_> {
-    /// The collection under `key`.
+    /// Opens the collection at `key`, or an empty collection if the key does not exist.
     ///
     /// # Errors
-    /// The item has another type.
+    /// Fails if the item has a different type.
     pub fn open<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
         Open::of(key, self.get(key), self.passed_ms())
     }
 
-    /// Like [`Draft::open`], for a command that only reads. It counts as a hit or a miss.
+    /// Like [`Draft::open`], but also counts a keyspace hit or miss. Used by read-only commands.
     ///
     /// # Errors
-    /// The item has another type.
+    /// Fails if the item has a different type.
     pub fn open_to_read<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
         Open::of(key, self.read(key), self.passed_ms())
     }
 
-    /// Stores a collection if it has changed, or removes it if it is empty now. Its expiry stays.
+    /// Stores a collection if it has changed, keeping its expiry time. A collection that has become
+    /// empty is removed.
     ///
     /// # Errors
-    /// As [`Draft::put`].
+    /// Fails as [`Draft::put`] does.
     pub fn save<T: Type>(&mut self, open: Open<T>) -> Result<(), Reply> {
         match open.value.into_collection() {
             unchanged if unchanged.work_bytes() == 0 => Ok(()),
@@ -86,10 +87,11 @@ impl Draft<'_> {
         }
     }
 
-    /// Like [`Draft::save`]. A change has this event, and then `del` if nothing is left.
+    /// Like [`Draft::save`], but publishes `event` if the collection changed, followed by `del` if
+    /// it became empty.
     ///
     /// # Errors
-    /// As [`Draft::put`].
+    /// Fails as [`Draft::put`] does.
     pub fn save_as<T: Type>(&mut self, event: &str, open: Open<T>) -> Result<(), Reply> {
         let collection = open.value.into_collection();
         let is_empty = collection.is_empty();
@@ -104,11 +106,11 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Stores a collection in place of any item, without an expiry, and with this event. An empty
-    /// one [deletes](Draft::delete) the item.
+    /// Replaces any item at `key` with a collection that has no expiry, and publishes `event`. If
+    /// the collection is empty, [deletes](Draft::delete) the item instead.
     ///
     /// # Errors
-    /// As [`Draft::put`].
+    /// Fails as [`Draft::put`] does.
     pub fn replace<T: Type>(&mut self, event: &str, key: &Bytes, value: T) -> Result<(), Reply> {
         let collection = value.into_collection();
         if collection.is_empty() {

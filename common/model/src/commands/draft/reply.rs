@@ -1,6 +1,6 @@
-//! The replies to commands, before a protocol words them.
+//! Protocol-independent replies to commands.
 //!
-//! The log and the table of sessions hold replies in this form:
+//! The log and the session table store replies in this format:
 //!
 //! ```text
 //! reply  code:u8, then by the code:
@@ -15,116 +15,120 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::limits::MAX_REPLY_DEPTH;
 use collections::packing::{put_bytes, put_number, take_number};
 
-/// The reply of a command, or its error.
+/// The result of a command: either its reply or its error reply.
 pub type Answer = Result<Reply, Reply>;
 
 /// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// A word such as `OK`, without a line end in it.
+    /// A status such as `OK`. Must not contain a line break.
     Status(Bytes),
-    /// A code such as `ERR`, a blank and a text, without a line end in it.
+    /// An error code such as `ERR`, followed by a space and a message. Must not contain a line
+    /// break.
     Error(Bytes),
-    /// A number.
+    /// A signed integer.
     Integer(i64),
-    /// Any bytes.
+    /// A binary-safe string.
     Bulk(Bytes),
-    /// No value.
+    /// A missing value.
     Nil,
-    /// No array: the conditions of the commands were not met.
+    /// A missing array, returned when a command's or transaction's conditions were not met.
     NilArray,
-    /// True or false. Only scripts return it.
+    /// A boolean. Only scripts return this.
     Boolean(bool),
     /// A floating-point number, as text.
     Double(Bytes),
-    /// Lines for people.
+    /// Human-readable text, which may span several lines.
     Text(Bytes),
-    /// Replies in their order.
+    /// An ordered list of replies.
     Array(Vec<Reply>),
-    /// Replies without an order.
+    /// An unordered set of replies.
     Set(Vec<Reply>),
-    /// Names with their values.
+    /// A list of key-value pairs.
     Map(Vec<(Reply, Reply)>),
 }
 
-/// The reply to a transaction whose own would be too large.
+/// The error for a transaction whose reply would be too large.
 pub const REPLY_TOO_LARGE: Reply =
     Reply::fixed_error("STORELIMIT the reply is too large, not executed: ask for less at once");
 
-/// The reply to a transaction for whose effects the memory limit has no room.
+/// The error for a transaction whose effects would exceed the memory limit.
 pub const OUT_OF_MEMORY: Reply =
     Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
 
-/// The error for a command whose key has an item of another type.
+/// The error for a command whose key holds an item of the wrong type.
 pub const WRONG_TYPE: Reply =
     Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
 
 /// See [`Reply::is_limit`].
 const LIMIT_CODE: &[u8] = b"STORELIMIT ";
 
-/// What a protocol adds to each part of a reply, at most.
+/// The maximum number of bytes that a protocol adds to each element of a reply.
 const PART_BYTES: usize = 24;
 
 impl Reply {
     /// The reply to most writes.
     pub const OK: Reply = Reply::status("OK");
 
-    /// Its [binary form](Reply::encode).
+    /// The [encoding](Reply::encode) of `Reply::OK`.
     pub const ENCODED_OK: &[u8] = &[0];
 
-    /// A [`Reply::Status`].
+    /// Creates a [`Reply::Status`] from a static string.
     pub const fn status(word: &'static str) -> Reply {
         Reply::Status(Bytes::from_static(word.as_bytes()))
     }
 
-    /// A [`Reply::Error`] with a fixed text.
+    /// Creates a [`Reply::Error`] from a static string.
     pub const fn fixed_error(text: &'static str) -> Reply {
         Reply::Error(Bytes::from_static(text.as_bytes()))
     }
 
-    /// A [`Reply::Error`] whose text may quote a client. Line ends become blanks.
+    /// Creates a [`Reply::Error`] from text that may quote client input. Line breaks are replaced
+    /// with spaces.
     pub fn error(text: impl Into<Vec<u8>>) -> Reply {
         let mut text = text.into();
         text.iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
         Reply::Error(text.into())
     }
 
-    /// A [`Reply::Bulk`] with a copy of these bytes.
+    /// Creates a [`Reply::Bulk`] by copying `bytes`.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Reply {
         Reply::Bulk(Bytes::copy_from_slice(bytes.as_ref()))
     }
 
-    /// A [`Reply::Integer`] for a count or a length.
+    /// Creates a [`Reply::Integer`] for a count or length, saturating at `i64::MAX`.
     pub fn count(count: impl TryInto<i64>) -> Reply {
         Reply::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
-    /// A map of fields with these names.
+    /// Creates a map from named fields.
     pub(crate) fn named<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, Reply)>) -> Reply {
         Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
     }
 
-    /// Whether it is a [`Reply::Error`].
+    /// Returns whether this is a [`Reply::Error`].
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
     }
 
-    /// Whether it tells of a limit that Redis lacks. Its whole transaction then has no effect: no
-    /// program for Redis expects that command to fail.
+    /// Returns whether this error reports a limit that Redis does not have. Such an error cancels
+    /// the entire transaction, because no program written for Redis expects the command to fail.
     ///
-    /// These errors have a code of their own, because phpredis raises no exception for `ERR`.
+    /// These errors use their own code, `STORELIMIT`, because phpredis does not raise an exception
+    /// for `ERR`.
     #[inline]
     pub fn is_limit(&self) -> bool {
         matches!(self, Reply::Error(text) if text.starts_with(LIMIT_CODE))
     }
 
-    /// Such an error with the code `ERR`, which is how programs on the client library know it.
+    /// Converts a `STORELIMIT` error to the code `ERR`, which users of the client library expect.
+    /// Returns `None` for any other reply.
     pub fn limit_as_plain_error(&self) -> Option<Reply> {
         let Reply::Error(text) = self else { return None };
         Some(Reply::error([b"ERR ", text.strip_prefix(LIMIT_CODE)?].concat()))
     }
 
-    /// The most bytes that it takes in any form.
+    /// Returns an upper bound on the reply's size in any encoding.
     #[inline]
     pub fn bytes(&self) -> usize {
         PART_BYTES
@@ -140,7 +144,7 @@ impl Reply {
             }
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded reply to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         let mut put = |code, bytes: &[u8]| {
             out.put_u8(code);
@@ -176,7 +180,8 @@ impl Reply {
         }
     }
 
-    /// Like [`Reply::encode`], but `put_value` appends the bytes of bulk strings, and may share them.
+    /// Like [`Reply::encode`], but calls `put_value` to append bulk strings, so that their bytes
+    /// can be shared instead of copied.
     pub fn encode_with<O: BufMut>(&self, out: &mut O, put_value: &mut impl FnMut(&Bytes, &mut O)) {
         match self {
             Reply::Bulk(bytes) => {
@@ -193,13 +198,13 @@ impl Reply {
         }
     }
 
-    /// Decodes the binary form. `None` if the bytes are not exactly one reply.
+    /// Decodes a reply. Returns `None` unless `bytes` holds exactly one reply.
     pub fn decode(bytes: &[u8]) -> Option<Reply> {
         Reply::decode_shared(bytes)
     }
 
-    /// Like [`Reply::decode`]. It shares the values with a buffer that can do that. Only values may
-    /// span two of its chunks.
+    /// Like [`Reply::decode`], but shares values with the buffer instead of copying them, if the
+    /// buffer supports that. Only values may span a boundary between the buffer's chunks.
     pub fn decode_shared(mut bytes: impl Buf) -> Option<Reply> {
         take(&mut bytes, 0).filter(|_| !bytes.has_remaining())
     }
@@ -222,7 +227,7 @@ fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         let length = usize::try_from(number(input)?).ok()?;
         (length <= input.remaining()).then(|| input.copy_to_bytes(length))
     };
-    // A transaction puts up to three arrays around the replies of its commands.
+    // A transaction wraps the replies of its commands in up to three additional arrays.
     let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 3).then(|| take(input, depth + 1))?;
     let parts = |input: &mut B| -> Option<Vec<Reply>> {
         (0..number(input)?).map(|_| part(input)).collect()

@@ -1,8 +1,8 @@
 //! Scans a database of a draft.
 //!
-//! A scan often starts in one transaction and continues in later ones. It must return every key that
-//! exists all that time. So a key that the draft has added appears in the same part of the scan in
-//! which the source will have it once the transaction is applied.
+//! A scan often starts in one transaction and continues in later ones, and it must return every key
+//! that exists throughout. A key added by the draft is therefore returned in the same part of the
+//! scan in which the source will hold it once the transaction is applied.
 
 use bytes::Bytes;
 
@@ -12,7 +12,8 @@ use super::scan_index::ScanIndex;
 use crate::operation::ItemType;
 
 impl Draft<'_> {
-    /// Like [`scan`](super::Source::scan), for the keys that the client may see, with the changes so far.
+    /// Like [`scan`](super::Source::scan), but includes the transaction's changes and visits only
+    /// keys that the client may see.
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         self.has_read = true;
         self.build_scan_index();
@@ -48,7 +49,7 @@ impl Draft<'_> {
         (next, examined)
     }
 
-    /// Builds the index when the first scan needs it. Later changes add their own keys.
+    /// Builds the scan index when a scan first needs it. Later changes insert their keys directly.
     fn build_scan_index(&mut self) {
         if self.scan_index.is_some() || (self.changed.is_empty() && self.numbering.0.is_none()) {
             return;

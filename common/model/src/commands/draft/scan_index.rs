@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::source::Source;
 
-/// The keys that a scan of the source may lack, sorted by their [cursors](Source::cursor_of): the
-/// changed keys of all databases, and the locks after a swap.
+/// The keys that a scan of the source may miss, sorted by [cursor](Source::cursor_of). These are
+/// the changed keys of all databases and, after a swap, the locks.
 #[derive(Default)]
 pub(super) struct ScanIndex(BTreeSet<(u64, Bytes)>);
 
@@ -21,7 +21,8 @@ impl ScanIndex {
         self.0.len()
     }
 
-    /// The keys of the part from `start` up to `next`, which is 0 for the last part.
+    /// Returns the keys with cursors from `start` up to but excluding `next`. `next` is 0 for the
+    /// last part.
     pub(super) fn part(&self, start: u64, next: u64) -> impl Iterator<Item = &Bytes> {
         let rest = self.0.range((start, Bytes::new())..);
         rest.take_while(move |(cursor, _)| next == 0 || *cursor < next).map(|(_, key)| key)

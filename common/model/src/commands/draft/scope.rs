@@ -1,4 +1,4 @@
-//! The rights of a client, as commands see them. `acl/check.rs` decides by them.
+//! A client's permissions, as seen by commands. The checks themselves are in `acl/check.rs`.
 
 use std::sync::Arc;
 
@@ -6,30 +6,32 @@ use bytes::Bytes;
 
 use crate::commands::acl::rules::{Renames, Rules};
 
-/// What a client may do. The default is everything.
+/// A client's permissions. The default value permits everything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Scope {
-    /// The prefix of all keys that it may use, in any database.
+    /// The prefix of every key that the client may access, in any database.
     pub prefix: Bytes,
-    /// Whether it may only read.
+    /// Whether the client is limited to reads.
     pub is_read_only: bool,
-    /// What else limits it.
+    /// The ACL selectors and renamed commands that further restrict the client, if any.
     pub rules: Option<Arc<Rules>>,
 }
 
 impl Scope {
-    /// Whether it has a prefix, or may only read. It then changes nothing that all users share.
+    /// Returns whether the client is restricted to a prefix or to reads. Such a client may not
+    /// change state that all users share.
     #[inline]
     pub fn is_confined(&self) -> bool {
         self.is_read_only || !self.prefix.is_empty()
     }
 
-    /// The renamed commands, if there are any.
+    /// Returns the renamed commands, if there are any.
     pub fn renames(&self) -> Option<&Renames> {
         self.rules.as_ref().map(|rules| &rules.renames).filter(|it| !it.is_empty())
     }
 
-    /// The prefix of those keys with `prefix` that the client may use. `None` if there are none.
+    /// Returns the prefix of the keys that start with `prefix` and that the client may access, or
+    /// `None` if there are no such keys.
     pub fn narrow<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
         let own = &self.prefix[..];
         if own.starts_with(prefix) { Some(own) } else { prefix.starts_with(own).then_some(prefix) }

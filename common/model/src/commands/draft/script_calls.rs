@@ -1,8 +1,9 @@
-//! The commands that the scripts of a transaction have called, for `MONITOR`.
+//! Records the commands called by a transaction's scripts, for `MONITOR`.
 //!
-//! Scripts run at the leader, and monitors are at the client's node. While that node has one, it asks
-//! for the array `[calls, reply]`, and unwraps it. A server of an earlier release is not asked, so the
-//! calls begin with a mark that tells them from a script's own reply.
+//! Scripts run on the leader, but monitors are attached to the client's node. While that node has a
+//! monitor, it requests the array `[calls, reply]` and unwraps it. Servers of earlier releases are
+//! not asked for the calls, so the calls start with a marker that distinguishes them from a
+//! script's own reply.
 //!
 //! ```text
 //! calls  mark (db:u8 words:bytes)*        the words are word:bytes*
@@ -13,25 +14,26 @@ use collections::packing::{put_bytes, take_bytes, take_u8};
 
 use super::reply::Reply;
 
-/// A longer word is cut.
+/// Longer arguments are truncated.
 const MOST_WORD_BYTES: usize = 1024;
 
-/// No word is added to longer calls. They are part of the reply, which the log keeps.
+/// Recording stops once the calls reach this size, because they are part of the reply, which is
+/// stored in the log.
 const ENOUGH_BYTES: usize = 16 * 1024;
 
-/// See the top of this file.
+/// The commands that a transaction's scripts have called, recorded for `MONITOR`.
 #[derive(Default, Debug)]
 pub struct ScriptCalls {
     encoded: Vec<u8>,
-    /// The number of the calls that are left out, and the database of the first.
+    /// The number of omitted calls, and the database of the first omitted call.
     omitted: Option<(u64, u8)>,
 }
 
 impl ScriptCalls {
-    /// The first bytes of the binary form.
+    /// The marker at the start of the encoded calls.
     pub const MARK: &[u8] = b"\xff\0calls of scripts\0\xff";
 
-    /// A reply grows by less than this.
+    /// An upper bound on the number of bytes that the calls add to a reply.
     pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MOST_WORD_BYTES;
 
     #[cold]
@@ -65,7 +67,7 @@ impl ScriptCalls {
         put_bytes(packed, &mut self.encoded);
     }
 
-    /// The array of these calls and `reply`.
+    /// Wraps `reply` in the array `[calls, reply]`.
     pub(crate) fn around(mut self, reply: Reply) -> Reply {
         if let Some((count, db)) = self.omitted {
             let mut packed = Vec::new();
@@ -75,7 +77,8 @@ impl ScriptCalls {
         Reply::Array(vec![Reply::Bulk([Self::MARK, &self.encoded].concat().into()), reply])
     }
 
-    /// The database and the words of each call in the first part of such an array.
+    /// Decodes the first element of a `[calls, reply]` array into the database and arguments of
+    /// each call.
     pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (u8, Vec<&[u8]>)> {
         let mut rest = bytes.strip_prefix(Self::MARK).unwrap_or_default();
         std::iter::from_fn(move || {

@@ -1,8 +1,9 @@
-//! When the consumers of streams have last asked for entries.
+//! Tracks when stream consumers last requested entries.
 //!
-//! An `XREADGROUP` that finds nothing changes only its consumer's `idle`. Redis neither logs nor
-//! replicates that. Here the leader keeps it in memory, and stores it in the stream once a minute. So
-//! after a failover, `idle` is at most a minute too high, until the consumer asks again.
+//! An `XREADGROUP` that finds no entries changes only its consumer's `idle` time, and Redis neither
+//! logs nor replicates that change. Here, the leader keeps the time in memory and writes it to the
+//! stream once a minute. After a failover, `idle` may therefore be up to a minute too high until
+//! the consumer's next request.
 
 use crate::operation::Db;
 
@@ -12,16 +13,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use collections::types::Consumer;
 
-/// The stored time of a consumer is never further behind.
+/// The maximum amount by which a consumer's stored time may lag behind its actual last-seen time.
 const STORED_EVERY_MS: u64 = 60_000;
 
-/// The times of further consumers are stored at once.
+/// The maximum number of consumers tracked in memory. The times of additional consumers are written
+/// to their streams immediately.
 const MOST_CONSUMERS: usize = 64 * 1024;
 
-/// The times that this server has not stored. A clone shares them.
+/// The last-seen times that this server has not yet written to their streams. Clones share the same
+/// data.
 #[derive(Clone, Default, Debug)]
 pub struct Sightings {
-    /// By the stored time, and a hash of the consumer. So storing a time outdates the one here.
+    /// Keyed by the consumer's stored time and a hash of the consumer, so that storing a new time
+    /// invalidates the entry here.
     seen_ms: Arc<Mutex<BTreeMap<(u64, u64), u64>>>,
     hasher: RandomState,
 }
@@ -35,7 +39,8 @@ impl Sightings {
         self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied()
     }
 
-    /// Returns false if the time has to be stored instead.
+    /// Notes a consumer's last-seen time in memory. Returns `false` if the time must be written to
+    /// the stream instead.
     pub(super) fn note(&self, place @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
         let is_recent = |ms| now_ms.checked_sub(ms).is_some_and(|age| age < STORED_EVERY_MS);
         let mut all = self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);

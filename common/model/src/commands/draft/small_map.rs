@@ -1,11 +1,12 @@
-//! An ordered map whose only entry needs no allocation. Most transactions change one key.
+//! An ordered map that holds a single entry without allocating, because most transactions change
+//! only one key.
 
 use std::collections::BTreeMap;
 
-/// A scan of so many entries takes less time than making a key.
+/// Up to this many entries, a linear search is faster than constructing a key for a lookup.
 const FEW: usize = 8;
 
-/// See the top of this file. At most one of its fields has entries.
+/// An ordered map that stores a single entry inline. At most one of the two fields is populated.
 pub(super) struct SmallMap<K, V> {
     only: Option<(K, V)>,
     many: Option<BTreeMap<K, V>>,
@@ -24,7 +25,8 @@ impl<K: Ord, V> SmallMap<K, V> {
         self.len() == 0
     }
 
-    /// The value of the key that `is_key` knows. Only a large map needs the key itself.
+    /// Returns the value whose key satisfies `is_key`. `key` is called to construct the key only if
+    /// the map is large.
     #[inline]
     pub(super) fn get(&self, is_key: impl Fn(&K) -> bool, key: impl Fn() -> K) -> Option<&V> {
         match (&self.only, &self.many) {
@@ -34,7 +36,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
-    /// Returns the value that the key had.
+    /// Inserts a value, and returns the key's previous value.
     #[inline]
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.many.is_none() && self.only.as_ref().is_none_or(|(only, _)| *only == key) {
@@ -52,7 +54,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         std::iter::from_fn(move || only.take().or_else(|| many.as_mut()?.next()))
     }
 
-    /// Takes out all entries.
+    /// Removes and returns all entries.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (K, V)> + use<K, V> {
         self.only.take().into_iter().chain(self.many.take().into_iter().flatten())
     }

@@ -1,4 +1,5 @@
-//! What a transaction reads: the items, and facts about the cluster.
+//! The state that a transaction reads: the stored items, and facts about the server and its
+//! cluster.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -18,85 +19,86 @@ use crate::limits::MAX_PREFIX_BYTES;
 use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
-/// An item of the keystore.
+/// An item as stored in the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
-    /// The type, which says how to interpret the value.
+    /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
-    /// The bytes of a string, or the packed entries of a collection. With a `tree`, the tree's
-    /// totals.
+    /// The bytes of a string, or the packed entries of a collection. If `tree` is set, holds the
+    /// tree's totals instead.
     pub value: Bytes,
     /// The entries of a large collection, or the chunks of a string.
     pub tree: Option<Box<Tree>>,
-    /// The flags of memcached's clients.
+    /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
     /// When the item expires, on the replicated clock; 0 for never.
     pub deadline_ms: u64,
-    /// The item's cas token.
+    /// The item's CAS token.
     pub cas: u64,
     /// The index of the last entry that changed the item or swapped its database.
     pub revision: u64,
 }
 
 impl Stored {
-    /// The bytes of an item that is a string.
+    /// Returns the contents of a string item.
     pub fn string(&self) -> StringView<'_> {
         StringView::of_item(&self.value, self.tree.as_deref())
     }
 
-    /// The expiry times of the fields, if the item is a hash that has any.
+    /// Returns the field deadlines if the item is a hash with expiring fields.
     #[inline]
     pub fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
         FieldDeadlines::of(self.tree.as_deref().filter(|_| self.item_type == ItemType::Hash)?)
     }
 }
 
-/// The state that a transaction runs against. It does not change meanwhile.
+/// The state that a transaction runs against. It does not change while the transaction runs.
 pub trait Source {
-    /// The time at which the transaction runs.
+    /// Returns the time at which the transaction runs.
     fn now(&self) -> Stamp;
 
-    /// Expiry times up to this one have passed. For a read, [`Source::now`] may be later, but it is
-    /// only one server's estimate, which must not decide what a client sees.
+    /// Returns the time up to which deadlines count as passed. For a read, [`Source::now`] may be
+    /// later, but that is only one server's estimate and must not determine what a client sees.
     fn passed_ms(&self) -> u64 {
         self.now().clock_ms
     }
 
-    /// The index of the last entry that this state includes.
+    /// Returns the index of the last log entry included in this state.
     fn revision(&self) -> u64;
 
-    /// The last cas token.
+    /// Returns the most recently issued CAS token.
     fn cas_counter(&self) -> u64;
 
-    /// A random number that clients cannot predict. Each call returns a new one.
+    /// Returns a new random number that clients cannot predict.
     fn random(&self) -> u64;
 
-    /// The item under `key`.
+    /// Returns the item at `key`.
     fn get(&self, db: Db, key: &[u8]) -> Option<Stored>;
 
-    /// Like [`Source::get`], and the item counts as used, so it is evicted later.
+    /// Like [`Source::get`], but also marks the item as used, which delays its eviction.
     fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.get(db, key)
     }
 
-    /// Whether a key without an item may have had one that was stored after `revision`.
+    /// Returns whether a key that does not exist now may have been stored, and removed again, after
+    /// `revision`.
     fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool;
 
-    /// The keys of the [locks](crate::operation::ItemView::is_lock).
+    /// Returns the keys of all [locks](crate::operation::ItemView::is_lock).
     fn locks(&self) -> BTreeSet<Bytes> {
         BTreeSet::new()
     }
 
-    /// The size of a database.
+    /// Returns the size of a database.
     fn size(&self, db: Db) -> Size;
 
-    /// The [high](FIRST_HIGH_DB) databases that may have items.
+    /// Returns the [high](FIRST_HIGH_DB) databases that may contain items.
     fn high_databases(&self) -> Vec<Db> {
         (FIRST_HIGH_DB.into()..DATABASES).filter(|db| self.size(*db).items > 0).collect()
     }
 
-    /// The number of keys changed by entries that are not applied yet. [`Source::size`] examines
-    /// each of these keys.
+    /// Returns the number of keys changed by entries that have not been applied yet.
+    /// [`Source::size`] examines each of these keys.
     fn unapplied_keys(&self, _db: Db) -> usize {
         0
     }
@@ -106,55 +108,57 @@ pub trait Source {
     /// cursor from another server restarts the scan.
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
 
-    /// The cursor at which [`Source::scan`] starts if it is given `cursor`. The two differ for 0,
-    /// and for a cursor from another server.
+    /// Returns the position at which [`Source::scan`] starts when given `cursor`. The result
+    /// differs from `cursor` for 0 and for a cursor from another server.
     fn start_of(&self, cursor: u64) -> u64;
 
-    /// The position of `key` in a scan of any database, whether or not the key exists. A part has
-    /// the keys from its [start](Source::start_of) up to the cursor of the next part.
+    /// Returns the position of `key` in a scan of any database, whether or not the key exists. A
+    /// part of a scan covers the keys from its [start](Source::start_of) up to the cursor of the
+    /// next part.
     fn cursor_of(&self, key: &[u8]) -> u64;
 
-    /// The cursor of a random part, for [`Source::scan`].
+    /// Returns the cursor of a random part, for use with [`Source::scan`].
     fn random_cursor(&self) -> u64 {
         0
     }
 
-    /// The seconds since the item under `key` was last used on this server.
+    /// Returns the number of seconds since the item at `key` was last used on this server.
     fn idle_s(&self, _db: Db, _key: &[u8]) -> u64 {
         0
     }
 
-    /// What this server remembers of the consumers of streams.
+    /// Returns this server's in-memory last-seen times of stream consumers.
     fn sightings(&self) -> Option<&Sightings> {
         None
     }
 
-    /// How many hashes of a database have a field that expires. Flushed hashes count until they are
-    /// swept.
+    /// Returns the number of hashes in a database that have an expiring field. Flushed hashes are
+    /// counted until they are swept.
     fn hashes_with_deadlines(&self, _db: Db) -> u64 {
         0
     }
 
-    /// The facts that `INFO` and similar commands report.
+    /// Returns the facts that `INFO` and similar commands report.
     fn facts(&self) -> Facts;
 
-    /// The cluster's settings in this state.
+    /// Returns the cluster settings in this state.
     fn settings(&self) -> Option<&ClusterSettings> {
         None
     }
 
-    /// [`ClusterSettings::keyspace_events`], without a lookup in the settings.
+    /// Returns the same as [`ClusterSettings::keyspace_events`], but avoids a lookup in the
+    /// settings.
     fn keyspace_events(&self) -> KeyspaceEvents {
         KeyspaceEvents::default()
     }
 
-    /// The longest queues, and those whose keys an operator has made public, as this server last
-    /// measured them.
+    /// Returns this server's latest measurements of the longest queues, and of the queues whose
+    /// keys an operator has made public.
     fn longest(&self) -> &[Measured] {
         &[]
     }
 
-    /// The size of the history of events, in bytes.
+    /// Returns the size of the change history in bytes.
     fn history_bytes(&self) -> usize {
         0
     }
@@ -165,17 +169,18 @@ pub trait Source {
     }
 }
 
-/// Whether a transaction has read the time, or the revision, of its position in the log.
+/// Records whether a transaction has observed its timestamp or its revision, which both depend on
+/// its position in the log.
 #[derive(Default)]
 pub(crate) struct Learned {
     pub(crate) time: bool,
     pub(crate) revision: Cell<bool>,
 }
 
-/// A queue as last measured: see [`Source::longest`].
+/// The latest measurement of a queue. See [`Source::longest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Measured {
-    /// A list, a stream or a sorted set.
+    /// The queue's type: a list, a stream or a sorted set.
     pub item_type: ItemType,
     /// The queue's database.
     pub db: u8,
@@ -183,49 +188,50 @@ pub struct Measured {
     pub key: Bytes,
     /// The number of elements in the queue.
     pub length: usize,
-    /// The work that waits in the queue.
+    /// The unprocessed work in the queue.
     pub backlog: Backlog,
 }
 
 impl Measured {
-    /// This many of the longest queues of each type are reported, whatever their keys.
+    /// The number of longest queues of each type that are reported, regardless of their keys.
     pub const RANKS: usize = 10;
 }
 
-/// The work that waits in a queue. For a stream, this is the backlog of its slowest group.
+/// The unprocessed work in a queue. For a stream, this is the backlog of its slowest consumer
+/// group.
 #[derive(Clone, PartialEq, Eq, Default, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Backlog {
-    /// The elements of a list, the due members of a sorted set, or a group's lag and pending
-    /// entries.
+    /// The number of elements in a list, of due members in a sorted set, or of a group's unread and
+    /// pending entries.
     pub waiting: u64,
-    /// For how many seconds work has waited while nothing was taken.
+    /// The number of seconds for which work has been waiting without any being consumed.
     pub undrained_secs: u64,
-    /// The number of a stream's groups.
+    /// The number of consumer groups, if the queue is a stream.
     pub groups: u64,
-    /// The entries that the slowest group has read, but not acknowledged.
+    /// The number of entries that the slowest group has read but not acknowledged.
     pub pending: u64,
-    /// The name of the slowest group. It is as secret as the key.
+    /// The name of the slowest group. It must be treated as confidential whenever the key is.
     pub group: Option<String>,
 }
 
-/// What the history holds for one prefix: see [`Source::history`].
+/// A summary of the change history for one key prefix. See [`Source::history`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct HistorySummary {
-    /// The oldest position after which the history has all events.
+    /// The oldest position after which the history is complete.
     pub oldest: EventId,
-    /// No event is after this position.
+    /// The end of the history. No event comes after this position.
     pub newest: EventId,
     /// The number of events in the whole history.
     pub examined: usize,
-    /// The number of the events of the prefix.
+    /// The number of events that match the prefix.
     pub events: usize,
-    /// The first event of the prefix, encoded. Empty if there is none.
+    /// The first matching event, encoded, or empty if there is none.
     pub first: Bytes,
-    /// The last event of the prefix, encoded. Empty if there is none.
+    /// The last matching event, encoded, or empty if there is none.
     pub last: Bytes,
 }
 
-/// The size of a database. Expired items count for up to half a second more.
+/// The size of a database. Items may still be counted for up to half a second after they expire.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Size {
     /// The number of items.
@@ -251,16 +257,16 @@ pub struct Facts {
     pub memory_bytes: u64,
     pub peak_memory_bytes: u64,
     pub resident_bytes: u64,
-    /// The memory of the machine, or the limit of the container.
+    /// The machine's memory, or the container's memory limit.
     pub usable_bytes: u64,
     /// The memory limit; 0 for none.
     pub memory_limit_bytes: u64,
     pub policy: EvictionPolicy,
-    /// The memory of the scripts that may be evicted.
+    /// The memory used by cached scripts, which may be evicted.
     pub cached_script_bytes: u64,
-    /// The totals in the section Stats of `INFO`, with their names.
+    /// The named counters in the Stats section of `INFO`.
     pub totals: Vec<(&'static str, u64)>,
-    /// The totals of `INFO` at the last `CONFIG RESETSTAT`.
+    /// The values of the counters at the last `CONFIG RESETSTAT`.
     pub baseline: Baseline,
     /// The mean expiry time of each database that has items with a TTL.
     pub mean_deadlines_ms: BTreeMap<Db, u64>,
@@ -270,52 +276,51 @@ pub struct Facts {
     pub is_checkpointing: bool,
     pub log_bytes: u64,
     pub saves: Saves,
-    /// The Unix time of the last checkpoint, or else of the start.
+    /// The Unix time of the last checkpoint, or of the server's start if there has been none.
     pub saved_at_s: u64,
     pub hot_keys: HotKeys,
-    /// The kill switch of the script that holds up the writes, if there is one.
+    /// The kill switch of the script that is currently blocking writes, if any.
     pub running_script: Option<KillSwitch>,
     pub upkeep: Upkeep,
 }
 
-/// What a server does in the background, and the memory that it needs beside its items.
+/// Statistics about a server's background work and its memory overhead.
 #[derive(Clone, Default, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
 pub struct Upkeep {
     pub ticks_per_second: u64,
     pub interpreter_bytes: u64,
     pub client_buffer_bytes: u64,
-    /// The expired and flushed items whose memory is not freed yet.
+    /// The number of expired and flushed items whose memory has not been freed yet.
     pub dead_items: u64,
     pub reclaimed_items: u64,
-    /// For how long defragmentation has been running, if it is.
+    /// How long defragmentation has been running, or `None` if it is not running.
     pub defragmenting_ms: Option<u64>,
     /// `MEMORY PURGE` sets this flag, and the server clears it when it begins to defragment.
     pub wants_purge: Arc<AtomicBool>,
     pub over_limit_ms: u64,
-    /// The number of items that the server loaded at its start.
+    /// The number of items that the server loaded at startup.
     pub loaded_items: u64,
-    /// The number of writes that the server has applied since its start.
+    /// The number of writes that the server has applied since startup.
     pub changes: u64,
     pub checkpoints: u64,
     pub checkpoint_bytes: u64,
     pub checkpoint_took_ms: u64,
-    /// For how long a checkpoint has been under way, if one is.
+    /// How long the current checkpoint has been running, or `None` if there is none.
     pub checkpointing_ms: Option<u64>,
 }
 
-/// The values of named totals at their last reset. Clones share them.
+/// The values of named counters at their last reset. Clones share the same values.
 #[derive(Clone, Default, Debug)]
 pub struct Baseline(Arc<Mutex<Vec<(&'static str, u64)>>>);
 
 impl Baseline {
-    /// From now on, these totals count from 0.
+    /// Records the current values of the counters, so that they count from 0 again.
     pub fn reset(&self, totals: Vec<(&'static str, u64)>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = totals;
     }
 
-    /// Subtracts from each of `numbers` the value that the total of that name had at the last
-    /// reset.
+    /// Subtracts from each counter in `numbers` its value at the last reset.
     pub fn since<'a>(&self, mut numbers: Vec<(&'a str, u64)>) -> Vec<(&'a str, u64)> {
         let at_reset = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (name, number) in &mut numbers {
@@ -327,8 +332,9 @@ impl Baseline {
     }
 }
 
-/// Numbers a server's checkpoints, so that a client can ask for the next one and wait for it.
-/// Clones share the numbers, because a command may run on another thread.
+/// Tracks a server's checkpoints by sequence number, so that a client can request the next
+/// checkpoint and wait for it. Clones share the same state, because a command may run on another
+/// thread.
 #[derive(Clone, Default, Debug)]
 pub struct Saves(Arc<Numbers>);
 
@@ -346,39 +352,42 @@ struct Numbers {
     begun: AtomicU64,
     ended: AtomicU64,
     written: AtomicU64,
-    /// The count of saves that transactions have scheduled, and that have no number yet.
+    /// The number of saves that transactions have scheduled but that have no checkpoint number yet.
     scheduled: AtomicU64,
     dump: Mutex<Option<DumpStatus>>,
     is_memory_only: AtomicBool,
-    /// The server's count of changes at the checkpoint that began last, and at the last save.
+    /// The server's change counter at the start of the latest checkpoint. `saved_changes` is its
+    /// value at the last save.
     begun_changes: AtomicU64,
     saved_changes: AtomicU64,
-    /// The count of all saves.
+    /// The total number of saves.
     saves: AtomicU64,
 }
 
-/// The status of the RDB file that a server in place of Redis writes with its checkpoints.
+/// The status of the RDB file that a server writes with its checkpoints when it runs as a
+/// replacement for Redis.
 #[derive(Clone, Default, Debug)]
 pub struct DumpStatus {
     /// Redis's `dir`.
     pub dir: String,
     /// Redis's `dbfilename`.
     pub name: String,
-    /// The Unix time at which the file was last written, or else the time of the server's start.
+    /// The Unix time at which the file was last written, or the server's start time if it has not
+    /// been written.
     pub saved_at_s: u64,
-    /// Why the last attempt to write the file has failed.
+    /// The error from the last attempt to write the file, if that attempt failed.
     pub error: Option<String>,
     /// Whether `dir` has Redis files that the store has neither loaded nor written.
     pub has_foreign_files: bool,
     /// The number of writes that this server has executed.
     pub writes: u64,
-    /// Whether another server leads, and so gets the saves.
+    /// Whether another server is the leader, and therefore receives the save requests.
     pub follows: bool,
     /// The value of `save`, if a client has set one.
     pub save: Option<String>,
     /// The value of `appendonly`, if a client has set one.
     pub appendonly: Option<bool>,
-    /// The features that a Redis needs to load the data.
+    /// The features that a Redis server must support to load the data.
     pub features: Features,
     /// Whether the Redis that this store replaced would be unable to load the data.
     pub has_no_way_back: bool,
@@ -387,34 +396,34 @@ pub struct DumpStatus {
 /// Features of the data that not every Redis can load.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Features {
-    /// The highest database with a key.
+    /// The highest-numbered database that contains a key.
     pub last_database: Db,
-    /// Whether a field of a hash expires.
+    /// Whether any hash has an expiring field.
     pub has_field_expiry: bool,
-    /// Whether there is a library of functions.
+    /// Whether any function library exists.
     pub has_functions: bool,
 }
 
 impl Saves {
-    /// Notes that the server has no files, and so writes no checkpoint.
+    /// Records that the server has no files and therefore writes no checkpoints.
     pub fn set_memory_only(&self) {
         self.0.is_memory_only.store(true, Relaxed);
     }
 
-    /// Whether the server has no files.
+    /// Returns whether the server runs without files.
     pub fn is_memory_only(&self) -> bool {
         self.0.is_memory_only.load(Relaxed)
     }
 
-    /// Asks for a checkpoint of the present state or a later one, and returns its number.
+    /// Requests a checkpoint of the current or a later state, and returns its number.
     pub fn request(&self) -> u64 {
         let number = self.0.begun.load(Relaxed) + 1;
         self.0.wanted.fetch_max(number, Relaxed);
         number
     }
 
-    /// Requests a save: a checkpoint, and before it the RDB file if the server keeps one. Returns
-    /// the checkpoint's number.
+    /// Requests a save, which writes the RDB file if the server keeps one, followed by a
+    /// checkpoint. Returns the checkpoint's number.
     pub fn request_save(&self) -> u64 {
         let number = self.request();
         self.0.save.fetch_max(number, Relaxed);
@@ -427,7 +436,7 @@ impl Saves {
         self.0.scheduled.fetch_add(1, Relaxed);
     }
 
-    /// The count of scheduled saves that the server has not requested yet.
+    /// Returns the number of scheduled saves that the server has not requested yet.
     #[inline]
     pub fn scheduled(&self) -> u64 {
         self.0.scheduled.load(Relaxed)
@@ -438,22 +447,23 @@ impl Saves {
         self.0.scheduled.fetch_sub(count, Relaxed);
     }
 
-    /// Whether a save was requested since the last checkpoint began.
+    /// Returns whether a save has been requested since the last checkpoint began.
     pub fn has_queued_save(&self) -> bool {
         self.0.save.load(Relaxed) > self.0.begun.load(Relaxed)
     }
 
-    /// Records that a client waits for checkpoint `number`, so it is written at full speed.
+    /// Records that a client is waiting for checkpoint `number`, so that it is written at full
+    /// speed.
     pub fn note_awaited(&self, number: u64) {
         self.0.awaited.fetch_max(number, Relaxed);
     }
 
-    /// Whether a client waits for a checkpoint.
+    /// Returns whether a client is waiting for a checkpoint.
     pub fn is_awaited(&self) -> bool {
         self.outcome(self.0.awaited.load(Relaxed)).is_none()
     }
 
-    /// Asks for a checkpoint after which the files are as small as they can be.
+    /// Requests a checkpoint that leaves the files as small as possible.
     pub fn request_rewrite(&self) {
         self.0.rewrite.fetch_max(self.request(), Relaxed);
     }
@@ -466,59 +476,61 @@ impl Saves {
         }
     }
 
-    /// Whether a checkpoint from `request_rewrite` has not ended yet.
+    /// Returns whether a checkpoint requested by `request_rewrite` has yet to finish.
     pub fn is_rewriting(&self) -> bool {
         self.outcome(self.0.rewrite.load(Relaxed)).is_none()
     }
 
-    /// The state of the RDB file, if there is one.
+    /// Locks and returns the status of the RDB file, which is `None` if the server keeps none.
     pub fn dump(&self) -> MutexGuard<'_, Option<DumpStatus>> {
         self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the server keeps an RDB file whose status satisfies `holds`.
+    /// Returns whether the server keeps an RDB file whose status satisfies `holds`.
     pub fn is_dump(&self, holds: fn(&DumpStatus) -> bool) -> bool {
         self.dump().as_ref().is_some_and(holds)
     }
 
-    /// Why the last save has not written the RDB file.
+    /// Returns the error if the last save failed to write the RDB file.
     pub fn dump_error(&self) -> Option<String> {
         self.dump().as_ref()?.error.clone()
     }
 
-    /// Whether a checkpoint that was asked for has not ended yet.
+    /// Returns whether a requested checkpoint has yet to finish.
     pub fn is_pending(&self) -> bool {
         self.outcome(self.0.wanted.load(Relaxed)).is_none()
     }
 
-    /// Whether checkpoint `number` or a later one is on the disk. `None` until it has ended.
+    /// Returns whether checkpoint `number` or a later one was written to disk, or `None` if it has
+    /// not finished yet.
     pub fn outcome(&self, number: u64) -> Option<bool> {
         (self.0.ended.load(Relaxed) >= number).then(|| self.0.written.load(Relaxed) >= number)
     }
 
-    /// The number of saves. With an RDB file, only the checkpoints that have written it count.
+    /// Returns the number of saves. If the server keeps an RDB file, only checkpoints that wrote
+    /// that file are counted.
     pub fn count(&self) -> u64 {
         self.0.saves.load(Relaxed)
     }
 
-    /// The server's count of changes at the last save.
+    /// Returns the server's change counter at the last save.
     pub fn saved_changes(&self) -> u64 {
         self.0.saved_changes.load(Relaxed)
     }
 
-    /// How many checkpoints have failed since the last one that was written.
+    /// Returns the number of checkpoints that have failed since the last successful one.
     pub fn failures(&self) -> u64 {
         self.0.ended.load(Relaxed).saturating_sub(self.0.written.load(Relaxed))
     }
 
-    /// Records that the server has frozen its state for a checkpoint. `changes` is its count of
-    /// changes in the state that is saved.
+    /// Records that the server has frozen its state for a checkpoint. `changes` is the change
+    /// counter of the frozen state.
     pub fn begin(&self, changes: u64) {
         self.0.begun_changes.store(changes, Relaxed);
         self.0.begun.fetch_add(1, Relaxed);
     }
 
-    /// Records that the checkpoint that began last has ended.
+    /// Records that the most recently started checkpoint has finished.
     pub fn end(&self, is_written: bool) {
         let number = self.0.begun.load(Relaxed);
         if is_written {
@@ -530,19 +542,19 @@ impl Saves {
         self.0.ended.store(number, Relaxed);
     }
 
-    /// Records that the RDB file has the state of the checkpoint that began last. That completes a
-    /// save.
+    /// Records that the RDB file now holds the state of the most recently started checkpoint, which
+    /// completes a save.
     pub fn end_dump(&self) {
         self.count_save();
         self.0.dumped.store(self.0.begun.load(Relaxed), Relaxed);
     }
 
-    /// Whether the save with this number has succeeded. `None` until it has ended.
+    /// Returns whether save `number` succeeded, or `None` if it has not finished yet.
     pub fn outcome_of_save(&self, number: u64) -> Option<bool> {
         (self.0.dumped.load(Relaxed) >= number).then_some(true).or_else(|| self.outcome(number))
     }
 
-    /// Whether a save has yet to end.
+    /// Returns whether a scheduled or requested save has yet to finish.
     pub fn is_saving(&self) -> bool {
         self.scheduled() > 0 || self.outcome_of_save(self.0.save.load(Relaxed)).is_none()
     }
@@ -553,27 +565,27 @@ impl Saves {
     }
 }
 
-// Hot keys: the keys that a server's requests name most often. The table has a fixed size: a new
-// key replaces the coldest one of its bucket.
+// Hot keys are the keys that requests to this server access most often. They are counted in a
+// fixed-size table, where a new key replaces the least used key in its bucket.
 
 const BUCKETS: usize = 64;
 const KEYS_PER_BUCKET: usize = 4;
 
-/// A key that is used often.
+/// A frequently accessed key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HotKey {
     /// The key's database.
     pub db: u8,
     /// The key's name.
     pub key: Bytes,
-    /// The number of requests that have named the key, in about the last minute.
+    /// The estimated number of requests for the key in roughly the last minute.
     pub uses: u64,
 }
 
-/// The use counts of one server's hottest keys. A clone is cheap.
+/// The access counts of a server's most frequently used keys. Cheap to clone.
 #[derive(Clone, Default, Debug)]
 pub struct HotKeys {
-    /// Empty until the first sample.
+    /// `None` until the first sample.
     slots: Option<Arc<Vec<Slot>>>,
 }
 
@@ -585,14 +597,15 @@ struct Slot {
 }
 
 impl HotKeys {
-    /// The uses of a key in about the last minute. 0 unless it is among the hottest.
+    /// Returns the number of accesses to a key in roughly the last minute, or 0 if it is not among
+    /// the hottest keys.
     pub fn uses(&self, db: u8, key: &[u8]) -> u64 {
         let bucket = self.slots().chunks(KEYS_PER_BUCKET).nth(bucket_of(db, key));
         let slot = bucket.into_iter().flatten().find(|slot| slot.db == db && slot.key == key);
         slot.map_or(0, |slot| slot.uses.round() as u64)
     }
 
-    /// Up to `most` keys, the hottest first.
+    /// Returns up to `most` keys, hottest first.
     pub fn hottest(&self, most: usize) -> Vec<HotKey> {
         let counted = self.slots().iter().map(|slot| (slot.uses.round() as u64, slot));
         let mut used: Vec<_> = counted.filter(|(uses, _)| *uses > 0).collect();
@@ -622,7 +635,7 @@ impl HotKeys {
         } else if key.len() <= MAX_PREFIX_BYTES
             && let Some(coldest) = bucket.iter_mut().min_by(|a, b| a.uses.total_cmp(&b.uses))
         {
-            // A first sample may be chance, so it counts as only one use.
+            // A key's first sample may be a coincidence, so count it as a single access.
             coldest.uses = 1.0;
             coldest.db = db;
             key.clone_into(&mut coldest.key);

@@ -1,13 +1,13 @@
-//! Strings while a command reads or changes them.
+//! Reads and edits strings on behalf of commands.
 //!
-//! A string that is only set and read stays in one piece, which replies share. From format 5 on, it
-//! is cut into [`Chunks`] once that saves work:
+//! A string that is only set and read stays in a single buffer, which replies share. In format 5
+//! and later, it is split into [`Chunks`] when that saves work:
 //!
-//! | when | from this length on |
+//! | operation | chunked from this length |
 //! | --- | --- |
-//! | a command changes a part of it | 4 KiB |
-//! | it moves to another key | 16 KiB |
-//! | it is set | above the item size, and above 1 MiB |
+//! | a command changes part of the string | 4 KiB |
+//! | the string moves to another key | 16 KiB |
+//! | the string is set | above both the item size and 1 MiB |
 
 use std::ops::Range;
 
@@ -26,11 +26,11 @@ use crate::version::LARGE_VALUES;
 const LEAST_HELD_BYTES: usize = 16 * 1024;
 
 impl Draft<'_> {
-    /// All bytes of a string. Chunks are copied, and the copy is charged to the reply before it is
-    /// allocated.
+    /// Returns the entire contents of a string. A chunked string is copied, and the copy is charged
+    /// to the reply budget before it is allocated.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     #[inline]
     pub fn whole_string(&mut self, item: Item) -> Result<Bytes, Reply> {
         match item.tree {
@@ -39,10 +39,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Like [`Draft::whole_string`], for a range within the string.
+    /// Like [`Draft::whole_string`], but returns only `range`, which must lie within the string.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn substring(&mut self, item: &Item, range: Range<usize>) -> Result<Bytes, Reply> {
         if item.tree.is_none() {
             return Ok(item.value.slice(range));
@@ -52,11 +52,11 @@ impl Draft<'_> {
         Ok(item.string().slice(range).into_owned().into())
     }
 
-    /// Writes `parts`, each at its offset, into `old`, the string under `key`. The string grows as
-    /// needed, and keeps its flags and its expiry. Returns its new length.
+    /// Writes each of `parts` at its offset into `old`, the string at `key`, and returns the new
+    /// length. The string grows as needed, and keeps its flags and expiry time.
     ///
     /// # Errors
-    /// As [`Draft::put`] and [`Draft::step`].
+    /// Fails as [`Draft::put`] and [`Draft::step`] do.
     pub fn edit_string(
         &mut self,
         event: &str,
@@ -89,11 +89,11 @@ impl Draft<'_> {
         self.put_as(event, key, item).map(|()| length)
     }
 
-    /// The item under `key`, in a form that a log entry can move to another key without repeating
-    /// its contents.
+    /// Converts `item`, the item at `key`, to a form that a log entry can move to another key
+    /// without repeating its contents.
     ///
     /// # Errors
-    /// As [`Draft::step`].
+    /// Fails as [`Draft::step`] does.
     pub fn movable(&mut self, key: &Bytes, mut item: Item) -> Result<Item, Reply> {
         if item.item_type == ItemType::String
             && item.value.len() >= LEAST_HELD_BYTES
@@ -105,7 +105,7 @@ impl Draft<'_> {
         Ok(item)
     }
 
-    /// The length above which a string is stored in chunks when it is set.
+    /// Returns the length above which a newly set string is stored in chunks.
     #[inline]
     pub(super) fn most_flat_bytes(&self) -> usize {
         match self.version() {
@@ -125,7 +125,7 @@ impl Draft<'_> {
         Ok(Chunks::new(&value, is_stored.then(|| (self.db(), key.clone()))))
     }
 
-    /// Whether the item under `key` still has the value that it had before this transaction.
+    /// Returns whether the item at `key` still has the value that it had before this transaction.
     fn has_stored_value(&self, key: &Bytes) -> bool {
         self.change_of(self.db(), key).flatten().is_none_or(|changed| changed.token == 0)
     }

@@ -1,5 +1,5 @@
-//! The commands that take a string for a sequence of bits. Bit 0 is the highest of the first byte.
-//! A string reads as zeros behind its end.
+//! Commands that treat a string as a sequence of bits. Bit 0 is the most significant bit of the
+//! first byte. Bits past the end of the string read as zero.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -32,7 +32,7 @@ fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old_byte = value_of(&old).at((at / 8) as usize);
     let mut byte = [old_byte.unwrap_or(0)];
     let was = bit_at(&byte, at % 8);
-    // As in Redis, `WATCH` sees no write if nothing changes.
+    // Skip the write if nothing changes so that, as in Redis, `WATCH` is not triggered.
     if was != bit || old_byte.is_none() {
         set_bit(&mut byte, at % 8, bit);
         draft.edit_string("setbit", key, old, &[((at / 8) as usize, byte)])?;
@@ -46,7 +46,7 @@ fn getbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(bit_at(&[byte], at % 8)))
 }
 
-/// The number of bits in the unit of a range.
+/// Parses the optional `BYTE` or `BIT` argument of a range, and returns the unit's size in bits.
 fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
     match word {
         Some(word) if is(word, "bit") => Ok(1),
@@ -55,7 +55,8 @@ fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
     }
 }
 
-/// The bits from one unit to another. Negative places count from the end. `None` if there are none.
+/// Converts the inclusive range from `first` to `last`, in units of `unit` bits, to bit offsets.
+/// Negative indexes count from the end. Returns `None` if the range is empty.
 fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
     let units = 8 * value.len() as u64 / unit;
     let place = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
@@ -63,7 +64,7 @@ fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<Rang
     (first <= last).then(|| first * unit..=last * unit + unit - 1)
 }
 
-/// The offsets of the bytes that hold these bits.
+/// Returns the offsets of the bytes that contain `bits`.
 fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
     (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
 }
@@ -108,7 +109,8 @@ fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(find(draft, value, bits, wanted)?.or(behind).map_or(Reply::Integer(-1), Reply::count))
 }
 
-/// The first of these bits that is as wanted. Only the bytes up to it count as work.
+/// Returns the offset of the first bit in `bits` that equals `wanted`. Only the bytes scanned are
+/// charged to the budget.
 fn find(
     draft: &mut Draft<'_>,
     value: StringView<'_>,
@@ -132,7 +134,7 @@ fn find(
     Ok(None)
 }
 
-/// Adds a part of a source to the same part of the result so far.
+/// Combines a slice of a source string into the corresponding slice of the result.
 type Combine = fn(&mut [u8], &[u8]);
 
 fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -181,9 +183,9 @@ fn xor(all: &mut [u8], one: &[u8]) {
     all.iter_mut().zip(one).for_each(|(all, one)| *all ^= one);
 }
 
-/// The place of a bit, from a word that counts in steps of so many bits.
+/// Parses a bit offset that is given in multiples of `step` bits.
 fn offset(word: &[u8], step: u32) -> Result<u64, Reply> {
-    // Redis's strings end at 512 MiB.
+    // The offset must fit in 32 bits because Redis limits strings to 512 MiB.
     let at = integer(word).and_then(|at| u32::try_from(at).ok()?.checked_mul(step));
     at.map(u64::from).ok_or(Reply::fixed_error("ERR bit offset is not an integer or out of range"))
 }
@@ -197,12 +199,12 @@ fn set_bit(value: &mut [u8], at: u64, bit: bool) {
     *byte = if bit { *byte | mask } else { *byte & !mask };
 }
 
-/// The byte with this bit.
+/// Returns the byte that contains bit `at`.
 fn byte_at(value: StringView<'_>, at: u64) -> u8 {
     value.at((at / 8) as usize).unwrap_or(0)
 }
 
-/// An integer within a string. Its highest bit comes first.
+/// An integer field within a string, stored most significant bit first.
 #[derive(Clone, Copy)]
 struct Field {
     is_signed: bool,
@@ -210,7 +212,7 @@ struct Field {
     at: u64,
 }
 
-/// What happens to a number that does not fit into its field.
+/// How to handle a number that does not fit in its field.
 #[derive(Clone, Copy)]
 enum Overflow {
     Wrap,
@@ -232,7 +234,8 @@ impl Operation {
 }
 
 impl Field {
-    /// From words like `i8` and `16`, or `#2` for the third of this width.
+    /// Parses a type such as `i8` and an offset such as `16`. An offset such as `#2` counts in
+    /// multiples of the field's width.
     fn parse(kind: &[u8], place: &[u8]) -> Result<Field, Reply> {
         const INVALID: Reply = Reply::fixed_error(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
@@ -279,14 +282,15 @@ impl Field {
         }
     }
 
-    /// Returns the number for the reply. `None` if the operation has failed.
+    /// Applies an operation, and returns the number for the reply, or `None` if it failed because
+    /// of overflow.
     fn apply(self, operation: Operation, string: &mut Overlay) -> Option<i64> {
         let from = (self.at / 8) as usize;
         let within = Field { at: self.at % 8, ..self };
         let bytes = &mut [0; 9][..=(within.last_bit() / 8) as usize];
         string.read(from, bytes);
         let number = within.apply_to(operation, bytes);
-        // As in Redis, the string grows even for an operation that fails.
+        // As in Redis, the string grows even if the operation fails.
         if operation.writes() {
             string.write(from, bytes);
         }
@@ -298,7 +302,7 @@ impl Field {
         let new = match operation {
             Operation::Get => return Some(old),
             Operation::Set(new, overflow) if self.is_signed => self.fit(new.into(), overflow)?,
-            // Redis takes a negative number for a huge one.
+            // Redis interprets a negative number as a very large unsigned one.
             Operation::Set(new, overflow) => self.fit(new.cast_unsigned().into(), overflow)?,
             Operation::Add(step, overflow) => {
                 self.fit(i128::from(old) + i128::from(step), overflow)?

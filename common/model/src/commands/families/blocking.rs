@@ -1,5 +1,6 @@
-//! What the blocking commands of all families share. Their rules answer at once, as Redis's do within
-//! `MULTI`. It is a connection that [waits](crate::request::waiter).
+//! Code shared by the blocking commands of all families. Their implementations always reply
+//! immediately, as Redis's do inside `MULTI`. The [waiting](crate::request::waiter) is done by the
+//! connection handler.
 
 use bytes::Bytes;
 
@@ -17,7 +18,8 @@ fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 }
 
 impl Spec {
-    /// What these words wait for. `None` if they are answered at once, perhaps with an error.
+    /// Returns what the command waits for, or `None` if it replies immediately, possibly with an
+    /// error.
     pub fn demand(&self, words: &[Bytes]) -> Option<Demand> {
         let families = [lists::demand, sorted_sets::demand, streams::demand];
         self.takes(words.len()).then(|| families.iter().find_map(|of| of(self.name, words)))?

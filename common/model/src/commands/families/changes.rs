@@ -1,7 +1,8 @@
-//! The history as Redis's streams: `changes:PREFIX` has the events of that prefix.
+//! Exposes the change history as Redis streams. The stream `changes:PREFIX` contains the events of
+//! keys that start with `PREFIX`.
 //!
-//! An `XREAD` of them is no part of a transaction. Its connection turns it into the polls of a
-//! [watch](crate::request::watch).
+//! An `XREAD` of such a stream does not run as a transaction. The connection handler turns it into
+//! the polls of a [watch](crate::request::watch).
 
 use bytes::Bytes;
 use collections::Entries;
@@ -27,15 +28,16 @@ pub(super) const MIXED_STREAMS: Reply = Reply::fixed_error(
     "STORELIMIT XREAD cannot read changes:PREFIX together with stored streams: send one for each kind",
 );
 
-/// The prefix of the items that a stream with this name tells of.
+/// Returns the key prefix covered by the change stream `name`.
 ///
 /// # Errors
-/// The reply to an `XREAD` of changes that also names this stored stream.
+/// Fails if `name` is a stored stream, which an `XREAD` cannot combine with change streams.
 pub fn stream_prefix(name: &[u8]) -> Result<&[u8], Reply> {
     name.strip_prefix(CHANGES_PREFIX).ok_or(MIXED_STREAMS)
 }
 
-/// Visits the names and values in the entry of an event. A name is made of two parts.
+/// Calls `visit` with each field of the stream entry that represents `event`. The field name is
+/// passed as two slices to be concatenated.
 #[inline]
 pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8])) {
     let is_collection = event.item_type != ItemType::String;
@@ -56,12 +58,13 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
     }
 }
 
-/// The rule of the commands of watches, if they are not alone in their transaction.
+/// Rejects a watch command that shares its transaction with other commands.
 fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_ALONE)
 }
 
-/// `XINFO STREAM`. The ids are those of the whole history, the entries those of the prefix.
+/// Implements `XINFO STREAM` for a change stream. The ID bounds describe the entire history,
+/// whereas the entries are limited to `prefix`.
 pub(super) fn describe(draft: &mut Draft<'_>, prefix: &[u8]) -> Answer {
     let prefix = draft.scope().narrow(prefix).ok_or(NO_PERMISSION)?;
     let (db, summary) = (draft.client_db(), draft.history(prefix));

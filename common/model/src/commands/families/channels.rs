@@ -1,5 +1,6 @@
-//! Channels. A message is an effect of its transaction, and the counts come from the `registry`.
-//! Connections answer the commands that subscribe: see [`crate::request::channels`].
+//! Pub/Sub commands. A published message is an effect of its transaction, and subscriber counts
+//! come from the registry described below. The commands that subscribe are handled by the
+//! connection handler; see [`crate::request::channels`].
 
 use std::collections::BTreeSet;
 
@@ -43,10 +44,10 @@ const PUBSUB: &[Spec] = &[
     Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard)),
 ];
 
-/// Checks the name of a channel.
+/// Validates a channel name.
 ///
 /// # Errors
-/// It is too long.
+/// Fails if the name is too long.
 pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
     if name.len() > MAX_CHANNEL_BYTES {
         let text =
@@ -73,7 +74,8 @@ fn spublish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     send(draft, words, Audience::Shard, Shard).map(Reply::Integer)
 }
 
-/// Publishes, and counts those who have subscribed to the channel by its name.
+/// Publishes a message, and returns the number of the channel's subscribers, excluding pattern
+/// subscribers.
 fn send(
     draft: &mut Draft<'_>,
     words: &[Bytes],
@@ -81,7 +83,8 @@ fn send(
     kind: TopicKind,
 ) -> Result<i64, Reply> {
     check_channel(&words[1])?;
-    // During an upgrade, some servers could not read a longer name.
+    // Apply the key length limit of the cluster's format, because during an upgrade some servers
+    // could not read a longer name.
     draft.check(words[1].get(MAX_CHANNEL_BYTES - MAX_LONG_KEY_BYTES..).unwrap_or_default(), 0)?;
     draft.check_elements(&words[2..])?;
     let tables = tables(draft, kind)?;
@@ -147,8 +150,10 @@ fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(patterns.len()))
 }
 
-/// The number of names of this kind that anybody has subscribed to. Monitors ask for it all the time.
-/// So among many, a name counts once for each port, and a pattern also for each prefix of its users.
+/// Returns the number of names of this kind that have subscribers.
+///
+/// Monitoring tools request this constantly, so names are deduplicated only if there are few.
+/// Otherwise a name counts once per client port, and a pattern also once per user prefix.
 pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
     const MOST_COMPARED: usize = 100;
     let tables = tables(draft, kind)?;
@@ -180,29 +185,32 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(lines.map(Reply::status).into()))
 }
 
-// The registry: how many subscribers each port has for each channel and pattern. It serves the
-// counts. Except in a burst, messages are kept whatever it says, so a port that was dropped misses none.
+// The registry records how many subscribers each client port has for each channel and pattern. It
+// provides the subscriber counts. Except during a burst, messages are retained regardless of the
+// registry, so a port that was dropped from it misses none.
 //
-// It consists of hashes in `CHANNELS_DB`, which no flush and no memory limit concerns:
+// The registry consists of hashes in `CHANNELS_DB`, which is exempt from flushes and from the
+// memory limit:
 //
 // | key | field | value |
 // | --- | --- | --- |
-// | `ports` | a port | the number of its last registration, a blank, the index before that |
-// | `PORT:channels`, `PORT:patterns`, `PORT:shards` | see `TopicKind::field` | the subscribers |
+// | `ports` | a port | its last registration's number, a space, and the preceding log index |
+// | `PORT:channels`, `PORT:patterns`, `PORT:shards` | see `TopicKind::field` | subscriber count |
 //
-// For an hour after a port with subscribers was dropped, the string `silent` has its name.
+// After a port with subscribers is dropped, the string `silent` holds its name for an hour.
 
-/// The key of the list of ports.
+/// The key of the hash that lists the registered client ports.
 pub static PORTS: Bytes = Bytes::from_static(b"ports");
 
-/// While this key exists, servers keep all messages that fit, because a dropped port may return for them.
+/// While this key exists, servers retain as many messages as fit, because a dropped port may come
+/// back and request them.
 pub static SILENT_PORT: Bytes = Bytes::from_static(b"silent");
 
 const SILENT_PORT_MS: i64 = 3_600_000;
 
 const MAX_PORT_BYTES: usize = 64;
 
-/// The subscriptions of one kind, for each port that has any.
+/// Returns the subscription table of the given kind for each port that has one.
 fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Reply> {
     draft.within(CHANNELS_DB, |draft| {
         let ports = draft.open::<Hash>(&PORTS)?;
@@ -213,8 +221,8 @@ fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Rep
 
 /// `channels.register PORT NUMBER all|changes [KIND FIELD COUNT]...`
 ///
-/// Returns an index before its marker, or nil for the changes of an unknown port. A repeat, or one
-/// that a later registration has overtaken, changes nothing.
+/// Returns a log index that precedes the registration's marker message, or nil if `changes` is sent
+/// for an unknown port. A repeated registration, or one overtaken by a later one, changes nothing.
 fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let port = &words[1];
     let sequence = number(&words[2])?;
@@ -249,7 +257,8 @@ fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     })
 }
 
-/// `channels.drop PORT VALUE`: removes a port, unless it has registered since it had this value.
+/// `channels.drop PORT VALUE`: removes a port, unless it has registered again since its entry in
+/// `ports` was `VALUE`.
 fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let port = &words[1];
     draft.within(CHANNELS_DB, |draft| {
@@ -275,12 +284,12 @@ fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
     numbers.next()?.zip(numbers.next()?)
 }
 
-/// Removes the subscriptions of a port. Returns whether it had any.
+/// Removes a port's subscriptions, and returns whether it had any.
 fn clear(draft: &mut Draft<'_>, port: &[u8]) -> bool {
     TopicKind::ALL.map(|kind| draft.remove(&subscriptions_key(port, kind))).contains(&true)
 }
 
-/// The key of a port's subscriptions of one kind.
+/// Returns the key of the hash that holds a port's subscriptions of one kind.
 pub fn subscriptions_key(port: &[u8], kind: TopicKind) -> Bytes {
     [port, b":", kind.name().as_bytes()].concat().into()
 }

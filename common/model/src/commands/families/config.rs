@@ -1,7 +1,7 @@
-//! `CONFIG`: the settings of the cluster under Redis's names.
+//! `CONFIG`, which exposes the cluster's settings under Redis's parameter names.
 //!
-//! A server knows the parameters that the cluster shares. The client's node adds the others to the reply
-//! of `CONFIG GET`. Any parameter may be set to the value that it has.
+//! The server knows only the cluster-wide parameters. The client's node adds the rest to the reply
+//! of `CONFIG GET`. Any parameter may be set to its current value.
 
 use bytes::Bytes;
 
@@ -30,7 +30,8 @@ const CONFIG: &[Spec] = &[
         .with(NO_SCRIPT | FULL_RIGHTS)
         .by(Verb::Configure),
     Spec::connection("config|help", 2, NO_KEY, Verb::Node),
-    // The client's node writes the files. One of an earlier release passes the command on.
+    // The client's node writes the files. A node of an earlier release forwards the command to the
+    // server instead.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT).by(Verb::Node),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
         .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5))
@@ -40,12 +41,12 @@ const CONFIG: &[Spec] = &[
 /// Collecting the values takes about as long as copying this many bytes.
 const WORK_BYTES: usize = 256 * 1024;
 
-/// No valid value is longer.
+/// An upper bound on the length of any valid value.
 const MAX_VALUE_BYTES: usize = 1000;
 
-/// The names and values of the parameters that this server knows.
+/// Returns the names and values of the parameters that this server knows.
 fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
-    // The facts follow a setting only after its entry is applied.
+    // Prefer the settings to the facts, which reflect a change only after its entry is applied.
     let facts = draft.facts();
     let setting = |name| draft.setting(name).map(|entry| entry.value.clone());
     let policy = setting(EVICT).and_then(|it| it.parse().ok()).unwrap_or(facts.policy);
@@ -87,7 +88,7 @@ fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             glob::matches_counting(&pattern, name.as_bytes(), &mut work_bytes)
         };
         for (name, value) in left.extract_if(.., is_wanted) {
-            // A name that is no pattern returns as the client has written it.
+            // If the argument is a plain name, echo it as the client spelled it.
             let name = if is(word, name) { Reply::Bulk(word.clone()) } else { Reply::bulk(name) };
             found.push((name, Reply::Bulk(value.into())));
         }
@@ -126,7 +127,7 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     {
         return Err(not_upgraded("config|set"));
     }
-    // Without a user `default`, there is no password to turn off.
+    // If the `default` user does not exist, an empty password has nothing to disable.
     if let Some(password) = password
         && let Some(mut user) =
             users::find(draft, DEFAULT_USER).or_else(|| (!password.is_empty()).then(User::open))
@@ -139,12 +140,13 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// The error of a `CONFIG SET` for this parameter.
+/// Returns the error for a `CONFIG SET` that failed because of the parameter `name`.
 pub fn failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 
-/// The entry that must change, with its value, for a parameter to go from `old` to `new`.
+/// Returns the setting and value that must be written to change a parameter from `old` to `new`, or
+/// `None` if nothing needs to be written.
 fn change(
     draft: &Draft<'_>,
     row: &Directive,
@@ -154,7 +156,8 @@ fn change(
     let name = row.name;
     let Some((setting, value)) = setting_for(name, new) else {
         let is_fixed = !row.is_mutable();
-        // Where the entry can be written, it overrides what a node's file says.
+        // If the setting can be written, write it even for an unchanged value, because it overrides
+        // each node's configuration file.
         if old.is_some_and(|old| old.eq_ignore_ascii_case(new))
             && (is_fixed || draft.version() < ACLS)
         {
@@ -183,9 +186,9 @@ fn change(
     }
     let was = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
     let is_free = match draft.setting(setting) {
-        // Without an entry, any value but the default is an option of this server.
+        // Without an entry, any non-default value must come from this server's options.
         None => was(default_of(setting)),
-        // An older leader would adopt the option again.
+        // A leader of an earlier release would restore the value from its options.
         Some(it) if it.source == Source::Options => {
             draft.version() >= ACLS && draft.settings().is_from_file(setting, &it.value)
         }

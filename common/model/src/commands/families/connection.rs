@@ -1,4 +1,5 @@
-//! The commands that a connection answers itself. A few also have a rule, for `MULTI` and scripts.
+//! Commands that the connection handler answers itself. A few also have a server-side
+//! implementation for use in `MULTI` and scripts.
 
 use bytes::Bytes;
 

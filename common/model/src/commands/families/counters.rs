@@ -1,4 +1,4 @@
-//! The commands that add to a number in a string. A missing one is 0.
+//! Commands that increment or decrement a number stored in a string. A missing key counts as 0.
 
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
 
-/// No number has so many bytes, so the rest of a string need not be read.
+/// No valid float is this long, so the rest of a longer string need not be read.
 const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
 
 fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -57,13 +57,13 @@ fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.put_as("incrbyfloat", &words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 
-/// `invalid` is the error for an old value that is no number.
+/// Adds `step` to the integer in `old`. Fails with `invalid` if `old` is not an integer.
 pub(super) fn integer_sum(old: Option<&[u8]>, step: i64, invalid: Reply) -> Result<i64, Reply> {
     let old = old.map_or(Some(0), integer).ok_or(invalid)?;
     old.checked_add(step).ok_or(Reply::fixed_error("ERR increment or decrement would overflow"))
 }
 
-/// Like [`integer_sum`]. Returns the sum as text.
+/// Like [`integer_sum`], but for floats. Returns the sum as text.
 pub(super) fn float_sum(
     draft: &mut Draft<'_>,
     old: Option<&[u8]>,

@@ -1,4 +1,4 @@
-//! The commands that move items between databases, or pick any key of one.
+//! Commands that move items between databases or pick a random key.
 
 use bytes::Bytes;
 
@@ -46,10 +46,10 @@ fn swapdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// Scans from a random part of the table to the first one with keys that the client may see, and
-/// picks one of these. A scan skips empty parts at no cost.
+/// Scans from a random position to the first part of the table that contains keys visible to the
+/// client, and picks one of those keys. Skipping empty parts is free.
 fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    // All databases share the table, so it may be huge although this one is empty.
+    // All databases share one table, which may be huge even if this database is empty.
     if draft.size(draft.db()).items == 0 {
         return Ok(Reply::Nil);
     }

@@ -1,4 +1,4 @@
-//! The commands that set and tell when an item expires.
+//! Commands that set and query the expiry times of items.
 
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("pexpiretime", 2, ONE_KEY, pexpiretime).with(FAST | FORMAT_3),
 ];
 
-/// How a client states a time: from now on, or as Unix time.
+/// The unit of a client's time argument, which is either relative to now or a Unix time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
     Seconds,
@@ -30,7 +30,7 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// The unit that an option of `SET` or `GETEX` names.
+    /// Returns the unit selected by an option of `SET` or `GETEX`.
     pub(super) fn of_option(word: &[u8]) -> Option<Unit> {
         let options = [
             ("ex", Unit::Seconds),
@@ -41,7 +41,7 @@ impl Unit {
         options.into_iter().find(|(name, _)| is(word, name)).map(|(_, unit)| unit)
     }
 
-    /// Like [`Unit::unix_ms`], for a command that refuses 0 and less.
+    /// Like [`Unit::unix_ms`], but parses the argument and rejects times that are not positive.
     pub(super) fn positive(self, draft: &Draft<'_>, word: &[u8], name: &str) -> Result<i64, Reply> {
         match number(word)? {
             time @ 1.. => self.unix_ms(draft, time, name),
@@ -49,14 +49,15 @@ impl Unit {
         }
     }
 
-    /// A time in this unit as Unix milliseconds. `name` is that of the command.
+    /// Converts a time in this unit to Unix milliseconds. `name` is the command name for the error
+    /// message.
     pub(super) fn unix_ms(self, draft: &Draft<'_>, time: i64, name: &str) -> Result<i64, Reply> {
         let (step_ms, zero_ms) = self.scale(draft);
         let unix_ms = time.checked_mul(step_ms).and_then(|ms| ms.checked_add(zero_ms));
         unix_ms.ok_or_else(|| invalid_time(name))
     }
 
-    /// The length of the unit, and the Unix time from which it counts.
+    /// Returns the unit's length and the Unix time from which it counts, both in milliseconds.
     pub(super) fn scale(self, draft: &Draft<'_>) -> (i64, i64) {
         match self {
             Unit::Seconds => (1000, draft.now_ms()),
@@ -71,7 +72,7 @@ pub(super) fn invalid_time(name: &str) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{name}' command"))
 }
 
-/// Makes an item expire. If the time is now or over, the item is removed at once.
+/// Sets an item's expiry time, or deletes the item if that time is not in the future.
 pub(super) fn set(draft: &mut Draft<'_>, key: &Bytes, expires_ms: i64) {
     if expires_ms > draft.now_ms() {
         draft.set_expiry(key, Some(expires_ms));
@@ -81,7 +82,7 @@ pub(super) fn set(draft: &mut Draft<'_>, key: &Bytes, expires_ms: i64) {
     }
 }
 
-/// Takes the expiry from an item that has one.
+/// Removes the expiry time from an item, which must have one.
 pub(super) fn clear(draft: &mut Draft<'_>, key: &Bytes) {
     draft.set_expiry(key, None);
     draft.notify(Class::Generic, "persist", key);
@@ -107,7 +108,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
     let [nx, xx, gt, lt] = conditions(&words[3..])?;
     let new_ms = unit.unix_ms(draft, number(&words[2])?, name)?;
     let changes = draft.get(&words[1]).is_some_and(|item| match item.expires_ms {
-        // For `GT` and `LT`, an item that does not expire has an endless time.
+        // For `GT` and `LT`, an item without an expiry counts as having an infinite TTL.
         None => !xx && !gt,
         Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
     });
@@ -117,7 +118,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
     Ok(Reply::count(changes))
 }
 
-/// Which of the options `NX`, `XX`, `GT` and `LT` are given.
+/// Returns whether each of the options `NX`, `XX`, `GT` and `LT` is present.
 fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
     let mut given = [false; 4];
     for option in options {
@@ -156,7 +157,8 @@ fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(tell(draft, &words[1], Unit::UnixMilliseconds))
 }
 
-/// When an item expires, rounded to the nearest unit. -1 for never, -2 without an item.
+/// Returns an item's expiry time, rounded to the nearest `unit`. Returns -1 if the item never
+/// expires, and -2 if it does not exist.
 fn tell(draft: &mut Draft<'_>, key: &Bytes, unit: Unit) -> Reply {
     let (step_ms, zero_ms) = unit.scale(draft);
     Reply::Integer(match draft.peek(key).map(|item| item.expires_ms) {

@@ -1,6 +1,6 @@
-//! The commands that read or set fields of a hash, and also decide how long these live.
+//! Commands that read or set hash fields and also expire or delete them.
 //!
-//! Errors and events are those of Valkey 9. As in Redis 8, options may also follow the fields.
+//! Errors and events match Valkey 9. As in Redis 8, options may also follow the fields.
 
 use bytes::Bytes;
 use collections::types::Hash;
@@ -27,9 +27,9 @@ const WRONG_COUNT: Reply = Reply::fixed_error(
 
 #[derive(Default)]
 struct Options<'w> {
-    /// Whether the key must exist, or must not.
+    /// `Some(true)` if the key must exist (`XX`), and `Some(false)` if it must not (`NX`).
     has_key: Option<bool>,
-    /// The same for each of the fields.
+    /// `Some(true)` if every field must exist (`FXX`), and `Some(false)` if none may (`FNX`).
     has_fields: Option<bool>,
     lifetime: Option<Lifetime<'w>>,
 }
@@ -44,7 +44,8 @@ enum Fate {
 }
 
 impl<'w> Options<'w> {
-    /// Reads the words after the key. Also returns the fields, with their values if it `sets`.
+    /// Parses the arguments after the key. Also returns the fields, interleaved with their values
+    /// if `sets` is true.
     fn parse(words: &'w [Bytes], sets: bool) -> Result<(Self, &'w [Bytes]), Reply> {
         let at = words.windows(2).position(|pair| is(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
         let mut options = Options::default();
@@ -54,7 +55,7 @@ impl<'w> Options<'w> {
         Ok((options, fields))
     }
 
-    /// `None` if an option is unknown, or contradicts another.
+    /// Parses additional options. Returns `None` if an option is unknown or conflicts with another.
     fn add(&mut self, mut words: &'w [Bytes], sets: bool) -> Option<()> {
         while let Some(word) = words.split_off_first() {
             let is_valid = if let Some(unit) = Unit::of_option(word) {
@@ -98,7 +99,7 @@ impl<'w> Options<'w> {
 }
 
 impl Fate {
-    /// Returns whether that has changed the field, which must be there.
+    /// Applies this fate to `field`, which must exist, and returns whether the field changed.
     fn apply(self, hash: &mut Hash, field: &[u8]) -> bool {
         match self {
             Fate::Persist if hash.deadline_ms(field).is_some() => hash.set_deadline(field, None),
@@ -110,7 +111,8 @@ impl Fate {
     }
 }
 
-/// Takes a count. Returns so many groups of `width` words, and the rest.
+/// Parses a count, and splits the remaining arguments into that many groups of `width` and the
+/// rest.
 fn counted(words: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
     let count = usize::try_from(number(&words[0])?).ok().filter(|count| *count > 0);
     count
@@ -118,7 +120,8 @@ fn counted(words: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply>
         .ok_or(WRONG_COUNT)
 }
 
-/// The values of some fields, each of which then meets this fate. Also whether any has changed.
+/// Reads the values of `fields` and then applies `fate` to each. Also returns whether any field
+/// changed.
 fn read(
     draft: &mut Draft<'_>,
     hash: &mut Hash,

@@ -1,7 +1,7 @@
-//! The commands of Redis 7.4 that set and tell when the fields of a hash expire.
+//! The Redis 7.4 commands that set and query the expiry times of hash fields.
 //!
-//! A field is hidden from the moment at which the replicated clock reaches its deadline. Later, the
-//! leader removes it with the internal command [`REMOVE_EXPIRED_FIELDS`].
+//! A field becomes invisible as soon as the replicated clock reaches its deadline. The leader
+//! removes it later with the internal command [`REMOVE_EXPIRED_FIELDS`].
 
 use bytes::Bytes;
 use collections::types::Hash;
@@ -25,21 +25,21 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write(REMOVE_EXPIRED_FIELDS, 2, ONE_KEY, prune).with(INTERNAL),
 ];
 
-/// The name of the internal command that removes expired fields of the hash under a key. It stops
-/// when its transaction has done the work of a [turn](Budget::TURN).
+/// The name of the internal command that removes the expired fields of a hash. It stops once its
+/// transaction has used half the work budget of a [turn](Budget::TURN).
 pub const REMOVE_EXPIRED_FIELDS: &str = "hash.prune";
 
-/// The latest time that Redis accepts for a field, as Unix time.
+/// The latest expiry time that Redis accepts for a field, in Unix milliseconds.
 pub(super) const LATEST_MS: i64 = (1 << 46) - 1;
 
-/// The replies for one field.
+/// This and the following constants are the per-field result codes in replies.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const REFUSED: i64 = 0;
 const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
-/// Removes up to so many expired fields.
+/// Removes up to `most` expired fields.
 pub(super) fn remove_expired(
     draft: &mut Draft<'_>,
     hash: &mut Hash,
@@ -52,8 +52,8 @@ pub(super) fn remove_expired(
     Ok(())
 }
 
-/// Removes an expired field for each deadline that a command has set. So clients cannot set deadlines
-/// faster than expired fields are removed.
+/// Removes one expired field for each deadline that a command has set, so that clients cannot set
+/// deadlines faster than expired fields are removed.
 pub(super) fn keep_pace(
     draft: &mut Draft<'_>,
     (key, hash): (&[u8], &mut Hash),
@@ -75,7 +75,8 @@ fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save_as("hexpired", hash).map(|()| Reply::count(removed))
 }
 
-/// The fields in `FIELDS count field...`. `invalid` is the error for a bad count.
+/// Parses `FIELDS count field...` and returns the fields. `invalid` is the error message for an
+/// invalid count.
 fn fields<'w>(words: &'w [Bytes], invalid: &'static str) -> Result<&'w [Bytes], Reply> {
     Err(Reply::fixed_error(match words {
         [keyword, count, fields @ ..] if is(keyword, "fields") => {
@@ -88,7 +89,8 @@ fn fields<'w>(words: &'w [Bytes], invalid: &'static str) -> Result<&'w [Bytes], 
     }))
 }
 
-/// A number for each field: [`NO_FIELD`], or what `rule` makes of the field and its deadline.
+/// Returns an array with one number per field: [`NO_FIELD`] if the field is missing, and otherwise
+/// the result of calling `rule` with the field and its deadline.
 fn for_each(
     draft: &mut Draft<'_>,
     hash: &mut Hash,
@@ -137,7 +139,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
     let new_ms = draft.deadline_after(last_ms);
     let reply = for_each(draft, &mut hash, fields, |draft, hash, field, old_ms| {
         let changes = match old_ms {
-            // For `GT` and `LT`, a field that does not expire has an endless time.
+            // For `GT` and `LT`, a field without an expiry counts as having an infinite TTL.
             None => !xx && !gt,
             Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
         };
@@ -162,7 +164,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
     Ok(reply)
 }
 
-/// Whether any field has had this outcome.
+/// Returns whether any field in `reply` has the result code `outcome`.
 fn has(reply: &Reply, outcome: i64) -> bool {
     matches!(reply, Reply::Array(numbers) if numbers.contains(&Reply::Integer(outcome)))
 }
@@ -198,7 +200,7 @@ fn hpexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     tell(draft, words, Unit::UnixMilliseconds)
 }
 
-/// When fields expire. Unlike the time of a key, that of a field is rounded up.
+/// Returns the expiry times of fields. Unlike a key's time, a field's time is rounded up.
 fn tell(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit) -> Answer {
     let mut hash = draft.open_to_read::<Hash>(&words[1])?;
     let (step_ms, zero_ms) = unit.scale(draft);

@@ -1,7 +1,8 @@
-//! `FUNCTION` and `FCALL`. A library is a script that registers functions under names.
+//! `FUNCTION` and `FCALL`. A library is a script that registers named functions.
 //!
-//! All users share the libraries, and a function runs with the rights of its caller. So only a user
-//! with full rights may change them: anybody else could get at the keys of those who call.
+//! All users share the libraries, and a function runs with its caller's permissions. Only a user
+//! with full permissions may therefore change libraries, because anyone else could use them to
+//! access the callers' keys.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("function", FUNCTION).with(FLAGS),
 ];
 
-/// `STATS` and `KILL` lack [`ANY_KEY`], so they do not wait for keys that expire behind a function.
+/// `STATS` and `KILL` omit [`ANY_KEY`] so that they need not wait for key expiry, which a running
+/// function holds up.
 const FUNCTION: &[Spec] = &[
     Spec::script("function|load", -3, NO_KEY, load).with(FLAGS | DENY_OOM),
     Spec::read("function|list", -2, NO_KEY, list).with(FLAGS | ANY_KEY),
@@ -55,7 +57,7 @@ fn fcall_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) 
     call(draft, with, words, Access::Read).unwrap_or_else(Ok)
 }
 
-/// Fails if the function does not even begin.
+/// Runs `FCALL` or `FCALL_RO`. The outer error means that the function could not be started.
 fn call(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
@@ -89,7 +91,8 @@ fn load_library(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Byte
         Some(_) if options.is_empty() => {
             return Err(quoting("ERR Library '", &library.name, "' already exists"));
         }
-        // Programs load their library at each start. That takes no rights if it changes nothing.
+        // Applications load their library on every start. This needs no permission if the code is
+        // unchanged.
         Some(code) if code == library.code => {}
         _ => {
             check_rights(draft)?;
@@ -117,7 +120,8 @@ fn restore_libraries(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &
     let codes = unpack(draft, &words[2])?;
     let libraries: Vec<_> = codes.iter().map(|it| Library::parse(it)).collect::<Result<_, _>>()?;
     let mut catalog = Catalog::open(draft)?;
-    // All go before any comes, as a function may have moved to another library.
+    // Remove all outdated libraries before adding any, because a function may have moved to another
+    // library.
     let outdated = match policy {
         "flush" => catalog.names(draft)?,
         "replace" => libraries.iter().map(|library| library.name.clone()).collect(),
@@ -136,7 +140,7 @@ fn restore_libraries(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &
 }
 
 fn unpack(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
-    /// No compressed string grows by a larger factor.
+    /// The maximum factor by which a compressed string can expand.
     const MOST_EXPANSION: usize = 100;
     const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
     draft.spend(payload.len().saturating_mul(MOST_EXPANSION))?;
@@ -222,7 +226,8 @@ fn describe(draft: &mut Draft<'_>, function: &Function<'_>) -> Answer {
 fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let mut running = Reply::Nil;
     if let Some(call) = draft.facts().running_script.and_then(|script| script.function()) {
-        // The keys and arguments may be those of another prefix.
+        // Hide the keys and arguments from users with a prefix, because they may belong to another
+        // prefix.
         let shown = if draft.scope().prefix.is_empty() { call.command.len() } else { 2 };
         let command = call.command[..shown].iter().map(|word| draft.bulk(word));
         running = map([
@@ -272,8 +277,9 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
 }
 
-// The loaded libraries, as two hashes in `CHANNELS_DB`. So they are replicated and backed up like
-// any item, no flush or eviction takes them, and any server lists them without an interpreter.
+// The loaded libraries are stored as two hashes in `CHANNELS_DB`. They are therefore replicated and
+// backed up like any item, are exempt from flushes and eviction, and can be listed by any server
+// without an interpreter.
 //
 // ```text
 // function-libraries  name                ->  its functions' names with blanks between:bytes, code
@@ -281,11 +287,12 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
 //                                             flags:number [description:bytes]
 // ```
 
-/// The key of the hash with the libraries.
+/// The key of the hash that holds the libraries.
 pub static LIBRARIES: Bytes = Bytes::from_static(b"function-libraries");
 static FUNCTIONS_KEY: Bytes = Bytes::from_static(b"function-names");
 
-/// The code of all libraries, if this is the item that has them.
+/// Returns the code of every library if `item` is the hash of libraries, and an empty list
+/// otherwise.
 pub fn libraries_in(item: &ItemView<'_>) -> Vec<Vec<u8>> {
     if item.db != CHANNELS_DB || item.key != LIBRARIES {
         return Vec::new();
@@ -294,7 +301,7 @@ pub fn libraries_in(item: &ItemView<'_>) -> Vec<Vec<u8>> {
     libraries.fields().map(|(_, library)| split(library).1.to_vec()).collect()
 }
 
-/// The names of a stored library's functions, and its code.
+/// Splits a stored library into the names of its functions and its code.
 fn split(mut library: &[u8]) -> (impl Iterator<Item = &[u8]>, &[u8]) {
     let names = take_bytes(&mut library).unwrap_or_default();
     (names.split(|byte| *byte == b' '), library)
@@ -310,9 +317,9 @@ fn too_large() -> Reply {
 struct Function<'a> {
     name: &'a [u8],
     library: &'a [u8],
-    /// That of the library's code.
+    /// The SHA-1 of the library's code.
     sha: &'a str,
-    /// Its place among the functions that the library registers.
+    /// The function's index among those that the library registers.
     rank: usize,
     flags: ScriptFlags,
     description: Option<&'a [u8]>,
@@ -344,7 +351,7 @@ impl<'a> Function<'a> {
     }
 }
 
-/// A copy of both hashes. Its changes count only once it is saved.
+/// A working copy of the library and function hashes. Changes take effect only when it is saved.
 pub(crate) struct Catalog {
     libraries: Open<Hash>,
     functions: Open<Hash>,
@@ -374,7 +381,7 @@ impl Catalog {
         });
     }
 
-    /// The numbers of libraries and of functions.
+    /// Returns the number of libraries and the number of functions.
     pub(crate) fn counts(&self) -> [usize; 2] {
         [self.libraries.len(), self.functions.len()]
     }
@@ -383,7 +390,7 @@ impl Catalog {
         self.libraries.packed_bytes() + self.functions.packed_bytes()
     }
 
-    /// The names of the libraries, sorted.
+    /// Returns the library names in sorted order.
     fn names(&self, draft: &mut Draft<'_>) -> Result<Vec<Vec<u8>>, Reply> {
         draft.spend(self.libraries.len() * BYTES_PER_ITEM)?;
         let mut names = Vec::from_iter(self.libraries.fields().map(|(name, _)| name.to_vec()));
@@ -395,7 +402,7 @@ impl Catalog {
         Some(split(self.libraries.get(library)?).1)
     }
 
-    /// The function with this name, in any case.
+    /// Looks up a function by name, ignoring case.
     fn function(&self, name: &[u8]) -> Option<Function<'_>> {
         Function::decode(self.functions.get(&name.to_ascii_lowercase())?)
     }
@@ -405,7 +412,7 @@ impl Catalog {
         names.filter_map(|name| self.function(name))
     }
 
-    /// Returns whether there was such a library.
+    /// Removes a library and its functions, and returns whether the library existed.
     fn remove(&mut self, draft: &mut Draft<'_>, library: &[u8]) -> Result<bool, Reply> {
         for name in self.libraries.get(library).into_iter().flat_map(|it| split(it).0) {
             draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
@@ -414,7 +421,7 @@ impl Catalog {
         Ok(self.libraries.remove(library))
     }
 
-    /// Adds a library with a new name. After an error, the catalog must not be saved.
+    /// Adds a library whose name is not in use. If this fails, the catalog must not be saved.
     fn insert(
         &mut self,
         draft: &mut Draft<'_>,
@@ -443,20 +450,21 @@ impl Catalog {
     }
 }
 
-// Checks the code of a library: its first line, and the functions that it registers.
+// Validation of a library's code: its first line and the functions that it registers.
 
-/// The first line is skipped at each call.
+/// The maximum length of the first line, which has to be skipped on every call.
 const MAX_LINE_BYTES: usize = 512;
 
 const INVALID_LINE: Reply = Reply::fixed_error("ERR Invalid library metadata");
 
-/// The code without its first line. The line end stays, so that errors name the right lines.
+/// Returns the code without its first line. The line break is kept so that errors report the
+/// correct line numbers.
 fn source_of(code: &[u8]) -> &[u8] {
     let end = code.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
     &code[end.unwrap_or(code.len())..]
 }
 
-/// Code that begins with a line like `#!lua name=shop`.
+/// A library's code, which starts with a line such as `#!lua name=shop`.
 struct Library<'a> {
     name: Vec<u8>,
     code: &'a [u8],
@@ -497,7 +505,8 @@ impl<'a> Library<'a> {
         quoting("ERR Library ", &self.name, " already exists")
     }
 
-    /// Runs it to learn its functions. After an error, the catalog must not be saved.
+    /// Runs the library to discover its functions, and adds them to `catalog`. If this fails, the
+    /// catalog must not be saved.
     fn add_to(
         &self,
         catalog: &mut Catalog,
@@ -513,7 +522,8 @@ impl<'a> Library<'a> {
         let script = Script { sha, source, purpose: Purpose::Register, keys: &[], arguments: &[] };
         let registered = match interpreter.run(script, &mut |_, _| Ok(Reply::Nil)) {
             Ok(Reply::Array(registered)) if !registered.is_empty() => registered,
-            // The transaction asks the interpreter whether a limit was exceeded.
+            // An abort can be returned as a plain error, because the transaction separately asks
+            // the interpreter whether a limit was exceeded.
             Ok(error @ Reply::Error(_)) | Err(Aborted(error)) => return Err(error),
             Ok(_) => return Err(Reply::fixed_error("ERR No functions registered")),
         };
@@ -536,7 +546,8 @@ impl<'a> Library<'a> {
 /// A function's name, description and flags.
 type Registration<'a> = (&'a [u8], Option<&'a [u8]>, ScriptFlags);
 
-/// See [`Purpose::Register`]. The interpreter has checked all but the flags.
+/// Parses one function's registration, as described in [`Purpose::Register`]. The interpreter has
+/// validated everything except the flags.
 fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
     fn text(reply: &Reply) -> Option<&[u8]> {
         if let Reply::Bulk(text) = reply { Some(text) } else { None }
@@ -547,7 +558,8 @@ fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
     Some((text(name)?, text(description), flags.iter().try_fold(ScriptFlags::default(), add)?))
 }
 
-/// A word may end with a part in quotes. `None` if they are not closed.
+/// Removes the quotes from an argument that ends in a quoted part. Returns `None` if the closing
+/// quote is missing.
 fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
     match word.iter().position(|byte| b"\"'".contains(byte)) {
         Some(at) => Some([&word[..at], word[at + 1..].strip_suffix(&word[at..=at])?].concat()),

@@ -1,4 +1,4 @@
-//! The commands for places. A place is a member of a sorted set, with a geohash as its score.
+//! Geospatial commands. A location is a member of a sorted set whose score is its geohash.
 
 use std::ops::Range;
 
@@ -52,7 +52,8 @@ fn geohash(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     describe(draft, words, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
 }
 
-/// A part for each member that the words name.
+/// Returns an array with the result of `part` for each requested member, or `missing` for members
+/// that do not exist.
 fn describe(
     draft: &mut Draft<'_>,
     words: &[Bytes],
@@ -79,12 +80,12 @@ fn geodist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     distance_reply(draft, point_of_score(from).meters_to(point_of_score(to)) / unit_meters)
 }
 
-// The commands that find the members within a circle or a box.
+// Commands that search for members within a circle or a box.
 
 struct Found<'a> {
     member: &'a [u8],
     score: f64,
-    /// From the center, in the unit of the query.
+    /// The distance from the center, in the query's unit.
     distance: f64,
 }
 
@@ -108,7 +109,7 @@ impl Found<'_> {
     }
 }
 
-/// The members inside an area, cell by cell, until there are enough.
+/// Searches cell by cell for members inside `area`, stopping once `enough` have been found.
 fn find<'s>(
     draft: &mut Draft<'_>,
     set: &'s SortedSet,
@@ -120,7 +121,7 @@ fn find<'s>(
         draft.spend(2 * set.lookup_bytes(b""))?;
         let [start, end] = [scores.start, scores.end].map(|it| set.count_below_score(it, false));
         for (member, score) in set.range(start..end) {
-            // This pays for sorting, too.
+            // This charge also covers sorting the results.
             draft.spend(2 * BYTES_PER_ITEM)?;
             if let Some(meters) = area.meters_if_inside(point_of_score(score)) {
                 found.push(Found { member, score, distance: meters / area.unit_meters });
@@ -179,14 +180,14 @@ fn georadiusbymember_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     search(draft, words, Form::AroundMember, false)
 }
 
-/// Where a command has its area.
+/// How a command specifies its search area.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// `key longitude latitude radius unit`
     AroundPoint,
     /// `key member radius unit`
     AroundMember,
-    /// In options such as `FROMMEMBER` and `BYBOX`.
+    /// The area is given by options such as `FROMMEMBER` and `BYBOX`.
     Search,
 }
 
@@ -200,21 +201,22 @@ enum Order {
 struct Query<'a> {
     center: Option<Point>,
     is_around_member: bool,
-    /// With the length of its unit in meters.
+    /// The shape, and the length of its unit in meters.
     shape: Option<(Shape, f64)>,
     has_distances: bool,
     has_hashes: bool,
     has_coordinates: bool,
     order: Option<Order>,
     count: Option<usize>,
-    /// Whether any `count` members will do, instead of the first in the order.
+    /// Whether any `count` members are acceptable (`ANY`), instead of the first `count` in sort
+    /// order.
     takes_any: bool,
     destination: Option<&'a Bytes>,
     stores_distances: bool,
 }
 
 impl<'a> Query<'a> {
-    /// Reads all words of a command. It looks up a member at the center in `set`.
+    /// Parses a search command. If the center is given as a member, looks it up in `set`.
     fn parse(
         draft: &mut Draft<'_>,
         set: &SortedSet,
@@ -262,18 +264,19 @@ impl<'a> Query<'a> {
         query.check(&words[0], form).map(|()| query)
     }
 
-    /// What it covers. It may be unknown if there are no members to search.
+    /// Returns the search area, which may be unknown if the set is empty.
     fn area(&self) -> Option<Area> {
         let (shape, unit_meters) = self.shape?;
         Some(Area { center: self.center?, shape, unit_meters })
     }
 
-    /// Whether the reply says more about a member than its name.
+    /// Returns whether the reply includes more than each member's name.
     fn has_details(&self) -> bool {
         self.has_distances || self.has_hashes || self.has_coordinates
     }
 
-    /// Reads an option that all searches have. Returns the words after it, if it is one.
+    /// Parses an option common to all search commands. Returns the remaining arguments, or `None`
+    /// if `name` is not such an option.
     fn read_option(
         &mut self,
         name: &[u8],
@@ -296,8 +299,8 @@ impl<'a> Query<'a> {
         Ok(Some(words))
     }
 
-    /// Reads a center or a shape, which may replace one of the same kind. Returns the words after
-    /// it.
+    /// Parses a center or a shape, which may replace an earlier one of the same kind. Returns the
+    /// remaining arguments.
     fn read_area(
         &mut self,
         draft: &mut Draft<'_>,
@@ -367,7 +370,7 @@ impl<'a> Query<'a> {
     }
 }
 
-// Coordinates and distances in arguments and in replies.
+// Parsing and formatting of coordinates and distances.
 
 fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Reply> {
     let longitude = double::parse(longitude).ok_or(NOT_A_FLOAT)?;
@@ -401,13 +404,13 @@ fn parse_rectangle(width: &[u8], height: &[u8]) -> Result<Shape, Reply> {
     }
 }
 
-/// A distance with four decimal places.
+/// Formats a distance with four decimal places.
 fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> Answer {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
     draft.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).as_bytes())
 }
 
-/// Both coordinates, with up to 17 decimal places.
+/// Formats longitude and latitude with up to 17 decimal places.
 fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> Answer {
     let mut part = |degrees: f64| {
         let text = format!("{degrees:.17}");
@@ -416,12 +419,13 @@ fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> Answer {
     Ok(Reply::Array(vec![part(point.longitude)?, part(point.latitude)?]))
 }
 
-// Points and areas on a sphere. The order of operations decides the last digits, so it is Redis's.
+// Points and areas on a sphere. The order of floating-point operations affects the last digits, so
+// it follows Redis exactly.
 
 const RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
-/// A place, in degrees.
+/// A location, in degrees.
 #[derive(Clone, Copy, Default)]
 struct Point {
     longitude: f64,
@@ -429,7 +433,7 @@ struct Point {
 }
 
 impl Point {
-    /// The great-circle distance, by the haversine formula.
+    /// Returns the great-circle distance, using the haversine formula.
     fn meters_to(self, other: Point) -> f64 {
         let half_sine = |from: f64, to: f64| ((radians(to) - radians(from)) / 2.0).sin();
         let across = half_sine(self.longitude, other.longitude);
@@ -451,14 +455,14 @@ fn radians(degrees: f64) -> f64 {
     degrees * RADIANS_PER_DEGREE
 }
 
-/// An area around a center, in a client's unit.
+/// The shape of a search area, measured in the client's unit.
 #[derive(Clone, Copy)]
 enum Shape {
     Circle { radius: f64 },
     Box { width: f64, height: f64 },
 }
 
-/// What a search covers.
+/// The area that a search covers.
 #[derive(Clone, Copy)]
 struct Area {
     center: Point,
@@ -467,7 +471,7 @@ struct Area {
 }
 
 impl Area {
-    /// The distance of a point from the center, if the point is inside.
+    /// Returns the distance from the center to `point`, or `None` if the point is outside the area.
     fn meters_if_inside(&self, point: Point) -> Option<f64> {
         let (half_width, half_height) = self.half_sides_meters();
         let meters = self.center.meters_to(point);
@@ -482,7 +486,7 @@ impl Area {
         is_inside.then_some(meters)
     }
 
-    /// The distance from the center to the farthest point.
+    /// Returns the distance from the center to the area's farthest point.
     fn reach_meters(&self) -> f64 {
         self.unit_meters
             * match self.shape {
@@ -491,12 +495,12 @@ impl Area {
             }
     }
 
-    /// The south-western and the north-eastern corner of a box around it.
+    /// Returns the southwest and northeast corners of the area's bounding box.
     fn corners(&self) -> [Point; 2] {
         let Point { longitude, latitude } = self.center;
         let (half_width, half_height) = self.half_sides_meters();
         let along = half_height / RADIUS_METERS / RADIANS_PER_DEGREE;
-        // It spans the most degrees on the side that is nearer to a pole.
+        // The area spans the most degrees of longitude on the side closer to a pole.
         let widest = if latitude < 0.0 { latitude - along } else { latitude + along };
         let across = half_width / RADIUS_METERS / radians(widest).cos() / RADIANS_PER_DEGREE;
         [-1.0, 1.0].map(|sign| Point {
@@ -514,12 +518,12 @@ impl Area {
     }
 }
 
-// Geohashes. A grid of level `n` has `2^n` columns and rows. The hash of a cell interleaves the
-// bits of its column and its row, and a member's score is the hash of its cell at level 26. So the
-// members of any larger cell are one range of scores.
+// Geohashes. A grid of level `n` has `2^n` columns and rows. A cell's hash interleaves the bits of
+// its column and row, and a member's score is the hash of its cell at level 26. The members of any
+// larger cell therefore form one contiguous range of scores.
 
 const MAX_LONGITUDE: f64 = 180.0;
-/// Where the square map of the Mercator projection ends.
+/// The latitude at which the square Mercator map ends.
 const MAX_LATITUDE: f64 = 85.051_128_78;
 
 const FINEST_LEVEL: u32 = 26;
@@ -533,7 +537,7 @@ struct Cell {
 }
 
 impl Cell {
-    /// The cell of a point, in a grid that ends at this latitude.
+    /// Returns the cell that contains `point`, in a grid that extends to `max_latitude`.
     fn of(point: Point, level: u32, max_latitude: f64) -> Cell {
         let place = |at: f64, max: f64| ((at + max) / (2.0 * max) * f64::from(1 << level)) as u32;
         let column = place(point.longitude, MAX_LONGITUDE);
@@ -545,13 +549,13 @@ impl Cell {
         (0..u32::BITS).map(|bit| pair(bit) << (2 * bit)).sum()
     }
 
-    /// The scores of its members.
+    /// Returns the range of scores of the members in this cell.
     fn scores(self) -> Range<f64> {
         let score = |hash: u64| (hash << (2 * (FINEST_LEVEL - self.level))) as f64;
         score(self.hash())..score(self.hash() + 1)
     }
 
-    /// Its south-western and its north-eastern corner.
+    /// Returns the cell's southwest and northeast corners.
     fn corners(self) -> [Point; 2] {
         let edge =
             |at: u32, max: f64| f64::from(at) / f64::from(1 << self.level) * (2.0 * max) - max;
@@ -561,7 +565,7 @@ impl Cell {
         })
     }
 
-    /// The cell so many columns to the east and rows to the north. The grid wraps around.
+    /// Returns the cell that is `east` columns and `north` rows away. The grid wraps around.
     fn moved(self, east: i32, north: i32) -> Cell {
         let step = |at: u32, by| match by {
             0 => at,
@@ -571,14 +575,15 @@ impl Cell {
     }
 }
 
-/// The score of a member at this point.
+/// Returns the score of a member located at `point`.
 fn score_of_point(point: Point) -> f64 {
     Cell::of(point, FINEST_LEVEL, MAX_LATITUDE).hash() as f64
 }
 
-/// The center of the cell with this score. `ZADD` may have stored any number.
+/// Returns the center of the cell that `score` identifies. The score may be any number, because
+/// `ZADD` can write to the same set.
 fn point_of_score(score: f64) -> Point {
-    // As C converts it on x86-64.
+    // Reproduce C's conversion from double to unsigned integer on x86-64.
     let hash = match score {
         ..0.0 => (score as i64).cast_unsigned(),
         _ if score < u64::MAX as f64 => score as u64,
@@ -593,14 +598,15 @@ fn point_of_score(score: f64) -> Point {
     }
 }
 
-/// The standard geohash, whose grid reaches the poles. Its last character lacks bits, and is `0`.
+/// Returns the standard geohash, whose grid extends to the poles. There are not enough bits for the
+/// last character, so it is always `0`.
 fn geohash_text(point: Point) -> [u8; 11] {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let hash = Cell::of(point, FINEST_LEVEL, 90.0).hash() >> 2 << 5;
     std::array::from_fn(|at| ALPHABET[(hash >> (50 - 5 * at)) as usize % ALPHABET.len()])
 }
 
-/// Up to nine cells that cover an area, in the order in which Redis searches them.
+/// Returns up to nine cells that cover `area`, in the order in which Redis searches them.
 fn covering(area: &Area) -> Vec<Cell> {
     const STEPS: [(i32, i32); 9] =
         [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
@@ -624,12 +630,13 @@ fn covering(area: &Area) -> Vec<Cell> {
     };
     let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_beyond(*step));
     let mut cells: Vec<_> = steps.map(|(east, north)| center.moved(east, north)).collect();
-    // At level 1, opposite neighbours are the same cell.
+    // At level 1, opposite neighbors are the same cell.
     cells.dedup();
     cells
 }
 
-/// The level whose cells are a little larger than an area's reach. Cells narrow towards the poles.
+/// Returns the level whose cells are slightly larger than the area's reach, allowing for cells
+/// getting narrower toward the poles.
 fn level(area: &Area) -> u32 {
     let reaches = std::iter::successors(Some(area.reach_meters()), |meters| Some(meters * 2.0));
     let doublings = reaches.take(32).take_while(|meters| *meters < HALF_EQUATOR_METERS).count();

@@ -1,4 +1,4 @@
-//! The commands for hashes.
+//! Hash commands.
 
 use bytes::Bytes;
 use collections::LEAF_BYTES;
@@ -34,7 +34,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("hrandfield", -2, ONE_KEY, hrandfield),
 ];
 
-/// The hash under a key, for a command that changes it.
+/// Opens the hash at `key` for modification.
 pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     let mut hash = draft.open::<Hash>(key)?;
     if draft.version() < COLLECTIONS {
@@ -43,8 +43,8 @@ pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Rep
     draft.spend(hash.unpack_bytes()).map(|()| hash)
 }
 
-/// The hash under a key, for a command that may read all fields. The expired ones are taken out of
-/// this copy, so that passing over them counts as work.
+/// Opens the hash at `key` for a command that may read every field. Expired fields are removed from
+/// this copy so that skipping them is charged as work.
 fn open_whole(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     let mut hash = draft.open_to_read::<Hash>(key)?;
     field_expiry::remove_expired(draft, &mut hash, usize::MAX).map(|()| hash)
@@ -58,7 +58,7 @@ pub(super) fn value<'h>(
     draft.spend(hash.lookup_bytes()).map(|()| hash.get(field))
 }
 
-/// Stores the hash with this value in a field, which keeps its deadline.
+/// Sets a field, keeping its deadline, and saves the hash.
 fn set(
     draft: &mut Draft<'_>,
     mut hash: Open<Hash>,
@@ -193,7 +193,8 @@ fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     let options = scan::Options::parse(&words[3..], Scanned::Fields)?;
     if let expired @ 1.. = hash.expired() {
-        // Each field of the page is looked up, and none may be left for the reply.
+        // Charge up front, because every field of the page is looked up even if all of them have
+        // expired and none reaches the reply.
         draft.spend(options.count.min(hash.len() + expired) * LEAF_BYTES)?;
     }
     let (fields, next) = hash.page(cursor, options.count);

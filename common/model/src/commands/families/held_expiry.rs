@@ -1,9 +1,10 @@
-//! Expiries that are put off while the cluster follows a Redis.
+//! Postpones expiry while the cluster replicates from a Redis server.
 //!
-//! A replica lets nothing expire: a renewal may be on its way, and the primary sends a deletion when
-//! the time has come. So a follower [holds](held_ms) each expiry, by adding 557 years. That keeps
-//! their order, and goes with a key that is renamed. At the end, `expiry.release KEY...` takes these
-//! years off the keys and their fields. A second time, it changes nothing.
+//! A replica must not expire keys itself, because a TTL renewal may be in flight, and the primary
+//! sends a deletion when the time comes. While following, the cluster therefore [holds](held_ms)
+//! each expiry time by adding 557 years to it. This preserves the order of expiry times, and
+//! carries over when a key is renamed. At the end, `expiry.release KEY...` subtracts those years
+//! from the keys and their fields. That command is idempotent.
 
 use std::ops::Range;
 
@@ -18,16 +19,18 @@ use crate::operation::ItemType;
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::write(RELEASE_EXPIRIES, -2, ALL_KEYS, release).with(INTERNAL)];
 
-/// The name of the internal command that ends the holding of expiries.
+/// The name of the internal command that restores held expiry times.
 pub const RELEASE_EXPIRIES: &str = "expiry.release";
 
-/// The Unix milliseconds that stand for held expiries.
+/// The range of Unix milliseconds that represents held expiry times.
 const HELD_MS: Range<u64> = 1 << 44..1 << 45;
 
-/// How far an expiry stays from the ends of that range, as the cluster's time may be corrected.
+/// The margin between a held time and the ends of `HELD_MS`, which allows for corrections to the
+/// cluster's clock.
 const MARGIN_MS: u64 = 1 << 36;
 
-/// What stands for an expiry while it is held. One after the year 2525 is only moved out of the way.
+/// Returns the held form of an expiry time. A time after the year 2525 is not held, but only moved
+/// past the range of held times.
 pub fn held_ms(unix_ms: u64) -> u64 {
     match unix_ms < HELD_MS.start - MARGIN_MS {
         true => HELD_MS.start + unix_ms.max(MARGIN_MS),
@@ -35,7 +38,7 @@ pub fn held_ms(unix_ms: u64) -> u64 {
     }
 }
 
-/// The expiry that a time stands for, if it is held.
+/// Returns the original expiry time if `unix_ms` is a held time.
 fn released_ms(unix_ms: i64) -> Option<i64> {
     HELD_MS.contains(&unix_ms.cast_unsigned()).then(|| unix_ms - HELD_MS.start.cast_signed())
 }

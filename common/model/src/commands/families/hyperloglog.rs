@@ -1,7 +1,9 @@
-//! The commands for HyperLogLogs: strings that estimate how many distinct elements were added.
+//! HyperLogLog commands. A HyperLogLog, or *sketch*, is a string that estimates how many distinct
+//! elements were added to it.
 //!
-//! In Redis, `PFCOUNT` writes its result into the string, as a cache. Here it only reads, so any
-//! server answers it without the log. That shows in the eight bytes of the cache, and nowhere else.
+//! In Redis, `PFCOUNT` caches its result in the string. Here it is read-only, so any server can
+//! answer it without writing to the log. The only visible difference is in the eight cache bytes of
+//! the string.
 
 use std::cell::RefCell;
 
@@ -20,13 +22,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("pfmerge", -2, ALL_KEYS, pfmerge).with(DENY_OOM),
 ];
 
-/// A pass over all registers takes about as long as copying so many bytes.
+/// The cost of one pass over all registers, as the number of bytes that could be copied in the same
+/// time.
 const PASS_BYTES: usize = 4 * REGISTERS;
 
-/// For so many elements, a copy of a dense sketch costs less than finding each register in its chunks.
+/// From about this many elements, copying a dense sketch is cheaper than locating each register in
+/// its chunks.
 const MANY_ELEMENTS: usize = 256;
 
-/// The sketch in an item, or an empty one.
+/// Returns the sketch stored in `item`, or an empty sketch if there is no item.
 fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
     let Some(item) = item else { return Ok(Sketch::default()) };
     draft.spend(item.string().len())?;
@@ -61,7 +65,7 @@ fn add_to_dense(draft: &mut Draft<'_>, words: &[Bytes], mut dense: Overlay) -> A
     dense.save_as(draft, "pfadd", &words[1]).map(|()| Reply::count(has_changed))
 }
 
-/// The number of distinct elements in the sketch that this string holds.
+/// Returns the estimated number of distinct elements in the sketch stored in `string`.
 fn count(string: StringView<'_>) -> Result<i64, Reply> {
     let sketch = Sketch::of(string.whole().into_owned())?;
     if let Some(count) = sketch.cached_count() {
@@ -92,7 +96,8 @@ fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(estimate(&union)))
 }
 
-/// The target is one of the sources. It becomes dense if any of them is.
+/// Implements `PFMERGE`. The target also counts as a source, and becomes dense if any source is
+/// dense.
 fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
     let mut target = sketch_of(draft, &old)?;
@@ -124,25 +129,26 @@ const IS_SPARSE_AT: usize = 4;
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 
-/// This bit of the header's last byte marks the cached count.
+/// The bit in the header's last byte that marks the cached count as stale.
 const OUTDATED: u8 = 0x80;
 
 /// The default of Redis's `hll-sparse-max-bytes`.
 const MOST_SPARSE_BYTES: usize = 3000;
 const HIGHEST_SPARSE_RANK: u8 = 32;
 
-/// The longest runs that one byte can hold.
+/// The longest run of empty registers that one byte can encode. `MOST_RANKED` is the limit for
+/// nonempty registers.
 const MOST_EMPTY: usize = 64;
 const MOST_RANKED: usize = 4;
 
-/// After a change, so many attempts are made to join a run with the next one.
+/// The number of attempts to merge a run with its successor after a change.
 const JOINS: usize = 5;
 
 const NO_SKETCH: Reply =
     Reply::fixed_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Reply = Reply::fixed_error("INVALIDOBJ Corrupted HLL object detected");
 
-/// So many registers in a row have this rank.
+/// A run of `length` consecutive registers with the same rank.
 #[derive(Clone, Copy)]
 struct Run {
     rank: u8,
@@ -160,7 +166,7 @@ impl Run {
     }
 }
 
-/// The ranks of eight dense registers.
+/// Unpacks the ranks of eight dense registers.
 fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
     let all = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
     let fours = all & 0xff_ffff | all >> 24 << 32;
@@ -168,12 +174,12 @@ fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
     (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
 }
 
-/// The offset of the three bytes that a dense register shares with three others.
+/// Returns the offset of the three-byte group that holds a dense register and three others.
 fn group_at(register: usize) -> usize {
     HEADER_BYTES + register / 4 * 3
 }
 
-/// Like [`Sketch::raise`], in those bytes.
+/// Like [`Sketch::raise`], but operates on the register's three-byte group.
 fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
     let (old, shift) = (u32::from_le_bytes([group[0], group[1], group[2], 0]), register % 4 * 6);
     let was_lower = old >> shift & 0x3f < u32::from(rank);
@@ -184,13 +190,14 @@ fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
     was_lower
 }
 
-/// Whether a string is a dense sketch.
+/// Returns whether `string` is a dense sketch.
 fn is_dense(string: StringView<'_>) -> bool {
     string.len() == DENSE_BYTES
         && string.slice(0..IS_SPARSE_AT + 1).split_last() == Some((&0, MAGIC))
 }
 
-/// Like [`Sketch::raise`], without a copy of a dense sketch. A change outdates the cached count.
+/// Like [`Sketch::raise`], but edits a dense sketch without copying it. A change marks the cached
+/// count as stale.
 fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
     let (mut group, mut last_of_count) = ([0; 3], [0]);
     sketch.read(group_at(register), &mut group);
@@ -203,7 +210,8 @@ fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
     was_lower
 }
 
-/// The registers of a HyperLogLog, in Redis's format. Clients copy such strings between stores.
+/// The registers of a HyperLogLog in Redis's format, which matters because clients copy these
+/// strings between stores.
 ///
 /// ```text
 /// sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
@@ -214,10 +222,10 @@ fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
 ///         1rrrrrll             l + 1 with the rank r + 1
 /// ```
 ///
-/// The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
-/// joins runs exactly where Redis does.
+/// The same registers can be split into runs in many ways. To produce the same bytes as Redis,
+/// updates split and merge runs exactly where Redis does.
 ///
-/// Only its header is known to be valid.
+/// Only the header has been validated.
 struct Sketch(Vec<u8>);
 
 impl Default for Sketch {
@@ -240,7 +248,7 @@ impl Sketch {
         }
     }
 
-    /// Its bytes, with the cached count marked as outdated.
+    /// Returns the sketch's bytes, with the cached count marked as stale.
     fn into_changed(mut self) -> Vec<u8> {
         self.0[HEADER_BYTES - 1] |= OUTDATED;
         self.0
@@ -255,12 +263,13 @@ impl Sketch {
         self.0[IS_SPARSE_AT] == 0
     }
 
-    /// [`Sketch::raise`] takes about as long as copying so many bytes.
+    /// Returns the cost of [`Sketch::raise`], as the number of bytes that could be copied in the
+    /// same time.
     fn raise_bytes(&self) -> usize {
         if self.is_dense() { 32 } else { 8 * self.0.len() }
     }
 
-    /// Gives a register at least this rank. Returns whether its rank was lower.
+    /// Raises a register to at least `rank`, and returns whether it changed.
     fn raise(&mut self, register: usize, rank: u8) -> Result<bool, Reply> {
         if !self.is_dense() {
             if let Some(was_lower) = self.raise_sparse(register, rank)? {
@@ -271,7 +280,7 @@ impl Sketch {
         Ok(raise_in_group(&mut self.0[group_at(register)..][..3], register, rank))
     }
 
-    /// Raises each register of `union` to its own.
+    /// Raises each register of `union` to at least its value in this sketch.
     fn merge_into(&self, union: &mut Registers) -> Result<(), Reply> {
         if self.is_dense() {
             let (groups, _) = self.0[HEADER_BYTES..].as_chunks();
@@ -303,7 +312,7 @@ impl Sketch {
         Ok(())
     }
 
-    /// Becomes dense, with these registers.
+    /// Switches to the dense encoding and stores `registers`.
     fn set_dense(&mut self, registers: &Registers) {
         self.0.resize(DENSE_BYTES, 0);
         self.0[IS_SPARSE_AT] = 0;
@@ -313,7 +322,7 @@ impl Sketch {
         }
     }
 
-    /// The run that begins at this byte, and where the next one does.
+    /// Returns the run that starts at byte offset `at`, and the offset of the next run.
     fn run_at(&self, at: usize) -> Option<(Run, usize)> {
         let byte = *self.0.get(at)?;
         let low = usize::from(byte & 0x3f);
@@ -327,7 +336,8 @@ impl Sketch {
         })
     }
 
-    /// Like [`Sketch::raise`]. `None` if the sketch must become dense for it.
+    /// Like [`Sketch::raise`], but for a sparse sketch. Returns `None` if the update requires the
+    /// dense encoding.
     fn raise_sparse(&mut self, register: usize, rank: u8) -> Result<Option<bool>, Reply> {
         if rank > HIGHEST_SPARSE_RANK {
             return Ok(None);
@@ -364,7 +374,7 @@ impl Sketch {
             };
             match self.run_at(next).filter(fits) {
                 Some((other, _)) => {
-                    // The length is in the lowest bits.
+                    // The length is stored in the low bits, so adding to the byte extends the run.
                     self.0[at] += other.length as u8;
                     self.0.remove(next);
                 }
@@ -374,21 +384,22 @@ impl Sketch {
     }
 }
 
-// The mathematics of a HyperLogLog, with the parameters of Redis.
+// The HyperLogLog algorithm, with Redis's parameters.
 //
-// The hash of an element chooses a register. Its other bits give a rank: one more than the number
-// of their trailing zeros. A register keeps the highest rank that it has seen.
+// The low bits of an element's hash select a register. The remaining bits determine a rank, which
+// is their number of trailing zeros plus one. Each register keeps the highest rank that it has
+// seen.
 
 const REGISTER_BITS: u32 = 14;
 const REGISTERS: usize = 1 << REGISTER_BITS;
 
-/// The bits of a hash that are left for the rank.
+/// The number of hash bits that determine the rank.
 const RANK_BITS: usize = (u64::BITS - REGISTER_BITS) as usize;
 
-/// The rank in each register. All are below 64.
+/// The rank in each register. Every rank is less than 64.
 type Registers = [u8; REGISTERS];
 
-/// The register and the rank of an element.
+/// Returns the register and rank for an element.
 fn observe(element: &[u8]) -> (usize, u8) {
     let hash = murmur_64a(element, 0xadc8_3b19);
     let zeros = (hash >> REGISTER_BITS | 1 << RANK_BITS).trailing_zeros();
@@ -410,8 +421,8 @@ fn murmur_64a(bytes: &[u8], seed: u64) -> u64 {
     fold(multiply(fold(hash)))
 }
 
-/// The number of distinct elements, by algorithm 6 of Otmar Ertl, "New cardinality estimation
-/// algorithms for HyperLogLog sketches" (2017).
+/// Estimates the number of distinct elements, using algorithm 6 of Otmar Ertl, "New cardinality
+/// estimation algorithms for HyperLogLog sketches" (2017).
 fn estimate(registers: &Registers) -> u64 {
     const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
     const ALL: f64 = REGISTERS as f64;
@@ -422,9 +433,10 @@ fn estimate(registers: &Registers) -> u64 {
     (ALPHA * ALL * ALL / (sum + ALL * sigma(having(0) / ALL))).round() as u64
 }
 
-/// The number of registers with each rank.
+/// Counts the registers with each rank.
 fn histogram(registers: &Registers) -> [u32; 64] {
-    // With a single table, each count would wait for the one before.
+    // Use several tables, because with only one, each increment would have to wait for the previous
+    // one.
     let mut tables = [[0_u32; 64]; 8];
     for ranks in registers.as_chunks::<8>().0.iter().filter(|ranks| **ranks != [0; 8]) {
         tables.iter_mut().zip(ranks).for_each(|(table, rank)| table[usize::from(rank % 64)] += 1);
@@ -434,7 +446,8 @@ fn histogram(registers: &Registers) -> [u32; 64] {
     sums
 }
 
-/// The paper's correction for the share of registers that are empty.
+/// The paper's correction term for empty registers. `share` is the fraction of registers that are
+/// empty.
 fn sigma(share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
@@ -450,7 +463,8 @@ fn sigma(share: f64) -> f64 {
     }
 }
 
-/// The paper's correction for saturated registers, from the share of the others.
+/// The paper's correction term for saturated registers. `share` is the fraction of registers that
+/// are not saturated.
 fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
@@ -466,7 +480,8 @@ fn tau(share: f64) -> f64 {
     }
 }
 
-// The last counts of this thread, by the hashes of their sketches. They are no part of the state.
+// A per-thread cache of recent counts, keyed by the hash of the sketch. It is not part of the
+// replicated state.
 
 const SLOTS: usize = 4096;
 
@@ -474,14 +489,14 @@ thread_local! {
     static COUNTS: RefCell<Vec<Option<(u128, i64)>>> = RefCell::new(vec![None; SLOTS]);
 }
 
-/// The count of the sketch in this string. `count` finds it, unless it is known.
+/// Returns the cached count of the sketch in `string`, calling `count` on a cache miss.
 fn cached_count(
     string: StringView<'_>,
     count: impl FnOnce() -> Result<i64, Reply>,
 ) -> Result<i64, Reply> {
     let hash = match string {
         StringView::Flat(bytes) => xxh3_128(bytes),
-        // A tree keeps a hash of its chunks.
+        // The tree's totals already include a hash of its chunks.
         StringView::Chunked(tree) => xxh3_128_with_seed(&tree.totals().encode(), 1),
     };
     COUNTS.with_borrow_mut(|counts| match &mut counts[hash as usize % SLOTS] {

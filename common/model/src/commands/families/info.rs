@@ -1,8 +1,8 @@
-//! `INFO`: the fields of the Redis version that the store reports.
+//! `INFO`, with the fields of the Redis version that the store reports.
 //!
-//! A server reports on the data and on itself. The client's node then fills in the fields about its
-//! own process and clients. Numbers that also appear in `stats` or the metrics come from the table
-//! in `common/frontend/src/introspection/statistics.rs`.
+//! The server reports on the data and on itself. The client's node then fills in the fields about
+//! its own process and clients. Numbers that also appear in `stats` or the metrics come from the
+//! table in `common/frontend/src/introspection/statistics.rs`.
 
 use std::fmt::{Display, Write};
 
@@ -20,7 +20,8 @@ use crate::operation::{SCRIPTS_DB, TopicKind};
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3).by(Verb::Info)];
 
-/// The version of Redis whose behaviour the commands follow. Clients choose their commands by it.
+/// The Redis version whose behavior the commands follow. Clients use it to decide which commands to
+/// send.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 /// Collecting and printing the fields takes about as long as copying this many bytes.
@@ -40,9 +41,10 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Keyspace", keyspace),
 ];
 
-/// For each section, the fields about parts of Redis that the store does not have: forks, replicas
-/// that follow a backlog, modules, expiry by samples, and one event loop. They are 0. The client's
-/// node replaces `client_query_buffer_limit_disconnections`, unless it has an earlier release.
+/// The fields of each section that are always reported as 0, because they describe parts of Redis
+/// that the store does not have: forks, replication backlogs, modules, expiry by sampling, and a
+/// single event loop. The client's node overwrites `client_query_buffer_limit_disconnections`,
+/// unless it runs an earlier release.
 const UNUSED: [(&str, &str); 4] = [
     (
         "Memory",
@@ -90,7 +92,8 @@ fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("redis_version", &REDIS_VERSION),
-        // The next four fields are those of a Redis that was built outside of git, and not by GCC.
+        // The next four fields mimic a Redis that was built outside a git checkout, by a compiler
+        // other than GCC.
         ("redis_git_sha1", &"00000000"),
         ("redis_git_dirty", &0),
         ("redis_build_id", &0),
@@ -172,8 +175,8 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     ])
 }
 
-/// The section Persistence. The Raft log stands for Redis's append-only file, and a checkpoint for
-/// a rewrite of that file.
+/// Builds the Persistence section. The Raft log is reported as Redis's append-only file, and a
+/// checkpoint as a rewrite of that file.
 fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
     let status = |is_failing| if is_failing { "err" } else { "ok" };
     let Facts { saves, upkeep, .. } = facts;
@@ -213,7 +216,8 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
 }
 
 fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
-    // Counting fails only past the work limit, which then ends the whole transaction.
+    // Counting fails only if the work budget is exceeded, which aborts the entire transaction
+    // anyway.
     let [channels, patterns, shards] =
         TopicKind::ALL.map(|kind| count_topics(draft, kind).unwrap_or(0));
     let gauges = lines(&[
@@ -237,7 +241,8 @@ pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// The section Replication. As for `ROLE`, the client's node fills in its own role and replicas.
+/// Builds the Replication section. As with `ROLE`, the client's node fills in its own role and
+/// replicas.
 fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("role", &"master"),

@@ -1,4 +1,4 @@
-//! The internal commands, for the store's own programs.
+//! Internal commands used by the store's own programs.
 //!
 //! | command | reply |
 //! | --- | --- |
@@ -9,15 +9,15 @@
 //! | `item.hottest` | database, key and uses of the keys that the leader is asked for most |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
-//! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is
-//! `string` or `hash`.
+//! `EXPIRES` is -1 for no expiry, `+N` for N milliseconds from now, or otherwise a Unix time in
+//! milliseconds. `TYPE` is `string` or `hash`.
 //!
-//! The value of a string is its bytes, and that of a hash its packed fields. **In place of a value,
-//! `item.get` has the number of elements, as an integer,** for a list, a set, a sorted set or a
-//! stream, and for a hash that exceeds the item size or has fields with deadlines. Clients of
-//! format 3 take that for an error, so they cannot copy a part of an item for the whole.
-//! [`item.page`](super::pages) reads the elements. A string or a large hash of more than `MOST`
-//! bytes has its length there, too.
+//! A string's value is its bytes, and a hash's value is its packed fields. **`item.get` returns the
+//! number of elements as an integer instead of the value** for a list, set, sorted set or stream,
+//! and for a hash that exceeds the item size or has expiring fields. Format 3 clients treat that as
+//! an error, so they cannot mistake part of an item for all of it. Use [`item.page`](super::pages)
+//! to read the elements. For a string or a large hash of more than `MOST` bytes, `item.get`
+//! likewise returns the length.
 
 use std::collections::BTreeSet;
 
@@ -45,16 +45,17 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
 ];
 
-/// These name the keys of all users, and each server has its own figures.
+/// The flags of the dashboard's commands. They need full permissions because they reveal all users'
+/// keys, and run on the leader because each server has its own measurements.
 const FOR_DASHBOARD: u64 = INTERNAL | FULL_RIGHTS | AT_LEADER | ANY_KEY;
 
-/// Most keys in the reply to `item.hottest`.
+/// The maximum number of keys in the reply to `item.hottest`.
 const HOT_KEYS: usize = 20;
 
-/// Longest argument of `item.echo`. Each of its bytes may become a whole [`Reply`].
+/// The maximum length of the argument of `item.echo`. Each byte may decode to an entire [`Reply`].
 const MAX_ECHO_BYTES: usize = 256 * 1024;
 
-/// Packing a field takes about as long as copying so many bytes.
+/// The cost of packing one field, as the number of bytes that could be copied in the same time.
 const FIELD_BYTES: usize = 16;
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -117,7 +118,7 @@ fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
 }
 
-/// A hash of these fields, in the form that `HSET` would leave it in.
+/// Builds a hash from packed fields, in the same representation that `HSET` would produce.
 fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
     check_hash(draft, packed)?;
     let item = Item::new(ItemType::Hash, packed.clone());
@@ -126,7 +127,7 @@ fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
     };
     let mut hash = Hash::of(item.into_collection());
     draft.spend(hash.unpack_bytes() + packed.len())?;
-    // Any change makes a large hash a tree.
+    // Rewrite one field, because any change converts a large packed hash to a tree.
     hash.update(first.key, first.value);
     Ok(Item::of_collection(ItemType::Hash, hash.into_collection()))
 }
@@ -176,12 +177,13 @@ fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let packed = Some(&words[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
     draft.charge(packed.map_or(0, |packed| packed.len() * 2 * size_of::<Reply>()));
     let reply = packed.and_then(|packed| Reply::decode(packed));
-    // The transaction puts its own arrays around it, and the whole must still be decoded.
+    // Limit the depth so that the reply can still be decoded after the transaction wraps it in its
+    // own arrays.
     let reply = reply.filter(|reply| depth(reply) <= MAX_REPLY_DEPTH);
     reply.ok_or(Reply::fixed_error("ERR the reply to echo is malformed or too large"))
 }
 
-/// How many arrays are within each other.
+/// Returns the nesting depth of a reply.
 fn depth(reply: &Reply) -> usize {
     match reply {
         Reply::Array(parts) | Reply::Set(parts) => 1 + parts.iter().map(depth).max().unwrap_or(0),

@@ -1,4 +1,4 @@
-//! The commands for items of any type.
+//! Commands that work on items of any type.
 
 use bytes::Bytes;
 
@@ -35,8 +35,7 @@ fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(words[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
 }
 
-/// Like `EXISTS`, but it counts as a use of the items.
-/// It counts as a use even after `CLIENT NO-TOUCH`.
+/// Like `EXISTS`, but marks the items as used, even after `CLIENT NO-TOUCH`.
 fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let peeks = std::mem::take(&mut draft.peeks);
     let found = words[1..].iter().filter(|key| draft.get(key).is_some()).count();
@@ -48,7 +47,7 @@ fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::status(draft.peek(&words[1]).map_or("none", |item| item.item_type.name())))
 }
 
-/// Stores an item whose key counts as new, even if it takes the place of another.
+/// Stores an item, and publishes the `new` event even if it replaces another item.
 pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
     let replaces = draft.notifies(Class::New) && draft.peek(key).is_some();
     draft.put(key, item)?;
@@ -109,7 +108,7 @@ fn flushdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     flush(draft, words, draft.db()..draft.db() + 1)
 }
 
-/// Loaded scripts stay.
+/// Flushes all client databases. Loaded scripts are kept.
 fn flushall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     flush(draft, words, 0..DATABASES)
 }

@@ -1,4 +1,4 @@
-//! The commands for lists.
+//! List commands.
 
 use bytes::Bytes;
 use collections::types::{End, List};
@@ -40,7 +40,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("lpos", -3, ONE_KEY, lpos),
 ];
 
-/// Going on to the next element takes about as long as copying so many bytes.
+/// The cost of advancing to the next element, as the number of bytes that could be copied in the
+/// same time.
 const BYTES_PER_ELEMENT: usize = 32;
 
 fn end(word: &[u8]) -> Result<End, Reply> {
@@ -59,18 +60,19 @@ fn pop_event(end: End) -> &'static str {
     if end == End::Left { "lpop" } else { "rpop" }
 }
 
-/// The end from which a signed count looks, and its amount.
+/// Splits a signed count into the end to start from and its absolute value.
 fn directed(count: i64) -> (End, usize) {
     let amount = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     (if count < 0 { End::Right } else { End::Left }, amount)
 }
 
-/// For the counts in which 0 means all.
+/// Maps 0 to `usize::MAX`, for counts in which 0 means unlimited.
 fn unless_zero(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }
 
-/// The rank of the element with this index. -1 is the last one.
+/// Converts an index argument, in which -1 is the last element, to a rank. Returns `None` if it is
+/// out of range.
 fn rank(list: &List, index: &[u8]) -> Result<Option<usize>, Reply> {
     number(index).map(|index| index_range(index, index, list.len()).next())
 }
@@ -80,7 +82,7 @@ fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<List>, Reply>
     draft.spend(list.lookup_bytes()).map(|()| list)
 }
 
-/// The ranks of the first `count` of these elements that are equal to `wanted`.
+/// Returns the ranks of the first `count` elements that equal `wanted`.
 fn find<'a>(
     draft: &mut Draft<'_>,
     elements: impl Iterator<Item = (usize, &'a [u8])>,
@@ -171,7 +173,7 @@ fn take_one(draft: &mut Draft<'_>, list: Open<List>, end: End) -> Answer {
     take(draft, list, end, 1).map(|mut taken| taken.pop().unwrap_or(Reply::Nil))
 }
 
-/// Takes from the first of these keys that has a list. The reply names that key.
+/// Pops from the first of `keys` that holds a list, and replies with that key and the result.
 fn take_from_first(
     draft: &mut Draft<'_>,
     keys: &[Bytes],
@@ -262,7 +264,7 @@ fn move_element(draft: &mut Draft<'_>, words: &[Bytes], from: End, to: End) -> A
     if words[1] == words[2] {
         source.push(to, &[&element]);
     } else {
-        // The destination comes first, because only it can be refused.
+        // Update the destination first, because only that step can fail.
         let mut destination = draft.open::<List>(&words[2])?;
         destination.push(to, &[&element]);
         draft.save(destination)?;
@@ -307,7 +309,7 @@ fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if from == End::Right {
         ranks.reverse();
     }
-    // From the back, so that the other ranks stay valid.
+    // Remove from the back so that the remaining ranks stay valid.
     for run in ranks.chunk_by(|rank, next| rank + 1 == *next).rev() {
         draft.spend(list.lookup_bytes())?;
         list.remove_range(run[0]..run[0] + run.len());
@@ -321,7 +323,7 @@ fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut list = draft.open::<List>(&words[1])?;
     let kept = index_range(start, stop, list.len());
     if kept.len() == list.len() {
-        // For `WATCH`, Redis counts even this as a change.
+        // Redis triggers `WATCH` even if nothing is trimmed, so store the item again.
         let item = draft.get(&words[1]);
         return item
             .map_or(Ok(()), |item| draft.put_as("ltrim", &words[1], item))

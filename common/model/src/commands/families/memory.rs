@@ -1,4 +1,5 @@
-//! `MEMORY`, and the figures that it shares with `INFO memory`. They are those of the server that answers.
+//! `MEMORY`, and the statistics that it shares with `INFO memory`. They describe the server that
+//! replies.
 
 use std::sync::atomic::Ordering;
 
@@ -24,25 +25,27 @@ const MEMORY: &[Spec] = &[
     Spec::read("memory|help", 2, NO_KEY, help).with(BLIND | since(6)),
 ];
 
-/// That of the program `store`.
+/// The allocator that the `store` binary uses.
 pub(super) const ALLOCATOR: &str = "mimalloc";
 
 /// Collecting the figures takes about as long as copying this many bytes.
 const WORK_BYTES: usize = 16 * 1024;
 
-/// A process needs up to so much for its code, its threads and its buffers.
+/// An allowance for the memory that a process needs for its code, threads and buffers.
 const PROCESS_BYTES: u64 = 128 << 20;
 
-/// The parts of the memory that counts for the limit, and what the process has beside it.
+/// A breakdown of the memory that counts toward the limit, and of what the process uses beyond
+/// that.
 pub(super) struct Breakdown {
     keys: u64,
     pub(super) script_bytes: u64,
     pub(super) function_bytes: u64,
-    /// The keys and values of the clients' databases.
+    /// The memory used by the keys and values in client databases.
     pub(super) dataset_bytes: u64,
-    /// The rest of what counts.
+    /// The remaining memory that counts toward the limit.
     pub(super) overhead_bytes: u64,
-    /// It may be negative, as the process is measured only every few seconds.
+    /// The resident memory that does not count toward the limit. It may be negative, because the
+    /// process size is sampled only every few seconds.
     pub(super) uncounted_bytes: i64,
 }
 
@@ -64,12 +67,12 @@ impl Breakdown {
     }
 }
 
-/// A quotient with two decimals. It is 0 without a divisor.
+/// Formats a quotient with two decimal places. The result is 0 if the divisor is 0.
 pub(super) fn ratio(dividend: u64, divisor: u64) -> String {
     format!("{:.2}", if divisor == 0 { 0.0 } else { dividend as f64 / divisor as f64 })
 }
 
-/// A size as Redis prints it, such as `512B` or `1.25M`.
+/// Formats a size as Redis does, such as `512B` or `1.25M`.
 pub(super) fn for_people(bytes: u64) -> String {
     match (bytes.max(1).ilog(1024) as usize).min(5) {
         0 => format!("{bytes}B"),
@@ -80,7 +83,8 @@ pub(super) fn for_people(bytes: u64) -> String {
     }
 }
 
-/// The allocator tells no figures, so all that the process has counts as the allocator's.
+/// Implements `MEMORY STATS`. The allocator provides no statistics, so all of the process's memory
+/// is attributed to it.
 fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
@@ -165,7 +169,8 @@ fn malloc_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Text(format!("allocator: {ALLOCATOR}\nresident: {resident}\n").into()))
 }
 
-/// The allocator gives free pages back by itself. This frees those that deletes have only thinned out.
+/// Implements `MEMORY PURGE`. The allocator already returns free pages to the system, so this
+/// requests defragmentation, which frees the pages that deletions have left partly used.
 fn purge(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
@@ -194,7 +199,8 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(lines.map(Reply::status).into()))
 }
 
-/// What the item counts for the memory limit. That is known without samples.
+/// Implements `MEMORY USAGE`, which returns the bytes that the item counts toward the memory limit.
+/// That size is known without sampling.
 fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     for option in words[3..].chunks(2) {
         if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {

@@ -1,4 +1,4 @@
-//! The rules of the commands, by what they work on.
+//! Command implementations, grouped by what they operate on.
 
 pub(super) mod bits;
 pub(super) mod blocking;

@@ -1,14 +1,14 @@
-//! What the cluster remembers of `store migrate`, which may be killed at any moment.
+//! Stores the state of `store migrate` in the cluster, because that tool may be killed at any time.
 //!
-//! | command | effect |
-//! | --- | --- |
-//! | `move.hold take ID DB...` | marks the expiries of these databases as [held](super::held_expiry) by `ID`, unless another holder is alive |
-//! | `move.hold renew ID DB...` | shows that the holder is alive. It fails if another one has taken over |
-//! | `move.hold end ID DB...` | the same, and removes the marks |
-//! | `move.note DB TEXT` | keeps a text about the copies into a database, for the next one |
-//! | `move.notes` | returns the latest cas token, then the text of each database |
+//! - `move.hold take ID DB...` marks the expiry times in these databases as
+//!   [held](super::held_expiry) by `ID`, unless another holder is alive.
+//! - `move.hold renew ID DB...` shows that the holder is still alive. It fails if another holder
+//!   has taken over.
+//! - `move.hold end ID DB...` performs the same check, and removes the marks.
+//! - `move.note DB TEXT` stores a note about the copies into a database, for the next copy to read.
+//! - `move.notes` returns the latest CAS token, followed by the note of each database.
 //!
-//! Marks and texts are two hashes in [`CHANNELS_DB`], with a field for each database.
+//! Marks and notes are stored in two hashes in [`CHANNELS_DB`], with one field per database.
 
 use std::time::Duration;
 
@@ -30,27 +30,30 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 const FLAGS: u64 = ANY_KEY | INTERNAL | FULL_RIGHTS | since(MOVES);
 
-/// The key of the marks. Each is the holder's id and the Unix milliseconds of its renewal.
+/// The key of the hash of marks. Each mark consists of the holder's ID and the Unix time in
+/// milliseconds of its last renewal.
 pub static HOLDS: Bytes = Bytes::from_static(b"move-holds");
 static NOTES: Bytes = Bytes::from_static(b"move-notes");
 
-/// A holder counts as alive for so long after a renewal.
+/// How long a holder is considered alive after a renewal.
 pub const HOLD_LEASE: Duration = Duration::from_secs(5);
 
-/// The beginning of the error for a database that has another holder.
+/// The prefix of the error for a database that is held by another `store migrate`.
 pub const HELD_BY_OTHER: &str = "BUSY another `store migrate`";
 
-/// No memory limit concerns the texts.
+/// The maximum size of a note. A bound is needed because notes are exempt from the memory limit.
 const MAX_NOTE_BYTES: usize = 2048;
 
-/// The databases whose holder is gone, as bits. The last bit also stands for all higher ones.
+/// Returns a bit mask of the databases whose holder is no longer alive. The top bit also stands for
+/// all higher databases.
 pub fn abandoned_holds(holds: &Hash, now_ms: i64) -> u16 {
     let abandoned =
         (0..=u8::MAX).filter(|db| matches!(holder(holds, *db, now_ms), Some((_, false))));
     abandoned.fold(0, |bits, db| bits | 1 << db.min(FIRST_HIGH_DB - 1))
 }
 
-/// Its id, and whether it is alive. The cluster's time may have been set back.
+/// Returns the ID of a database's holder and whether it is alive. Uses the absolute time
+/// difference, because the cluster's clock may have been set back.
 fn holder(holds: &Hash, db: u8, now_ms: i64) -> Option<(i64, bool)> {
     let ([id, renewed_ms], []) = holds.get(&[db])?.as_chunks() else { return None };
     let silence = Duration::from_millis(now_ms.abs_diff(i64::from_be_bytes(*renewed_ms)));

@@ -1,4 +1,4 @@
-//! The commands that tell how an item is stored. None of them counts as a use of the item.
+//! `OBJECT`, which reports how an item is stored. None of its subcommands marks the item as used.
 
 use bytes::Bytes;
 use collections::Entries;
@@ -21,7 +21,7 @@ const OBJECT: &[Spec] = &[
 
 const KEY: &[Keys] = &[Keys::at(2)];
 
-/// Redis calls a string of up to this length `embstr`.
+/// The maximum length of a string that Redis reports as `embstr`.
 const EMBEDDED_BYTES: usize = 44;
 
 /// Collecting a server's facts takes about as long as copying this many bytes.
@@ -35,7 +35,7 @@ fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::bulk(encoding_of(&item)))
 }
 
-/// Redis's name for the form that is most like that of the item.
+/// Returns the name of the Redis encoding that is closest to the item's representation.
 fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
     let has_only_integers =
         || Set::has_integers(value) || Entries(value).all(|member| integer(member.key).is_some());
@@ -61,7 +61,8 @@ fn idletime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&words[2]))))
 }
 
-/// The uses in about the last minute. Redis has a logarithm here, and only while it evicts by that.
+/// Returns the number of accesses in roughly the last minute. Redis returns a logarithmic counter
+/// instead, and only under an LFU eviction policy.
 fn freq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(FACTS_WORK_BYTES);
     let uses = draft.facts().hot_keys.uses(draft.client_db(), &words[2]);

@@ -1,4 +1,4 @@
-//! Collects scattered changes of a string, so that each of its chunks is written once.
+//! Buffers scattered writes to a string, so that each of its chunks is written only once.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use collections::types::CHUNK_BYTES;
 use super::strings::value_of;
 use crate::commands::draft::{Draft, Item, Reply};
 
-/// A string, with the bytes that a command has written so far.
+/// A string overlaid with the bytes that a command has written so far.
 pub(super) struct Overlay {
     old: Option<Item>,
-    /// By their offsets.
+    /// The written bytes, by offset.
     written: BTreeMap<usize, u8>,
 }
 
@@ -20,7 +20,8 @@ impl Overlay {
         Overlay { old, written: BTreeMap::new() }
     }
 
-    /// Fills zeroed `bytes` from this offset on.
+    /// Reads into `bytes`, starting at offset `from`. `bytes` must be zeroed, because unwritten
+    /// positions past the end of the string are left untouched.
     pub(super) fn read(&self, from: usize, bytes: &mut [u8]) {
         let range = from..from + bytes.len();
         let old = value_of(&self.old).slice(range.clone());
@@ -32,7 +33,8 @@ impl Overlay {
         self.written.extend((from..).zip(bytes.iter().copied()));
     }
 
-    /// Stores the string, unless it is the old one. As in Redis, `WATCH` sees no write then.
+    /// Stores the string if it has changed. As in Redis, an unchanged string does not trigger
+    /// `WATCH`.
     pub(super) fn save_as(
         self,
         draft: &mut Draft<'_>,

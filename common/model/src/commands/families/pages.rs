@@ -1,8 +1,9 @@
-//! `item.page KEY BYTES [CURSOR]`: reads a collection in pages, for the tools that copy it.
+//! `item.page KEY BYTES [CURSOR]` reads a collection page by page, for tools that copy it.
 //!
-//! The reply is nil, or type, elements, flags, cas token, expiry as Unix ms or -1, and the next
-//! cursor or nil. A page ends once its elements have `BYTES`. Pages fit together only if their
-//! tokens are equal. Each element is an array:
+//! The reply is nil if the key does not exist. Otherwise it holds the type, the elements, the
+//! flags, the CAS token, the expiry time in Unix milliseconds or -1, and the next cursor or nil. A
+//! page ends once its elements reach `BYTES` bytes. Pages are consistent with each other only if
+//! their CAS tokens are equal. Each element is an array:
 //!
 //! | type | element |
 //! | --- | --- |
@@ -27,13 +28,13 @@ use crate::operation::{ItemType, PageCursor, PageSink, read_page};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("item.page", -3, ONE_KEY, page).with(INTERNAL)];
 
-/// What each part of an element counts for besides its bytes.
+/// The overhead counted for each part of an element, in addition to its bytes.
 const PART_BYTES: usize = 8;
 
 struct Page<'d, 'a> {
     draft: &'d mut Draft<'a>,
     elements: Vec<Reply>,
-    /// The bytes that are still wanted.
+    /// The number of bytes left before the page is full.
     room: usize,
 }
 
@@ -67,7 +68,7 @@ fn known(number: Option<u64>) -> i64 {
 }
 
 impl Page<'_, '_> {
-    /// Adds an element of these values, followed by these numbers.
+    /// Appends an element that consists of `values` followed by `numbers`.
     fn put<'v>(
         &mut self,
         values: impl IntoIterator<Item = &'v [u8]>,

@@ -1,4 +1,4 @@
-//! `DUMP` and `RESTORE`: one value in Redis's format.
+//! `DUMP` and `RESTORE`, which serialize a single value in Redis's RDB format.
 
 use std::io::BufRead;
 
@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 // `DUMP key`
 
-/// What a payload adds to a name, a value or an id, about.
+/// The approximate overhead that a payload adds to each name, value or ID.
 const FRAME_BYTES: usize = 16;
 
 fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -41,7 +41,8 @@ fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     reserve(draft, collection.bytes(), collection.len())?;
     let value = rdb_value(item_type, collection, draft.passed_ms(), draft.deadline_after(0));
     if let Value::Stream(stream) = &value {
-        // The stream has its common names once, but the payload may repeat them.
+        // The stream stores shared field names once, but the payload may repeat them for every
+        // entry.
         for entry in stream.range(StreamId::MIN..=StreamId::MAX) {
             reserve(draft, entry.fields().map(|(name, _)| name.len() + FRAME_BYTES).sum(), 0)?;
         }
@@ -49,11 +50,11 @@ fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Bulk(value.payload().into()))
 }
 
-/// A collection as RDB has it, without the fields whose deadlines are at most `passed_ms`. See
-/// [`Value::Hash`] for `ahead_ms`.
+/// Converts a collection to an RDB value, omitting fields whose deadlines are at or before
+/// `passed_ms`. See [`Value::Hash`] for the meaning of `ahead_ms`.
 ///
 /// # Panics
-/// If the type is that of strings.
+/// Panics if `item_type` is the string type.
 pub fn rdb_value(
     item_type: ItemType,
     collection: Collection,
@@ -74,7 +75,7 @@ pub fn rdb_value(
     }
 }
 
-/// Counts a part of the reply before it takes memory.
+/// Charges the budget for part of the reply before it is allocated.
 fn reserve(draft: &mut Draft<'_>, bytes: usize, elements: usize) -> Result<(), Reply> {
     draft.reply_bytes += bytes + elements * FRAME_BYTES;
     draft.spend(2 * bytes + elements * BYTES_PER_ITEM)
@@ -106,8 +107,8 @@ fn restore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// Whether it replaces an item, and the unit of its time. `IDLETIME` and `FREQ` are only checked:
-/// the use of items is not replicated.
+/// Parses the options of `RESTORE`, and returns whether to replace an existing item and the unit of
+/// the TTL. `IDLETIME` and `FREQ` are validated but ignored, because item usage is not replicated.
 fn options(mut words: &[Bytes]) -> Result<(bool, Unit), Reply> {
     const USES: [(&str, i64, &str); 2] = [
         ("idletime", i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
@@ -134,17 +135,19 @@ fn options(mut words: &[Bytes]) -> Result<(bool, Unit), Reply> {
     Ok((replaces, unit))
 }
 
-// Makes an item of a payload, which anybody may have written.
+// Building an item from an untrusted payload.
 //
-// A first pass checks the form and counts the size, and keeps nothing. The second adds each element
-// by the methods that other commands use, so no byte of the payload becomes a structure of ours.
+// A first pass validates the format and measures the size without storing anything. The second pass
+// adds each element through the same methods that other commands use, so payload bytes are never
+// interpreted as one of the store's own data structures.
 
 const BAD_FORMAT: Reply = Reply::fixed_error("ERR Bad data format");
 
-/// What an element takes in a collection besides its texts, about.
+/// The approximate overhead of an element in a collection, in addition to its strings.
 const PIECE_BYTES: usize = 16;
 
-/// The item without an expiry. `None` for a hash whose fields have all expired.
+/// Builds an item without an expiry time from `payload`. Returns `None` for a hash whose fields
+/// have all expired.
 fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
     let mut value = Restored::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
         .map_err(|why| Reply::error(format!("ERR Bad data format: {why}")))?;
@@ -164,10 +167,12 @@ fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, 
     Ok(value.into_item())
 }
 
-/// Stores the key that a snapshot has just named. If it `holds` expiries, nothing counts as expired.
+/// Reads the value of `key` from `snapshot` and stores it. Returns `false` if the key has expired
+/// or is empty. If `holds` is set, expiry times are held (see `held_expiry`), so nothing counts as
+/// expired.
 ///
 /// # Errors
-/// The reason why the key cannot be stored.
+/// Returns the reason why the key cannot be stored.
 pub(crate) fn load_key(
     draft: &mut Draft<'_>,
     snapshot: &mut Snapshot<impl BufRead>,
@@ -200,7 +205,8 @@ pub(crate) fn load_key(
     }
 }
 
-/// Charges the work of both passes, and stops at the limits of the transaction.
+/// The first pass over a payload. It charges for the work of both passes, and stops at the
+/// transaction's limits.
 struct Measure<'d, 'a> {
     draft: &'d mut Draft<'a>,
     bytes: usize,
@@ -216,7 +222,8 @@ impl Visitor for Measure<'_, '_> {
         self.draft.spend(work_bytes).map_err(|_| Error::Stopped)
     }
 
-    /// Deleted entries of a stream take time, too, although they are no elements.
+    /// Charges for decompression, because deleted stream entries also take time although they are
+    /// not visited as elements.
     fn expanding(&mut self, bytes: usize) -> Result<(), Error> {
         self.draft.spend(32 * bytes).map_err(|_| Error::Stopped)
     }
@@ -244,7 +251,7 @@ impl Restored {
         })
     }
 
-    /// The most bytes of one of its elements.
+    /// Returns the maximum size of one element of this value.
     fn limit(&self, draft: &Draft<'_>) -> usize {
         if matches!(self, Restored::String(_)) {
             draft.max_string_bytes()
@@ -253,7 +260,7 @@ impl Restored {
         }
     }
 
-    /// Returns `false` if it has that member or name already.
+    /// Adds an element. Returns `false` if it is a duplicate or does not fit the value's type.
     fn add(&mut self, draft: &Draft<'_>, element: Element<'_>) -> bool {
         match (self, element) {
             (Restored::String(value), Element::Member(bytes)) => {
@@ -297,7 +304,7 @@ impl Restored {
     }
 }
 
-/// A stream with its latest group and consumer.
+/// A partly restored stream, with the most recently added group and consumer.
 #[derive(Default)]
 struct StreamSoFar {
     stream: Stream,
@@ -306,7 +313,7 @@ struct StreamSoFar {
 }
 
 impl StreamSoFar {
-    /// As [`Restored::add`]. No time is left in the future.
+    /// Like [`Restored::add`]. Timestamps in the future are clamped to `now_ms`.
     fn add(&mut self, element: Element<'_>, now_ms: u64) -> bool {
         let stream = &mut self.stream;
         match (element, &self.group, &self.consumer) {

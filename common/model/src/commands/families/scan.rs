@@ -1,4 +1,4 @@
-//! The commands that list keys by a pattern, and what `HSCAN` and its like share with them.
+//! `SCAN` and `KEYS`, and the helpers that they share with `HSCAN` and similar commands.
 
 use bytes::Bytes;
 
@@ -14,12 +14,13 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("keys", 2, NO_KEY, keys).with(ANY_KEY | READ_ONLY | FORMAT_3),
 ];
 
-/// A `SCAN` that finds too few keys examines ten items for each that is wanted, within these
-/// bounds. With fewer, a rare pattern would take many round trips. With more, others would wait.
+/// A `SCAN` that finds too few keys examines ten items per requested key, clamped between this
+/// limit and `MOST_EXAMINED`. With fewer, a rare pattern would need many round trips. With more,
+/// other requests would have to wait.
 const LEAST_EXAMINED: usize = 1000;
 const MOST_EXAMINED: usize = 20_000;
 
-/// A `SCAN` also ends after this much work, so that a costly pattern does not abort it.
+/// A `SCAN` also returns after this much work, so that an expensive pattern does not abort it.
 const MAX_SCAN_WORK_BYTES: usize = 16 * 1024 * 1024;
 
 /// What a command scans.
@@ -65,9 +66,9 @@ impl<'a> Options<'a> {
         glob::check(options.pattern).map(|()| options)
     }
 
-    /// Whether the pattern matches an element of a collection.
+    /// Returns whether the pattern matches an element of a collection.
     pub(super) fn wants(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
-        // An element can be much longer than a key, so even one match may be too much.
+        // Elements can be much longer than keys, so even a single match may exceed the budget.
         let most = draft.budget().work_bytes;
         let mut work_bytes = 16;
         let is_match = glob::matches_within(self.pattern, element, &mut work_bytes, most);
@@ -75,7 +76,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The keys that were found so far.
+/// The keys found so far.
 #[derive(Default)]
 struct Found {
     keys: Vec<Reply>,
@@ -84,7 +85,8 @@ struct Found {
 }
 
 impl Found {
-    /// Adds the keys of one part of the database. Returns the cursor of the next.
+    /// Adds the matching keys from one part of the database, and returns the cursor of the next
+    /// part.
     fn add_part(
         &mut self,
         draft: &mut Draft<'_>,
@@ -94,7 +96,8 @@ impl Found {
         let mut work_bytes = 0;
         let most_bytes = draft.budget().work_bytes;
         let (next, examined) = draft.scan(cursor, &mut |key, item_type| {
-            // With more work, the transaction is aborted anyway.
+            // Skip matching once the budget is exceeded, because the transaction will be aborted
+            // anyway.
             if work_bytes <= most_bytes
                 && options.type_name.is_none_or(|name| is(name, item_type.name()))
                 && glob::matches_counting(options.pattern, key, &mut work_bytes)
@@ -139,7 +142,8 @@ fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
 }
 
-/// Redis reads a cursor with C's `strtoul`: it may be empty, and a negative one wraps around.
+/// Parses a cursor as Redis does with C's `strtoul`: it may be empty, and a negative value wraps
+/// around.
 pub(super) fn cursor(word: &[u8]) -> Result<u64, Reply> {
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
     let cursor = match word {

@@ -1,9 +1,10 @@
-//! The commands that load and run scripts. The [`Interpreter`] knows the language; this file
+//! Commands that load and run scripts. The [`Interpreter`] implements the language, and this module
 //! decides which commands a script may call.
 //!
-//! A loaded script is a string in [`SCRIPTS_DB`] under its SHA-1. So it is replicated, and
-//! `EVALSHA` finds it after a failover. One that only `EVAL` has stored has the flags
-//! [`CACHED_SCRIPT`], and the leader evicts it for newer ones. The memory limit ignores scripts.
+//! A loaded script is stored as a string in [`SCRIPTS_DB`] under its SHA-1. It is therefore
+//! replicated, and `EVALSHA` still finds it after a failover. A script stored only by `EVAL` has
+//! the flags [`CACHED_SCRIPT`], and the leader evicts it to make space for newer ones. Scripts do
+//! not count toward the memory limit.
 
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -38,7 +39,7 @@ const SCRIPT: &[Spec] = &[
     Spec::read("script|show", 3, NO_KEY, show).with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5)),
 ];
 
-/// The sandbox calls this with the arguments of `redis.acl_check_cmd`.
+/// The pseudo-command that the sandbox calls with the arguments of `redis.acl_check_cmd`.
 const MAY_CALL: &[u8] = b"acl.check";
 
 const SHA_DIGITS: usize = 40;
@@ -48,17 +49,18 @@ const NOT_LOADED: Reply = Reply::fixed_error("NOSCRIPT No matching script. Pleas
 const NOT_FOR_SCRIPTS: Reply =
     Reply::fixed_error("ERR This Redis command is not allowed from script");
 
-/// The result of a rule that uses the interpreter.
+/// The result of a command that uses the interpreter.
 pub(super) type Run = Result<Reply, Aborted>;
 
-/// How a command names its script.
+/// How a command identifies its script.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Named {
     ByText,
     BySha,
 }
 
-/// A script has no effect until its end, so even one that has written can be killed.
+/// Implements `SCRIPT KILL` and `FUNCTION KILL`. A script has no effect until it finishes, so it
+/// can be killed even after it has written.
 pub(super) fn kill(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
@@ -103,7 +105,7 @@ fn run(
     run_with_flags(draft, interpreter, script, loaded.flags, access)
 }
 
-/// Runs a script or a function, for a command with this access.
+/// Runs a script or function. `access` is `Access::Read` for the `_RO` variants of the commands.
 pub(super) fn run_with_flags(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
@@ -128,7 +130,7 @@ pub(super) fn run_with_flags(
     let result = interpreter.run(script, &mut |words, is_resp3| {
         draft.is_resp3 = is_resp3;
         let reply = call(draft, words, may_write, &mut is_admitted).unwrap_or_else(|error| error);
-        // The interpreter copies the words and the reply.
+        // Charge for the interpreter copying the arguments and the reply.
         let copied = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>();
         draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
         draft.within_limits()?;
@@ -142,7 +144,7 @@ pub(super) fn run_with_flags(
     result
 }
 
-/// The script of an `EVAL` or `EVALSHA`, and the number of its keys.
+/// Returns the script of an `EVAL` or `EVALSHA`, and its number of keys.
 fn prepare(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
@@ -160,7 +162,8 @@ fn prepare(
     let loaded = Loaded::new(sha_of(draft, &words[1]), &words[1])?;
     if stored(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        // This bound matters only while the eviction lags. The script runs all the same.
+        // This bound is reached only while eviction lags behind. The script runs even if it is not
+        // stored.
         if draft.size(SCRIPTS_DB).bytes <= 2 * MAX_SCRIPTS_BYTES {
             _ = store(draft, &loaded.sha, &words[1], CACHED_SCRIPT);
         }
@@ -168,7 +171,7 @@ fn prepare(
     Ok((loaded, key_count))
 }
 
-/// Checks the number of keys that the third of these words announces.
+/// Validates `count`, the `numkeys` argument, against the number of arguments that follow it.
 pub(super) fn key_count(count: i64, words: &[Bytes]) -> Result<usize, Reply> {
     Err(Reply::fixed_error(match count {
         ..0 => "ERR Number of keys can't be negative",
@@ -177,8 +180,9 @@ pub(super) fn key_count(count: i64, words: &[Bytes]) -> Result<usize, Reply> {
     }))
 }
 
-/// Runs one command for a script. Its first write decides whether the memory limit may refuse the script;
-/// from then on, it `is_admitted`.
+/// Runs one command on behalf of a script. The script's first write determines whether the memory
+/// limit may reject the script. After that write, `is_admitted` is set and later writes are not
+/// checked.
 fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &mut bool) -> Answer {
     const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
     let slices = || words.iter().map(|word| &word[..]);
@@ -209,7 +213,8 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         _ if !spec.takes(words.len()) => {
             "ERR Wrong number of args calling Redis command from script"
         }
-        // Redis has many more subcommands of `CLUSTER`, and here none would be for scripts.
+        // Redis has many more `CLUSTER` subcommands than this store, and scripts could not call any
+        // of them here, so report them as not allowed instead of unknown.
         Rule::Family(_) if words.len() > 1 && spec.first_word() != "cluster" => {
             return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'"));
         }
@@ -233,7 +238,7 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
     }))
 }
 
-/// The command that a script means by these words.
+/// Looks up the command that a script calls, resolving renames and excluding internal commands.
 #[inline]
 fn called(scope: &Scope, words: &[Bytes]) -> Option<&'static Spec> {
     let (name, rest) = words.split_first()?;
@@ -241,7 +246,7 @@ fn called(scope: &Scope, words: &[Bytes]) -> Option<&'static Spec> {
     Spec::of(words).filter(|spec| !spec.is_internal())
 }
 
-/// `redis.acl_check_cmd`
+/// Implements `redis.acl_check_cmd`.
 #[cold]
 fn may_call(scope: &Scope, words: &[Bytes]) -> Answer {
     let spec = called(scope, words)
@@ -286,16 +291,18 @@ fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// What a script or a function declares, with a bit for each name. Functions are stored with them.
+/// The flags that a script or function declares, with one bit per entry of `NAMES`. These bits are
+/// stored with each function.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ScriptFlags(pub(super) u8);
 
 impl ScriptFlags {
-    /// The last three are about states in which no script runs here.
+    /// The last three flags concern states in which this store never runs a script, so they have no
+    /// effect.
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-    /// `None` if no flag has this name.
+    /// Adds the flag `name`. Returns `None` if there is no such flag.
     pub(super) fn with(self, name: &[u8]) -> Option<Self> {
         let bit = Self::NAMES.iter().position(|known| known.as_bytes() == name)?;
         Some(ScriptFlags(self.0 | 1 << bit))
@@ -314,19 +321,20 @@ impl ScriptFlags {
     }
 }
 
-/// A script whose first line was read.
+/// A script whose shebang line, if any, has been parsed.
 struct Loaded {
-    /// Of its whole text, in lower case.
+    /// The lowercase SHA-1 of the script's entire text.
     sha: Bytes,
-    /// Its text without a `#!` line. The line end stays, so that errors name the right lines.
+    /// The text without the `#!` line. The line break is kept so that errors report the correct
+    /// line numbers.
     source: Bytes,
-    /// `None` without that line.
+    /// The declared flags, or `None` if the script has no `#!` line.
     flags: Option<ScriptFlags>,
 }
 
 impl Loaded {
     fn new(sha: Bytes, text: &Bytes) -> Result<Loaded, Reply> {
-        /// The line is read at each run.
+        /// The maximum length of the `#!` line, which is parsed on every run.
         const MAX_LINE_BYTES: usize = 512;
         if !text.starts_with(b"#!") {
             return Ok(Loaded { sha, source: text.clone(), flags: None });
@@ -361,7 +369,7 @@ pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
     halves.map(|half| b"0123456789abcdef"[usize::from(half)]).collect()
 }
 
-/// The script with this SHA-1 in any case: the SHA-1 in lower case, and its item.
+/// Looks up a script by its SHA-1, ignoring case. Returns the lowercase SHA-1 and the stored item.
 fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Item)> {
     if sha.len() != SHA_DIGITS || !sha.is_ascii() {
         return None;
@@ -381,8 +389,8 @@ fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result
     result
 }
 
-/// The client may load scripts while all of them take no more. So it cannot take the room of users
-/// with more rights.
+/// Returns the total size of loaded scripts up to which this client may load more. Restricted users
+/// get a lower limit so that they cannot use up the space of more privileged users.
 fn room_bytes(draft: &Draft<'_>) -> u64 {
     match draft.scope() {
         scope if scope.is_read_only => MAX_SCRIPTS_BYTES / 8,
@@ -391,7 +399,8 @@ fn room_bytes(draft: &Draft<'_>) -> u64 {
     }
 }
 
-/// Scripts of the same transaction do not count yet. Its own limit of size bounds them.
+/// Returns whether there is space to load `text`. Scripts loaded earlier in the same transaction
+/// are not counted yet, but the transaction's own size limit bounds them.
 fn has_room(draft: &mut Draft<'_>, text: &[u8]) -> bool {
     let loaded = draft.size(SCRIPTS_DB).bytes.saturating_sub(draft.facts().cached_script_bytes);
     loaded + text.len() as u64 <= room_bytes(draft)

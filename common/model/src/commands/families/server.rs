@@ -1,4 +1,4 @@
-//! The commands about the server. To a Redis client, the whole cluster is one master.
+//! Server commands. To a Redis client, the entire cluster looks like a single master.
 
 use bytes::Bytes;
 
@@ -22,10 +22,11 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("lastsave", 1, NO_KEY, lastsave).with(AT_LEADER | ANY_KEY | FAST | since(5)),
 ];
 
-/// The flags of a command that has the leader write a checkpoint.
+/// The flags of commands that make the leader write a checkpoint.
 const SAVES: u64 = AT_LEADER | ANY_KEY | FULL_RIGHTS | NO_SCRIPT | since(5);
 
-/// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
+/// Returns seconds and microseconds from the clock that decides expiry, which has millisecond
+/// resolution.
 fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     draft.learned.time = true;
     let parts = [draft.now_ms() / 1000, draft.now_ms() % 1000 * 1000];
@@ -36,21 +37,23 @@ fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(draft.size(draft.db()).items))
 }
 
-/// The client's node keeps the offset, and puts in its own role and replicas.
+/// Implements the server's part of `ROLE`. The client's node keeps the offset, and substitutes its
+/// own role and replicas.
 fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let offset = Reply::count(draft.revision());
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-/// A rule cannot wait. So a server [answers](crate::transaction::Transaction::save_mode) each `SAVE` that
-/// is not refused here.
+/// Rejects `SAVE`. A command implementation cannot wait, so the server itself
+/// [handles](crate::transaction::Transaction::save_mode) every valid `SAVE`, and only invalid ones
+/// get here.
 fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
 }
 
-/// The server [answers](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its
-/// batch. This rule runs for one in a transaction, whose effects are not applied yet. As in Redis,
-/// that only schedules the save.
+/// Implements `BGSAVE` inside a transaction, whose effects have not been applied yet. As in Redis,
+/// this only schedules the save. The server itself
+/// [handles](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its batch.
 fn bgsave(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if words.len() > 2 || words.get(1).is_some_and(|option| !is(option, "schedule")) {
         return Err(SYNTAX_ERROR);
@@ -64,7 +67,7 @@ fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::status("Background append only file rewriting started"))
 }
 
-/// The server's saves, or the error for a client or a server that cannot request any.
+/// Returns the server's `Saves`, or an error if the client is read-only or the server has no files.
 fn permitted_saves(draft: &Draft<'_>) -> Result<Saves, Reply> {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
@@ -103,8 +106,9 @@ fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![Reply::Integer(has_log.into()), further_copies(draft)]))
 }
 
-/// Every acknowledged write is synced at a majority of the voters, so there is nothing to wait for.
-/// One of those copies counts as the master's.
+/// Returns the number of replicas that `WAIT` and `WAITAOF` report. Every acknowledged write is
+/// already synced on a majority of the voters, so there is nothing to wait for. One of those copies
+/// counts as the master's.
 fn further_copies(draft: &Draft<'_>) -> Reply {
     Reply::count(draft.facts().voters / 2)
 }

@@ -1,4 +1,4 @@
-//! The commands for sets.
+//! Set commands.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sdiffstore", -3, ALL_KEYS, sdiffstore).with(DENY_OOM),
 ];
 
-/// Distinct members, which belong to some open sets.
+/// Distinct members, borrowed from open sets.
 type Members<'s> = Vec<&'s [u8]>;
 
 fn contains(draft: &mut Draft<'_>, set: &Set, member: &[u8]) -> Result<bool, Reply> {
@@ -63,7 +63,8 @@ fn srem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     change_each(draft, set, &words[2..], Set::remove, "srem")
 }
 
-/// The reply counts the members for which the set has changed.
+/// Applies `change` to each member, and replies with the number of members for which the set
+/// changed.
 fn change_each(
     draft: &mut Draft<'_>,
     mut set: Open<Set>,
@@ -96,7 +97,7 @@ fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(is_member))
 }
 
-/// The count of `SPOP` or `SRANDMEMBER`, if there is one.
+/// Parses the optional count of `SPOP` or `SRANDMEMBER`.
 fn optional_count<T>(
     words: &[Bytes],
     parse: fn(&[u8]) -> Result<T, Reply>,
@@ -116,7 +117,7 @@ fn spop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
     let runs = runs.map(|run| run[0]..run[0] + run.len());
     let mut popped = parts(draft, runs.clone().flat_map(|run| set.range(run)))?;
-    // From the back, so that the other ranks stay valid.
+    // Remove from the back so that the remaining ranks stay valid.
     for run in runs.rev() {
         draft.spend(set.lookup_bytes())?;
         set.remove_range(run);
@@ -171,23 +172,23 @@ fn sscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(scan::page(next, parts))
 }
 
-/// The operands of an operation. A missing key is an empty set.
+/// Opens the operands of a set operation. A missing key counts as an empty set.
 fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<Open<Set>>, Reply> {
-    // An open set may be a copy, so a key that is named again must not take memory again.
+    // Opening a set may copy it, so skip repeated keys to avoid using the memory again.
     let mut seen = BTreeSet::new();
     let mut sets = Vec::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
         let mut set = draft.open_to_read::<Set>(key)?;
         draft.spend(set.lookup_bytes())?;
-        // Earlier releases have stored integers as text, which is slow to search.
+        // Earlier releases stored integers as text, which is slow to search.
         set.use_integers();
         sets.push(set);
     }
     Ok(sets)
 }
 
-/// Visits the members that all sets have, until `visit` returns false. The work depends on the
-/// size of the smallest set alone.
+/// Visits the members common to all sets, until `visit` returns `false`. The work depends only on
+/// the size of the smallest set.
 fn visit_common<'s>(
     draft: &mut Draft<'_>,
     sets: &'s [Open<Set>],
@@ -229,7 +230,7 @@ fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>
             draft.spend(BYTES_PER_ITEM + member.len())?;
             members.push(member);
         }
-        // Many sets with the same members must not fill the memory.
+        // Deduplicate periodically so that many sets with the same members cannot exhaust memory.
         if members.len() > 4 * distinct.max(set.len()).max(1024) {
             members = Set::distinct(members);
             distinct = members.len();
@@ -238,8 +239,8 @@ fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>
     Ok(Set::distinct(members))
 }
 
-/// The members of `first` that no other set has. Each other set costs its own size or that of the
-/// first, whichever is less.
+/// Returns the members of `first` that are in none of `others`. The cost of each other set is
+/// proportional to its size or to the size of `first`, whichever is smaller.
 fn difference<'s>(
     draft: &mut Draft<'_>,
     first: &'s Set,

@@ -1,4 +1,4 @@
-//! `SORT` and `SORT_RO`. With patterns, they read keys that their words do not name:
+//! `SORT` and `SORT_RO`. With patterns, these commands read keys that their arguments do not name:
 //!
 //! ```text
 //! SORT ids BY weight:* GET # GET user:*->name      for 7: weight:7, 7, a field of user:7
@@ -23,22 +23,25 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("sort_ro", -2, ONE_KEY, sort_ro).with(ANY_KEY),
 ];
 
-/// Comparing two short elements takes about as long as copying so many bytes.
+/// The cost of comparing two short elements, as the number of bytes that could be copied in the
+/// same time.
 const BYTES_PER_COMPARISON: usize = 64;
 
-/// What `BY` or `GET` makes of an element.
+/// A `BY` or `GET` pattern, which maps an element to a value.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
     /// `#`: the element itself.
     Element,
-    /// A word without `*`.
+    /// A pattern without `*`, which yields no value.
     Nothing,
-    /// The string, or a field of the hash, under the key that has the element between two parts.
+    /// The string at the key formed by placing the element between `before` and `after`, or `field`
+    /// of the hash at that key.
     Key { before: &'a [u8], after: &'a [u8], field: Option<&'a [u8]> },
 }
 
 impl<'a> Pattern<'a> {
-    /// It is refused unless the client may use each key that it can make.
+    /// Parses a pattern. Fails unless the client may access every key that the pattern could
+    /// produce.
     fn parse(word: &'a [u8], option: &str, scope: &Scope) -> Result<Self, Reply> {
         let Some(star) = word.iter().position(|byte| *byte == b'*') else {
             return Ok(if word == b"#" { Pattern::Element } else { Pattern::Nothing });
@@ -56,7 +59,8 @@ impl<'a> Pattern<'a> {
         Ok(Pattern::Key { before, after, field: arrow.map(|arrow| &rest[arrow + 2..]) })
     }
 
-    /// `None` also for an item of another type.
+    /// Looks up the value for `element`. Returns `None` if it is missing or the key has the wrong
+    /// type.
     fn value(self, draft: &mut Draft<'_>, element: &[u8]) -> Result<Option<Bytes>, Reply> {
         let (key, field) = match self {
             Pattern::Element => return copy(draft, element).map(Some),
@@ -79,8 +83,8 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// Many elements may lead to one long value. So each copy counts towards the limit of a reply, even
-/// if it is only compared or stored.
+/// Copies a value and charges it to the reply budget, even if it is only compared or stored,
+/// because many elements may map to the same long value.
 fn copy(draft: &mut Draft<'_>, bytes: &[u8]) -> Result<Bytes, Reply> {
     draft.reply_bytes += Reply::Nil.bytes() + bytes.len();
     draft.spend(BYTES_PER_COMPARISON + bytes.len()).map(|()| Bytes::copy_from_slice(bytes))
@@ -89,7 +93,7 @@ fn copy(draft: &mut Draft<'_>, bytes: &[u8]) -> Result<Bytes, Reply> {
 #[derive(Default)]
 struct Options<'a> {
     by: Option<Pattern<'a>>,
-    /// Whether a `BY` has no `*`, like `BY nosort`.
+    /// Whether sorting is skipped because a `BY` pattern has no `*`, as in `BY nosort`.
     keeps_order: bool,
     is_alpha: bool,
     is_descending: bool,
@@ -139,14 +143,14 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The places that `LIMIT` leaves of so many.
+    /// Returns the positions that `LIMIT` selects among `len` elements.
     fn limit(&self, len: usize) -> Range<usize> {
         let end = self.count.map_or(len, |count| self.offset.saturating_add(count));
         self.offset.min(len)..end.min(len)
     }
 }
 
-/// What can be sorted. A missing key is an empty list.
+/// A collection that can be sorted. A missing key counts as an empty list.
 enum Sortable {
     List(List),
     Set(Set),
@@ -182,7 +186,7 @@ impl Sortable {
         })
     }
 
-    /// The elements within the limit, in the order that the options ask for.
+    /// Returns the elements selected by `LIMIT`, in the requested order.
     fn select(&self, draft: &mut Draft<'_>, options: &Options<'_>) -> Result<Vec<&[u8]>, Reply> {
         let len = self.len();
         let limit = options.limit(len);
@@ -196,7 +200,7 @@ impl Sortable {
             sorted.drain(..limit.start);
             return Ok(sorted);
         }
-        // A set has no order that could be reversed.
+        // Ignore `DESC` for a set, which has no order to reverse.
         if !options.is_descending || matches!(self, Sortable::Set(_)) {
             return self.range(draft, limit);
         }
@@ -206,7 +210,7 @@ impl Sortable {
     }
 }
 
-/// Sorts elements by their weights. Those with equal weights keep their order.
+/// Sorts elements by weight. The sort is stable.
 fn sort_by_weights<'e, W: PartialOrd>(
     draft: &mut Draft<'_>,
     elements: Vec<&'e [u8]>,
@@ -228,7 +232,7 @@ fn sort_by_weights<'e, W: PartialOrd>(
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
 }
 
-/// An element whose key is missing comes first.
+/// Sorts lexicographically. Elements whose `BY` key is missing come first.
 fn sort_by_bytes<'e>(
     draft: &mut Draft<'_>,
     elements: Vec<&'e [u8]>,
@@ -240,7 +244,7 @@ fn sort_by_bytes<'e>(
     }
 }
 
-/// A missing key counts as 0. Among equal numbers, the bytes of the elements decide.
+/// Sorts numerically. A missing `BY` key counts as 0, and ties are broken by the elements' bytes.
 fn sort_by_numbers<'e>(
     draft: &mut Draft<'_>,
     elements: Vec<&'e [u8]>,
@@ -254,8 +258,8 @@ fn sort_by_numbers<'e>(
     })
 }
 
-/// Redis reads it as a C string, so it may be empty or begin with blanks. It must be within the
-/// range of normal numbers.
+/// Parses a numeric weight. Redis reads it as a C string, so it may be empty or have leading
+/// whitespace. Subnormal and out-of-range numbers are rejected.
 fn score(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
@@ -273,7 +277,8 @@ fn sort_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
     let sortable = Sortable::of(draft.read(key))?;
-    // Redis stores no list in the accidental order of a set, and hides that order from scripts.
+    // Like Redis, sort a set anyway if the result is stored or returned to a script, so that the
+    // set's arbitrary order is not exposed.
     let needs_order = options.store.is_some() || draft.is_in_script;
     if options.keeps_order && needs_order && matches!(sortable, Sortable::Set(_)) {
         options = Options { by: None, keeps_order: false, is_alpha: true, ..options };

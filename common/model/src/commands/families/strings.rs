@@ -96,8 +96,8 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Parses the options. One that compares nothing may be repeated; the last one counts.
-    /// `opposite` is the command's name for [`Lifetime::Opposite`].
+    /// Parses the options. Options other than comparisons may be repeated, in which case the last
+    /// one wins. `opposite` is the command's keyword for [`Lifetime::Opposite`].
     fn parse(words: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
         let (mut options, mut words) = (Options::default(), words.iter());
         while let Some(word) = words.next() {
@@ -299,12 +299,12 @@ pub(super) fn string(item: Option<Item>) -> Result<Option<Item>, Reply> {
     }
 }
 
-/// The value of an item. A missing item has an empty value.
+/// Returns the value of a string item, or an empty value if there is no item.
 pub(super) fn value_of(item: &Option<Item>) -> StringView<'_> {
     item.as_ref().map_or(StringView::Flat(b""), Item::string)
 }
 
-/// A string item with `value`, and with the flags and expiry of `old` if that exists.
+/// Returns a string item with `value` that keeps the flags and expiry time of `old`, if any.
 pub(super) fn changed(old: Option<Item>, value: impl Into<Bytes>) -> Item {
     let (flags, expires_ms) = old.map_or((0, None), |old| (old.flags, old.expires_ms));
     Item { flags, expires_ms, ..Item::new(ItemType::String, value) }
@@ -325,7 +325,7 @@ fn store(
     draft.put_as("set", key, item).map(|()| draft.notify_expiry(key, expires_ms))
 }
 
-/// Like [`store`], with the expiry of the old item.
+/// Like [`store`], but keeps the expiry time of the old item.
 fn store_in_place_of(
     draft: &mut Draft<'_>,
     key: &Bytes,
@@ -336,7 +336,7 @@ fn store_in_place_of(
     draft.put_as("set", key, Item { expires_ms, ..Item::new(ItemType::String, value.clone()) })
 }
 
-/// Stores all values, or none.
+/// Stores either all of the values or none of them.
 fn store_all(draft: &mut Draft<'_>, pairs: &[[Bytes; 2]]) -> Result<(), Reply> {
     pairs.iter().try_for_each(|[key, value]| draft.check(key, value.len()))?;
     pairs.iter().try_for_each(|[key, value]| store(draft, key, value, None))
@@ -366,7 +366,7 @@ impl Comparison {
         options.into_iter().find(|(name, _)| is(word, name)).map(|(_, comparison)| comparison)
     }
 
-    /// Whether the comparison holds. A missing string differs from any argument.
+    /// Returns whether the comparison holds. A missing string differs from every argument.
     #[inline(never)]
     pub(super) fn holds(
         self,
@@ -385,7 +385,8 @@ impl Comparison {
     }
 }
 
-/// The XXH3-64 of a string, in hexadecimal. Clients also compute this digest themselves.
+/// Returns the XXH3-64 hash of a string in hexadecimal. Clients also compute this digest
+/// themselves.
 pub(super) fn digest_of(draft: &mut Draft<'_>, item: &Item) -> Result<String, Reply> {
     draft.spend(item.string().len())?;
     let mut hasher = Xxh3Default::new();

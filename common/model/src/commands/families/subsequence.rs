@@ -1,10 +1,10 @@
-//! `LCS`: the longest common subsequence of two strings.
+//! `LCS`, which finds the longest common subsequence of two strings.
 //!
-//! The textbook's table has the length of that subsequence for each pair of prefixes. Along a row,
-//! the length rises by 0 or 1, so a bit for each cell is enough, and one addition computes 64 cells
-//! (Crochemore and others, "A fast and practical bit-vector algorithm for the longest common
-//! subsequence problem", 2001). The largest table that Redis accepts has 512 MiB there, and about
-//! 16 MiB here.
+//! The textbook algorithm fills a table with the length of that subsequence for every pair of
+//! prefixes. Along a row, the length increases by 0 or 1, so one bit per cell is enough, and a
+//! single addition computes 64 cells (Crochemore et al., "A fast and practical bit-vector algorithm
+//! for the longest common subsequence problem", 2001). The largest table that Redis accepts takes
+//! 512 MiB in Redis and about 16 MiB here.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use crate::commands::spec::{Spec, TWO_KEYS};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs)];
 
-/// Redis's limit, with the row and the column of the empty prefixes.
+/// Redis's limit on the table size, including the row and column for the empty prefixes.
 const MOST_CELLS: usize = 128 * 1024 * 1024;
 
 /// Computing 64 cells, or a step back through the table, takes about as long as copying this many
@@ -53,7 +53,7 @@ impl Options {
     }
 }
 
-/// A piece of the subsequence that has no gap in either string.
+/// A part of the subsequence that is contiguous in both strings.
 struct Match {
     starts: [usize; 2],
     length: usize,
@@ -98,7 +98,8 @@ fn lcs(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Map(vec![(Reply::bulk("matches"), wanted), (Reply::bulk("len"), length)]))
 }
 
-/// A row for each byte of `first`, with a bit for each byte of `second`: whether the length rises.
+/// Builds the table, with a row for each byte of `first` and a bit for each byte of `second`. A bit
+/// is set where the length increases.
 fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
     let row_bytes = second.len().div_ceil(8);
     let mut table = vec![0; first.len() * row_bytes];
@@ -118,8 +119,9 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
     table
 }
 
-/// The pieces of the subsequence, from the last to the first. Of several subsequences, it is the
-/// one that Redis finds: it drops a byte of `second` whenever that loses nothing.
+/// Returns the parts of the subsequence, from last to first. If there are several longest
+/// subsequences, this picks the same one as Redis, by skipping a byte of `second` whenever that
+/// does not shorten the result.
 fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
     let (table, row_bytes) = (table(first, second), second.len().div_ceil(8));
     let mut matches: Vec<Match> = Vec::new();

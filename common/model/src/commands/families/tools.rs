@@ -1,4 +1,5 @@
-//! What tools ask of a node. The node of the client's connection answers.
+//! Commands that tools use to inspect or control a node. They are answered by the node that the
+//! client is connected to.
 
 use crate::commands::spec::{FORMAT_3, NO_KEY, Spec, Verb, since};
 

@@ -1,4 +1,5 @@
-//! The element of a blocking pop is never lost: it is in its queue, delivered, or kept *in doubt*.
+//! Ensures that an element taken by a blocking pop is never lost. The element is always either in
+//! its queue, delivered, or kept *in doubt*.
 //!
 //! ```text
 //! node                                    cluster
@@ -8,9 +9,9 @@
 //! or the node has died                         keeps it: it is in doubt after ten seconds
 //! ```
 //!
-//! A tag names one attempt of one pop. To *settle* a pop is to acknowledge or requeue it. The first
-//! settlement removes the tag, so a retry is harmless. `INDOUBT` lists the pops in doubt, or
-//! settles them in place of their node.
+//! A delivery tag identifies one attempt of one pop. To *settle* a pop is to acknowledge or requeue
+//! it. The first settlement removes the tag, so retries are harmless. `INDOUBT` lists the pops that
+//! are in doubt, or settles them on behalf of their node.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -59,7 +60,8 @@ fn settle(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     settle_pops(draft, &acked, &requeued).map(Reply::count)
 }
 
-/// The tags of the pops in doubt whose keys the client may access and match the optional pattern.
+/// Returns the tags of the pops in doubt whose keys match the optional pattern and are accessible
+/// to the client.
 fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     let pattern = match &words[2..] {
         [] => &b"*"[..],
@@ -68,7 +70,8 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     };
     glob::check(pattern)?;
     let scope = draft.scope();
-    // The client needs the permissions of the equivalent commands: for a list, for a sorted set.
+    // Require the permissions of the equivalent commands, given first for lists and then for sorted
+    // sets.
     let like: [&[&'static str]; 2] = match () {
         () if is(&words[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
         () if is(&words[1], "drop") => [&["lpop"], &["zpopmin"]],
@@ -91,7 +94,7 @@ fn count(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     matching(draft, words).map(|tags| Reply::count(tags.len()))
 }
 
-/// For each pop, oldest first: its tag, database, key, age in milliseconds, and elements.
+/// Replies with the tag, database, key, age in milliseconds and elements of each pop, oldest first.
 fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let tags = matching(draft, words)?;
     let unacked = open(draft)?;
@@ -138,7 +141,7 @@ pub static UNACKED: Bytes = Bytes::from_static(b"unacked");
 /// A pop is in doubt if its node has not settled it within this time.
 pub const IN_DOUBT_AFTER: Duration = Duration::from_secs(10);
 
-/// Where a pop takes its elements.
+/// Where a pop takes its elements from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// The head of a list.
@@ -153,8 +156,8 @@ impl Origin {
     /// All origins, indexed by their stored codes.
     const ALL: [Origin; 3] = [Origin::Left, Origin::Right, Origin::SortedSet];
 
-    /// The origin of a blocking command whose reply has the only copy of its elements. `None` for
-    /// all other commands: `BLMOVE` and `XREADGROUP` leave their elements in the store.
+    /// Returns the origin of a blocking command whose reply holds the only copy of its elements, or
+    /// `None` for any other command. `BLMOVE` and `XREADGROUP` leave their elements in the store.
     pub fn of(words: &[Bytes]) -> Option<Origin> {
         let name = words.first()?;
         if is(name, "blmpop") {
@@ -172,22 +175,23 @@ impl Origin {
         others.into_iter().find(|(other, _)| is(name, other)).map(|(_, origin)| origin)
     }
 
-    /// The type of the key that the pop takes from.
+    /// Returns the type of the collection that is popped from.
     pub fn item_type(self) -> ItemType {
         if self == Origin::SortedSet { ItemType::SortedSet } else { ItemType::List }
     }
 }
 
-/// What a blocking pop has taken, as the cluster keeps it until its node acknowledges the delivery.
+/// The elements taken by a blocking pop, which the cluster keeps until the client's node
+/// acknowledges their delivery.
 ///
-/// Each unacknowledged pop is a field of one hash in `CHANNELS_DB`:
+/// Each unacknowledged pop is a field of a single hash in `CHANNELS_DB`:
 ///
 /// ```text
 /// field  the delivery tag:u64, big-endian
 /// value  revision:number popped_ms:number expires_ms:number db:u8 origin:u8 key:bytes part:bytes*
 /// ```
 ///
-/// The parts are the elements in the order of the reply, each member of a sorted set with its
+/// The parts are the elements in reply order, with each member of a sorted set followed by its
 /// score.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnackedPop<'a> {
@@ -201,7 +205,7 @@ pub struct UnackedPop<'a> {
     expires_ms: u64,
     /// The database of the key.
     pub db: Db,
-    /// Where the pop took the elements.
+    /// Where the elements were taken from.
     pub origin: Origin,
     /// The key of the list or sorted set.
     pub key: &'a [u8],
@@ -210,7 +214,7 @@ pub struct UnackedPop<'a> {
 }
 
 impl<'a> UnackedPop<'a> {
-    /// All pops in the hash, in no order.
+    /// Returns all pops in the hash, in arbitrary order.
     pub fn all(unacked: &'a Hash) -> impl Iterator<Item = UnackedPop<'a>> {
         let decode = |(field, value): (&[u8], _)| {
             UnackedPop::decode(u64::from_be_bytes(field.try_into().ok()?), value)
@@ -218,18 +222,18 @@ impl<'a> UnackedPop<'a> {
         unacked.fields().filter_map(decode)
     }
 
-    /// The popped elements. Each member of a sorted set is followed by its score.
+    /// Returns the popped elements. Each member of a sorted set is followed by its score.
     pub fn parts(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut packed = self.packed;
         std::iter::from_fn(move || take_bytes(&mut packed))
     }
 
-    /// The approximate memory that the pop takes: its key and its elements.
+    /// Returns the approximate memory used by the pop's key and elements.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.packed.len()
     }
 
-    /// Whether the pop is in doubt at this Unix time.
+    /// Returns whether the pop is in doubt at the Unix time `now_ms`.
     pub fn is_in_doubt(&self, now_ms: u64) -> bool {
         Duration::from_millis(now_ms.saturating_sub(self.popped_ms)) >= IN_DOUBT_AFTER
     }
@@ -260,7 +264,8 @@ impl<'a> UnackedPop<'a> {
     }
 }
 
-// Changes the hash of unacknowledged pops: notes one, forgets some, or puts their elements back.
+// Updates to the hash of unacknowledged pops: recording pops, forgetting them, and returning their
+// elements.
 
 fn open(draft: &mut Draft<'_>) -> Result<Open<Hash>, Reply> {
     draft.within(CHANNELS_DB, |draft| draft.open(&UNACKED))
@@ -270,7 +275,7 @@ fn save(draft: &mut Draft<'_>, unacked: Open<Hash>) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| draft.save(unacked))
 }
 
-/// Records the elements in `reply` under `tag`, if `words` is a blocking pop that has taken some.
+/// Records the elements in `reply` under `tag`, if `words` is a blocking pop that returned any.
 pub(crate) fn keep(
     draft: &mut Draft<'_>,
     tag: u64,
@@ -307,16 +312,16 @@ fn pack(parts: &[Reply], out: &mut Vec<u8>) {
     }
 }
 
-/// Forgets the pops with the tags `acked`, and puts back the elements of those with the tags
-/// `requeued`. Returns how many pops it has removed from the hash.
+/// Forgets the pops whose tags are in `acked`, and returns the elements of those in `requeued` to
+/// their keys. Returns the number of pops removed from the hash.
 ///
-/// A requeued pop stays in the hash if its key now has another type.
+/// A requeued pop stays in the hash if its key now has a different type.
 fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result<usize, Reply> {
     let mut unacked = open(draft)?;
     let mut settled = Vec::from(acked);
     let find = |tag: &u64| UnackedPop::decode(*tag, unacked.get(&tag.to_be_bytes())?);
     let mut pops = Vec::from_iter(requeued.iter().filter_map(find));
-    // Undo the newest pop first, so that a list gets its order back.
+    // Undo the newest pop first, so that a list's original order is restored.
     pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
     pops.dedup_by_key(|pop| pop.tag);
     for pop in pops {
@@ -335,8 +340,8 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     save(draft, unacked).map(|()| count)
 }
 
-/// Returns a pop's elements to its key. A member that was added again meanwhile keeps its new
-/// score. A key that no longer exists gets its expiry back.
+/// Returns a pop's elements to their key. A member that has been added again in the meantime keeps
+/// its new score. If the key has to be recreated, its expiry time is restored.
 fn put_back(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
     let key = Bytes::copy_from_slice(pop.key);
     let mut parts = Vec::from_iter(pop.parts());
@@ -363,7 +368,7 @@ fn put_back(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
     Ok(())
 }
 
-/// The tags of the pops that `is_wanted` chooses.
+/// Returns the tags of the pops that satisfy `is_wanted`.
 fn tags_of(
     draft: &mut Draft<'_>,
     is_wanted: impl Fn(&UnackedPop<'_>, &mut usize) -> bool,

@@ -1,5 +1,5 @@
-//! `ACL`. The leader runs the subcommands that change users, as changes of the cluster's settings. The
-//! client's node answers the others.
+//! `ACL`. The leader runs the subcommands that modify users, as changes to the cluster settings.
+//! The client's node answers the other subcommands.
 
 use bytes::Bytes;
 
@@ -12,11 +12,12 @@ use crate::commands::spec::{
 use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
 use crate::version::ACLS;
 
-/// `settings.change COMMAND...` runs a command that may change the settings. Unless that fails, its
-/// reply follows a version of the settings that no node has before the change.
+/// The internal command `settings.change COMMAND...`, which runs a command that may change the
+/// settings. On success, the inner reply is preceded by a settings version that no node can have
+/// before the change is applied.
 pub const CHANGE_SETTINGS: &str = "settings.change";
 
-/// `acl.load TEXT` replaces the users by those of an ACL file.
+/// The internal command `acl.load TEXT`, which replaces the users with those of an ACL file.
 pub const LOAD_USERS: &str = "acl.load";
 
 const CHANGES: u64 = NO_SCRIPT | FULL_RIGHTS | since(ACLS);
@@ -43,16 +44,19 @@ const ACL: &[Spec] = &[
     Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
 ];
 
-/// All settings travel in one frame.
+/// The maximum total size of all users, which is bounded because all settings are sent in one
+/// frame.
 const MAX_USERS_BYTES: usize = 4 << 20;
 
-/// The bytes of an entry in that frame, besides its name and its value.
+/// The overhead of one entry in the settings frame, excluding its name and value.
 const ENTRY_BYTES: usize = 80;
 
-/// Checking a salted hash takes about as long as copying so many bytes.
+/// The cost of checking a salted hash, as the number of bytes that could be copied in the same
+/// time.
 const HASH_BYTES: usize = 400 << 20;
 
-/// The same for each byte of a rule.
+/// The cost of parsing one byte of a rule, as the number of bytes that could be copied in the same
+/// time.
 const RULE_BYTES: usize = 256;
 
 fn change(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -64,7 +68,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![Reply::count(draft.settings().version()), reply]))
 }
 
-/// The user with this name, wherever it is defined.
+/// Looks up a user by name, regardless of where it is defined.
 pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
     let settings = draft.settings();
     if let Some((_, text)) = settings.acl_users(settings.redis_conf()).find(|it| it.0 == name) {
@@ -77,14 +81,15 @@ pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
         return (name == DEFAULT_USER && !settings.needs_login()).then(User::open);
     };
     let mut user = User::confined(&first.prefix, first.writes);
-    // In a file of users, each password has rights of its own.
+    // In a users file, each password has its own permissions, so keep only those that match the
+    // first.
     for login in logins.iter().filter(|it| it.prefix == first.prefix && it.writes == first.writes) {
         user.add_password(Password::Salted(login.password.clone()));
     }
     Some(user)
 }
 
-/// Stores these users, and deletes those that are `None`.
+/// Stores the given users, and deletes those that are `None`.
 pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -> Answer {
     let settings = draft.settings();
     let in_files = settings.names_in_files();
@@ -111,7 +116,8 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     }
     draft.spend(8 * after)?;
     entries.iter().for_each(|(key, value)| draft.configure(key, value));
-    // The last user of `store user` is gone, or has rules now. That must not let everybody in.
+    // The last user created by `store user` was deleted or converted to ACL rules. That must not
+    // disable authentication.
     if keeps_login && !draft.settings().needs_login() {
         draft.configure(&format!("{USER}{DEFAULT_USER}"), DELETED_USER);
     }
@@ -150,13 +156,15 @@ fn deluser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     store(draft, users).map(|_| count)
 }
 
-/// The users of `store user` stay. So does `default` if the file lacks it, which would open a Redis.
+/// Implements `acl.load`. Users created by `store user` are kept. If the file omits `default`, that
+/// user is kept too, whereas Redis would open it to everyone.
 fn load(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.spend(RULE_BYTES * words[1].len())?;
     let settings = draft.settings();
     let mut new = parse_file(&words[1], settings.gives_all_channels())
         .map_err(|why| Reply::error(format!("ERR the ACL file, {why}. No user was changed")))?;
-    // As at a start, `nopass` ends no login that comes from elsewhere.
+    // As at startup, `nopass` does not disable authentication that is required by users defined
+    // elsewhere.
     let has_other_logins = settings.has_file_of_users() || settings.added_users().next().is_some();
     if let Some(default) = new
         .get_mut(DEFAULT_USER)

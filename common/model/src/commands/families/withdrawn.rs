@@ -1,7 +1,8 @@
-//! The delivery tags that were requeued while the cluster had no pop of theirs.
+//! Remembers delivery tags that were requeued before the cluster had seen their pops.
 //!
-//! A node may give up a pop that is still on its way, as at a deposed leader. Then the requeue overtakes
-//! it, and the pop must take nothing: nobody would settle it.
+//! A node may give up on a pop that is still in flight, for example at a deposed leader. The
+//! requeue then overtakes the pop, and the pop must not take anything, because nobody would settle
+//! it.
 
 use bytes::Bytes;
 use collections::types::SortedSet;
@@ -10,13 +11,16 @@ use crate::commands::draft::{Draft, Reply};
 use crate::limits::SESSION_TTL;
 use crate::operation::CHANNELS_DB;
 
-/// A sorted set in [`CHANNELS_DB`]: each tag, big-endian, with the Unix milliseconds of its requeue.
+/// The key of a sorted set in [`CHANNELS_DB`]. Each member is a big-endian tag, scored by the Unix
+/// time of its requeue in milliseconds.
 static WITHDRAWN: Bytes = Bytes::from_static(b"withdrawn");
 
-/// Beyond so many tags, the oldest are forgotten early. Their pops would then be in doubt.
+/// The maximum number of tags. Beyond this, the oldest are forgotten early, and their pops would
+/// end up in doubt.
 const MOST_TAGS: usize = 64 * 1024;
 
-/// Notes these tags. It forgets old ones, whose sessions have ended or moved past their pops.
+/// Records `tags` as withdrawn. Also forgets old tags, whose sessions have expired or advanced past
+/// their pops.
 pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| {
         let now_ms = draft.now_ms() as f64;
@@ -34,7 +38,7 @@ pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
     })
 }
 
-/// Whether the node of this pop has given it up.
+/// Returns whether the client's node has given up on the pop with this tag.
 pub(crate) fn is_withdrawn(draft: &mut Draft<'_>, tag: u64) -> bool {
     let all = draft.within(CHANNELS_DB, |draft| draft.open::<SortedSet>(&WITHDRAWN));
     all.is_ok_and(|all| all.score(&tag.to_be_bytes()).is_some())

@@ -1,4 +1,4 @@
-//! Blocking pops with a delivery tag, their settlements, and `INDOUBT`.
+//! Tests for blocking pops with delivery tags, their acknowledgement and requeueing, and `INDOUBT`.
 
 use super::*;
 use crate::commands::IN_DOUBT_AFTER;

@@ -1,4 +1,5 @@
-//! Unions, intersections and differences. An input may also be a set, whose scores count as 1.
+//! Unions, intersections and differences of sorted sets. An input may also be a plain set, whose
+//! members all have a score of 1.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ enum Operator {
     Difference,
 }
 
-/// What becomes of the result.
+/// Whether the result is returned, stored or counted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
     List,
@@ -86,7 +87,7 @@ impl Input {
         }
     }
 
-    /// Its members with their weighted scores.
+    /// Returns the input's members with their weighted scores.
     fn members(&self) -> Box<dyn Iterator<Item = Scored<'_>> + '_> {
         let weighted = |score| zero_if_nan(score * self.weight);
         match &self.members {
@@ -95,7 +96,7 @@ impl Input {
         }
     }
 
-    /// The weighted score of a member, which may be NaN.
+    /// Returns the weighted score of `member`, which may be NaN.
     fn score(&self, draft: &mut Draft<'_>, member: &[u8]) -> Result<Option<f64>, Reply> {
         match &self.members {
             Members::Sorted(set) => Ok(score_of(draft, set, member)?.map(|it| it * self.weight)),
@@ -107,7 +108,7 @@ impl Input {
     }
 }
 
-/// The arguments of a command, with its inputs opened.
+/// A parsed command with its inputs opened.
 struct Combination {
     operation: Operator,
     inputs: Vec<Input>,
@@ -135,8 +136,8 @@ impl Combination {
         let mut it = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
         it.read_options(options, output)?;
         if operation != Operator::Difference {
-            // The smallest input bounds an intersection. The order also decides how sums are
-            // rounded.
+            // Start with the smallest input, which bounds the size of an intersection. The order
+            // also determines how sums are rounded.
             it.inputs.sort_by_key(Input::len);
         }
         Ok(it)
@@ -165,7 +166,7 @@ impl Combination {
         Ok(())
     }
 
-    /// The result, in any order. Sorting it is paid for.
+    /// Computes the result in arbitrary order, and charges the budget for sorting it.
     fn members(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
         let sorting_bytes = |member: &[u8]| 2 * BYTES_PER_ITEM + 8 * member.len();
         if self.operation == Operator::Union {
@@ -188,7 +189,8 @@ impl Combination {
         Ok(kept)
     }
 
-    /// The score that a member of the first input has in an intersection or a difference.
+    /// Returns the score that a member of the first input has in an intersection or difference, or
+    /// `None` if it is not in the result.
     fn score_if_kept(
         &self,
         draft: &mut Draft<'_>,

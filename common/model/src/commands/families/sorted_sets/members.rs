@@ -1,4 +1,4 @@
-//! The commands that add, remove and look up single members.
+//! Commands that add, remove and look up individual members of a sorted set.
 
 use bytes::Bytes;
 use collections::types::{Scored, SortedSet};
@@ -24,7 +24,8 @@ pub(crate) struct AddOptions {
 }
 
 impl AddOptions {
-    /// Takes the options off the front of `words`. `GEOADD` has none that is about scores.
+    /// Consumes the options at the front of `words`. `has_scores` is `false` for `GEOADD`, which
+    /// has no score-related options.
     pub(crate) fn take(words: &mut &[Bytes], has_scores: bool) -> AddOptions {
         let mut options = AddOptions::default();
         while let [word, rest @ ..] = *words {
@@ -56,7 +57,7 @@ impl AddOptions {
         }))
     }
 
-    /// The score that a member gets, unless a condition forbids it.
+    /// Returns a member's new score, or `None` if a condition prevents the update.
     fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Reply> {
         let Some(old) = old else { return Ok((!self.only_old).then_some(given)) };
         match if self.increments { old + given } else { given } {
@@ -69,7 +70,7 @@ impl AddOptions {
         }
     }
 
-    /// Adds these members to the sorted set under `key`.
+    /// Adds `members` to the sorted set at `key`.
     pub(crate) fn add(self, draft: &mut Draft<'_>, key: &Bytes, members: &[Scored<'_>]) -> Answer {
         let mut set = draft.open::<SortedSet>(key)?;
         let (mut count, mut last) = (0, None);
@@ -128,7 +129,7 @@ pub(super) fn zcard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.spend(set.lookup_bytes(b"")).map(|()| Reply::count(set.len()))
 }
 
-/// The score of a member, for the price of a lookup.
+/// Returns the score of `member`, charging the budget for the lookup.
 pub(crate) fn score_of(
     draft: &mut Draft<'_>,
     set: &SortedSet,
@@ -205,7 +206,7 @@ pub(super) fn zrandmember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let chosen = set.at(random::rank(draft, set.len()));
         return chosen.map_or(Ok(Reply::Nil), |(member, _)| draft.bulk(member));
     };
-    // Redis lists a whole sorted set from its end.
+    // Reverse the ranks, because Redis lists an entire sorted set starting from its end.
     let chosen = random::ranks(draft, set.len(), count)?.rev().filter_map(|rank| set.at(rank));
     Listing::of(draft, has_values).reply(draft, chosen)
 }

@@ -1,4 +1,4 @@
-//! The commands for sorted sets.
+//! Sorted set commands.
 
 mod combine;
 mod members;

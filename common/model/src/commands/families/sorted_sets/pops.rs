@@ -1,4 +1,4 @@
-//! The commands that take the members with the lowest or the highest scores.
+//! Commands that pop the members with the lowest or highest scores.
 
 use bytes::Bytes;
 use collections::types::SortedSet;
@@ -25,7 +25,7 @@ impl End {
         }
     }
 
-    /// Removes up to `count` members, and returns them as the parts of a reply.
+    /// Removes up to `count` members, and returns them as reply elements.
     fn take(
         self,
         draft: &mut Draft<'_>,
@@ -46,7 +46,7 @@ impl End {
     }
 }
 
-/// The first of these keys that has an item, with its sorted set.
+/// Returns the first of `keys` that exists, together with its sorted set.
 fn first_filled(
     draft: &mut Draft<'_>,
     keys: &[Bytes],

@@ -1,4 +1,5 @@
-//! The commands for the members between two ranks, two scores, or two members.
+//! Commands that operate on a range of a sorted set, selected by rank, by score or
+//! lexicographically.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use crate::commands::double;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
-/// What the ends of a range are.
+/// How the bounds of a range are interpreted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -19,14 +20,14 @@ enum By {
     Lex,
 }
 
-/// A place between two members.
+/// A position between two members.
 #[derive(Clone, Copy)]
 enum Cut<'a> {
     First,
     Last,
-    /// Before the members with this score, or after them if it is `true`.
+    /// Just before the members with this score, or just after them if the flag is `true`.
     Score(f64, bool),
-    /// Before this member, or after it.
+    /// Just before this member, or just after it if the flag is `true`.
     Member(&'a [u8], bool),
 }
 
@@ -48,7 +49,7 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// The number of members before it.
+    /// Returns the number of members before this position.
     fn rank(self, set: &SortedSet) -> usize {
         match self {
             Cut::First => 0,
@@ -59,7 +60,7 @@ impl<'a> Cut<'a> {
     }
 }
 
-/// The ends of a range.
+/// The bounds of a range.
 #[derive(Clone, Copy)]
 enum Ends<'a> {
     Indexes(i64, i64),
@@ -87,18 +88,20 @@ impl<'a> Ends<'a> {
     }
 }
 
-/// The arguments of `ZRANGE` and its like, after the key.
+/// The arguments that follow the key in `ZRANGE` and similar commands.
 struct Query<'a> {
     ends: Ends<'a>,
     is_reversed: bool,
     has_scores: bool,
-    /// As given by `LIMIT`. A negative offset leaves nothing, and a negative count is no limit.
+    /// The offset and count of `LIMIT`. A negative offset selects nothing, and a negative count
+    /// means no limit.
     offset: i64,
     count: i64,
 }
 
 impl<'a> Query<'a> {
-    /// The names of the older commands fix the kind of range and whether it is reversed.
+    /// Parses a range query. `fixed` gives the kind of range and whether it is reversed for older
+    /// commands, whose names imply both.
     fn parse(words: &'a [Bytes], fixed: Option<(By, bool)>, stores: bool) -> Result<Self, Reply> {
         let [first, second, options @ ..] = words else { return Err(SYNTAX_ERROR) };
         let (mut by, mut is_reversed) = fixed.unzip();
@@ -134,10 +137,10 @@ impl<'a> Query<'a> {
         Ok(Query { ends, is_reversed, has_scores, offset, count })
     }
 
-    /// The ranks of the members that it selects.
+    /// Returns the ranks of the selected members.
     fn ranks(&self, draft: &mut Draft<'_>, set: &SortedSet) -> Result<Range<usize>, Reply> {
         let found = self.ends.ranks(draft, set)?;
-        // The part of `all` that is selected, counted from the end at which the reply begins.
+        // `part` is the selected portion of `all`, counted from the end at which the reply starts.
         let (all, part) = match self.ends {
             Ends::Indexes(..) => (0..set.len(), found),
             Ends::Cuts(..) => {
@@ -154,7 +157,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Runs `ZRANGE`, or an older command whose name fixes the kind of range and whether it is
+/// Runs `ZRANGE`, or an older command whose name implies the kind of range and whether it is
 /// reversed.
 fn list(draft: &mut Draft<'_>, words: &[Bytes], fixed: Option<(By, bool)>) -> Answer {
     let query = Query::parse(&words[2..], fixed, false)?;
@@ -174,7 +177,8 @@ pub(super) fn zrangestore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     store(draft, "zrangestore", &words[1], set.range(ranks))
 }
 
-/// Stores distinct members in place of any item. The reply is their number.
+/// Replaces any item at `key` with a sorted set of `members`, which must be distinct. Replies with
+/// their number.
 pub(crate) fn store<'a>(
     draft: &mut Draft<'_>,
     event: &str,
@@ -209,7 +213,7 @@ fn remove(draft: &mut Draft<'_>, words: &[Bytes], by: By) -> Answer {
     save_without(draft, event, set, ranks).map(|()| count)
 }
 
-/// Stores a sorted set without the members of these ranks.
+/// Removes the members at `ranks` and saves the sorted set.
 pub(super) fn save_without(
     draft: &mut Draft<'_>,
     event: &str,

@@ -1,4 +1,4 @@
-//! Scores and members in replies.
+//! Formats members and scores for replies.
 
 use collections::types::Scored;
 
@@ -11,12 +11,12 @@ pub(super) enum Listing {
     Members,
     /// Each member is followed by its score.
     Flat,
-    /// Each member is in an array with its score.
+    /// Each member forms a two-element array with its score.
     Pairs,
 }
 
 impl Listing {
-    /// That of a command with the option `WITHSCORES`.
+    /// Returns the format for a command that accepts `WITHSCORES`.
     pub(super) fn of(draft: &Draft<'_>, has_scores: bool) -> Listing {
         match has_scores {
             false => Listing::Members,

@@ -1,4 +1,4 @@
-//! The commands that add, remove and list the entries of a stream.
+//! Commands that add, remove and list the entries of a stream.
 
 use std::ops::RangeInclusive;
 
@@ -15,16 +15,17 @@ use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::settings::Class;
 
-/// With `~`, Redis removes only whole nodes, and a node has at most so many entries and bytes.
+/// With `~`, Redis removes only entire nodes of a stream. A node holds at most this many entries
+/// and `NODE_BYTES` bytes.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// In a node, an entry takes at most so many bytes besides its fields, and a field besides its name
-/// and its value. The head of a node takes no more than its first entry.
+/// The maximum overhead of an entry in a Redis node, excluding its fields. `FIELD_BYTES` is the
+/// maximum overhead of a field. A node's header is no larger than its first entry.
 const ENTRY_BYTES: usize = 28;
 const FIELD_BYTES: usize = 8;
 
-/// With `~` and without `LIMIT`, Redis removes at most so many entries.
+/// The maximum number of entries that Redis removes with `~` if no `LIMIT` is given.
 const DEFAULT_LIMIT: i64 = 10_000;
 
 /// The options of `XADD` and `XTRIM`.
@@ -43,7 +44,7 @@ enum Keep {
     From(StreamId),
 }
 
-/// The id that `XADD` asks for.
+/// The ID argument of `XADD`.
 #[derive(Clone, Copy, PartialEq)]
 enum NewId {
     Any,
@@ -52,7 +53,8 @@ enum NewId {
 }
 
 impl Options {
-    /// Takes the options off the words, up to one that is none.
+    /// Consumes options from the front of `words`, stopping at the first argument that is not an
+    /// option.
     fn take(words: &mut &[Bytes], is_xadd: bool) -> Result<Options, Reply> {
         let mut options = Options::default();
         loop {
@@ -108,7 +110,7 @@ impl Options {
         }))
     }
 
-    /// Trims a stream. Returns how many entries it has lost.
+    /// Trims a stream, and returns the number of entries removed.
     fn trim(&self, draft: &mut Draft<'_>, stream: &mut Stream) -> Result<usize, Reply> {
         let (mut count, among) = match self.keep {
             None => return Ok(0),
@@ -125,10 +127,12 @@ impl Options {
     }
 }
 
-/// Whether Redis surely has the entry at this place in its first node, and so trims nothing.
+/// Returns whether Redis would certainly hold the entry at index `place` in its first node, and
+/// would therefore trim nothing.
 ///
-/// Where its nodes end depends on entries that are gone. So in any other case `~` trims exactly,
-/// which never leaves more entries than Redis does.
+/// Redis's node boundaries depend on entries that have since been removed, so they cannot be
+/// reproduced in general. In all other cases `~` trims exactly, which never leaves more entries
+/// than Redis does.
 fn is_in_first_node(stream: &Stream, place: usize) -> bool {
     if place >= NODE_ENTRIES.min(stream.len()) || stream.entries_added() != stream.len() as u64 {
         return false;

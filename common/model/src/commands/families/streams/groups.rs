@@ -1,4 +1,4 @@
-//! `XGROUP`: creates, moves and removes groups and their consumers.
+//! `XGROUP`, which creates, repositions and removes consumer groups and their consumers.
 
 use bytes::Bytes;
 use collections::types::{Group, Stream, StreamId};
@@ -136,18 +136,18 @@ fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save_as("xgroup-delconsumer", stream).map(|()| Reply::count(pending))
 }
 
-// How far a group has come: its `entries-read` and its `lag`, as Redis counts them.
+// A group's progress: its `entries-read` and `lag`, computed as in Redis.
 //
-// Ranks would tell the exact lag. But programs expect Redis's numbers, which come from counters,
-// and are unknown while a deleted entry lies ahead of the group.
+// Ranks would give the exact lag, but applications expect Redis's numbers. Those are derived from
+// counters, and are unknown while a deleted entry lies ahead of the group.
 
-/// What the counts depend on.
+/// The properties of a stream from which `entries-read` and `lag` are computed.
 pub(super) struct Progress {
     len: u64,
     added: u64,
     first_id: StreamId,
     last_id: StreamId,
-    /// The highest deleted id, unless all entries are above it.
+    /// The highest deleted ID, or `None` if all remaining entries come after it.
     gap: Option<StreamId>,
 }
 
@@ -164,14 +164,14 @@ impl Progress {
         }
     }
 
-    /// Moves a group on to the next entry, which has this id.
+    /// Advances a group to its next entry, which has the ID `id`.
     pub(super) fn advance(&self, group: &mut Group, id: StreamId) {
         let counted = self.counter(group).map(|read| read.saturating_add(1));
         group.entries_read = counted.or_else(|| self.added_through(id));
         group.last_id = id;
     }
 
-    /// The number of entries that are still new to a group, if that is known.
+    /// Returns the number of entries not yet delivered to a group, if known.
     pub(super) fn lag(&self, group: &Group) -> Option<i64> {
         if self.len == 0 || (group.last_id < self.first_id && self.gap.is_none()) {
             return Some(self.len.cast_signed());
@@ -180,15 +180,16 @@ impl Progress {
         Some(self.added.wrapping_sub(read).cast_signed())
     }
 
-    /// The group's counter, unless entries may be gone that it has not counted.
+    /// Returns the group's `entries_read`, or `None` if entries that it never counted may have been
+    /// deleted.
     fn counter(&self, group: &Group) -> Option<u64> {
         let last_id = group.last_id;
         let is_whole = last_id >= self.first_id && self.gap.is_none_or(|gap| gap < last_id);
         group.entries_read.filter(|_| is_whole)
     }
 
-    /// The number of entries that were added up to this id. It is known at both ends of a stream
-    /// that has entries.
+    /// Returns the number of entries added up to and including `id`. This is known only at the two
+    /// ends of a nonempty stream.
     fn added_through(&self, id: StreamId) -> Option<u64> {
         if id == self.last_id {
             return Some(self.added);

@@ -1,4 +1,4 @@
-//! `XINFO`: describes a stream, its groups and their consumers.
+//! `XINFO`, which describes a stream, its groups and their consumers.
 
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream};
@@ -34,7 +34,8 @@ STREAM <key> [FULL [COUNT <count>]]
 HELP
     Print this help.";
 
-/// `FULL` without a count lists so many entries, and so many of each list of pending entries.
+/// The number of entries that `FULL` lists without `COUNT`. It also applies to each list of pending
+/// entries.
 const DEFAULT_COUNT: usize = 10;
 
 fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
@@ -90,7 +91,7 @@ fn stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     map(draft, pairs)
 }
 
-/// How far a group has come.
+/// Returns the reply fields that describe a group's progress.
 fn place(
     draft: &mut Draft<'_>,
     stream: &Stream,
@@ -127,7 +128,8 @@ fn full_group(
     map(draft, pairs)
 }
 
-/// The pending entries of a consumer, or those of the group with their consumers.
+/// Returns the reply fields for the pending entries of `consumer`. Without a consumer, lists those
+/// of the entire group, each with its owner.
 fn full_pending(
     draft: &mut Draft<'_>,
     stream: &Stream,

@@ -1,14 +1,15 @@
-//! The commands for streams. Names like `changes:PREFIX` belong to the [history](super::changes).
+//! Stream commands. Keys of the form `changes:PREFIX` are reserved for the [change
+//! history](super::changes).
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `entries` | adding, trimming and listing entries |
 //! | `read` | `XREAD` and `XREADGROUP` |
-//! | `groups`, `pending` | consumer groups, and the entries that they have not acknowledged |
+//! | `groups`, `pending` | consumer groups, their lag, and their unacknowledged entries |
 //! | `references` | removing entries that groups may still need |
-//! | `info` | `XINFO`, and the lag of a group |
-//! | `restore` | what only a copy of a stream needs |
-//! | `words` | keys, ids and the forms of replies |
+//! | `info` | `XINFO` |
+//! | `restore` | internal commands for copying a stream |
+//! | `words` | shared helpers for keys, IDs and replies |
 
 mod entries;
 mod groups;

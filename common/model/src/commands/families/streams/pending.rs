@@ -1,4 +1,4 @@
-//! The commands that list, acknowledge and claim the pending entries of a group.
+//! Commands that list, acknowledge and claim the pending entries of a consumer group.
 
 use std::ops::RangeInclusive;
 
@@ -13,7 +13,7 @@ use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
-/// `XAUTOCLAIM` examines at most so many pending entries for each that it may claim.
+/// The maximum number of pending entries that `XAUTOCLAIM` examines per entry that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
 pub(super) fn xack(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -63,7 +63,8 @@ pub(super) fn xpending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(found))
 }
 
-/// The number of pending entries, their first and last id, and their number for each consumer.
+/// Returns the summary form of `XPENDING`: the number of pending entries, their first and last IDs,
+/// and the count for each consumer.
 fn summary(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let stream = open_to_read(draft, &words[1])?;
     let group = group_of(&stream, words)?;
@@ -86,7 +87,7 @@ fn summary(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![count, first, last, Reply::Array(owners)]))
 }
 
-/// The consumers of a group, each with the number of its pending entries.
+/// Returns the consumers of a group, each with its number of pending entries.
 pub(super) fn counted_consumers<'s>(
     draft: &mut Draft<'_>,
     stream: &'s Stream,
@@ -99,23 +100,24 @@ pub(super) fn counted_consumers<'s>(
     draft.spend(consumers * STEP_BYTES + counting).map(|()| stream.consumers_with_counts(group))
 }
 
-/// Which pending entries a consumer takes, and what becomes of them.
+/// The parameters of a claim: which pending entries a consumer takes over, and how they are
+/// updated.
 #[derive(Default)]
 struct Claim {
     min_idle_ms: i64,
     delivered_ms: u64,
     deliveries: Option<u64>,
-    /// Whether it also takes entries that are not pending.
+    /// Whether entries that are not pending are also claimed (`FORCE`).
     is_forced: bool,
     is_just_id: bool,
-    /// The group's last id rises to this one.
+    /// The group's last delivered ID is raised to at least this value (`LASTID`).
     last_id: StreamId,
 }
 
 enum Claimed {
     Taken(Reply),
     Left,
-    /// The entry is gone, so it is not pending any more.
+    /// The entry was deleted from the stream, so it has been removed from the pending entries.
     Gone,
 }
 
@@ -126,7 +128,7 @@ impl Claim {
         Ok(Claim { min_idle_ms, delivered_ms: now_ms(draft), ..Claim::default() })
     }
 
-    /// Reads the options of `XCLAIM`.
+    /// Parses the options of `XCLAIM`.
     fn set_options(&mut self, mut words: &[Bytes], now_ms: i64) -> Result<(), Reply> {
         let number = |word: &[u8], name| {
             let invalid = || Reply::error(format!("ERR Invalid {name} option argument for XCLAIM"));
@@ -206,9 +208,9 @@ pub(super) fn xclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save(stream).map(|()| Reply::Array(taken))
 }
 
-/// Reads the options of `XAUTOCLAIM`. Returns the count.
+/// Parses the options of `XAUTOCLAIM`, and returns the count.
 fn automatic_options(claim: &mut Claim, mut words: &[Bytes]) -> Result<usize, Reply> {
-    /// Redis's bound.
+    /// The range of counts that Redis accepts.
     const COUNTS: RangeInclusive<i64> = 1..=i64::MAX / 16;
     let mut count = 100;
     loop {

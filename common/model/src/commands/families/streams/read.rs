@@ -14,7 +14,7 @@ use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::changes::{MIXED_STREAMS, NOT_ALONE};
 
-/// Stands for `>`. As in Redis, a client may also write it out.
+/// The ID that represents `>`. As in Redis, a client may also pass this ID literally.
 const NEW_ENTRIES: StreamId = StreamId::MAX;
 
 const ONLY_FOR_GROUPS: Reply = Reply::fixed_error(
@@ -88,7 +88,7 @@ impl<'w> Read<'w> {
     }
 }
 
-/// See [`Spec::demand`](crate::commands::Spec::demand). Pending entries are read without waiting.
+/// See [`Spec::demand`](crate::commands::Spec::demand). Reading pending entries never blocks.
 pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
     let has_group = name == "xreadgroup";
     let read = (has_group || name == "xread")
@@ -119,7 +119,7 @@ fn unbalanced(has_group: bool) -> Reply {
     ))
 }
 
-/// The reply with the entries of some keys.
+/// Builds the reply from pairs of a key and its entries.
 fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
     match draft.is_resp3() {
         _ if found.is_empty() => Reply::NilArray,
@@ -159,7 +159,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let missing = || no_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
         stream.group(group_name).ok_or_else(missing)
     };
-    // All keys and ids are checked before any stream changes.
+    // Validate all keys and IDs before modifying any stream.
     let mut starts = Vec::new();
     for (key, word) in read.keys.iter().zip(read.ids) {
         draft.spend(LOOKUP_BYTES + group_name.len() + name.len())?;
@@ -191,7 +191,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(reply(draft, found))
 }
 
-/// Delivers entries that are new to a group.
+/// Delivers entries that the group has not seen yet.
 fn deliver(
     draft: &mut Draft<'_>,
     stream: &mut Stream,
@@ -205,7 +205,7 @@ fn deliver(
     let reply = array(draft, entries.inspect(|entry| ids.push(entry.id)), entry_reply)?;
     ids.iter().for_each(|id| progress.advance(group, *id));
     if read.needs_ack {
-        // Only a group that was set back has pending ids among its new ones.
+        // New entries can overlap the range of pending IDs only if the group was rewound.
         let last = stream.pending_range(group, None, ALL_IDS).next_back().map(|it| it.id);
         let (among, beyond) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
         for id in among {
@@ -218,7 +218,8 @@ fn deliver(
     Ok(reply)
 }
 
-/// Delivers a consumer's pending entries above an id. One that is gone has no fields.
+/// Redelivers a consumer's pending entries with IDs greater than `after`. Deleted entries are
+/// returned without fields.
 fn deliver_again(
     draft: &mut Draft<'_>,
     stream: &mut Stream,

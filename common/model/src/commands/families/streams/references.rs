@@ -1,6 +1,7 @@
-//! Removes entries that groups may still need, as Redis 8 does: `XDELEX`, `XACKDEL` and trimming.
+//! Removes entries that consumer groups may still need, as Redis 8 does for `XDELEX`, `XACKDEL` and
+//! trimming.
 //!
-//! A group *refers* to an entry until it has read and acknowledged it.
+//! A group *refers* to an entry until it has read and acknowledged that entry.
 
 use std::ops::Range;
 
@@ -13,20 +14,20 @@ use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::settings::Class;
 
-/// The replies for one id.
+/// This and the following constants are the per-ID result codes in replies.
 const NOT_FOUND: i64 = -1;
 const REMOVED: i64 = 1;
 const STILL_NEEDED: i64 = 2;
 
-/// What the removal of an entry does about the references to it.
+/// How removing an entry treats the groups' references to it.
 #[derive(Clone, Copy, PartialEq, Default)]
 pub(super) enum References {
-    /// It stays pending.
+    /// `KEEPREF`: the entry remains pending.
     #[default]
     Keep,
-    /// It is no longer pending.
+    /// `DELREF`: the entry is also removed from the pending entries.
     Delete,
-    /// It is removed only if there are none.
+    /// `ACKED`: the entry is removed only if no group refers to it.
     Respect,
 }
 
@@ -36,7 +37,8 @@ impl References {
         options.into_iter().find(|(name, _)| is(word, name)).map(|(_, references)| references)
     }
 
-    /// Removes up to `count` of the first `among` entries, oldest first. Returns how many.
+    /// Removes up to `count` of the first `among` entries, oldest first, and returns the number
+    /// removed.
     pub(super) fn trim(
         self,
         draft: &mut Draft<'_>,
@@ -67,7 +69,7 @@ impl References {
         Ok(removed)
     }
 
-    /// The groups that a removal must look at.
+    /// Returns the groups whose references a removal has to consider.
     fn groups(self, draft: &mut Draft<'_>, stream: &Stream) -> Result<Vec<Group>, Reply> {
         if self == Self::Keep {
             return Ok(Vec::new());
@@ -75,7 +77,7 @@ impl References {
         stream.groups().map(|(_, group)| draft.step().map(|()| group)).collect()
     }
 
-    /// Deals with the references to an id. Returns whether its entry may be removed.
+    /// Deletes or checks the references to `id`, and returns whether its entry may be removed.
     fn release(
         self,
         draft: &mut Draft<'_>,
@@ -95,7 +97,7 @@ impl References {
     }
 }
 
-/// Reads `[KEEPREF | DELREF | ACKED] IDS count id...`, in any order.
+/// Parses `[KEEPREF | DELREF | ACKED] IDS count id...`, in any order.
 fn parse(mut words: &[Bytes]) -> Result<(References, &[Bytes]), Reply> {
     const TOO_FEW: Reply =
         Reply::fixed_error("ERR The `numids` parameter must match the number of arguments");
@@ -121,7 +123,8 @@ pub(super) fn xackdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     remove(draft, &words[1], Some(&words[2]), &words[3..])
 }
 
-/// With the name of a group, it first acknowledges each id, and skips those that were not pending.
+/// Implements `XDELEX` and `XACKDEL`. If a group `name` is given, each ID is acknowledged first,
+/// and IDs that were not pending are skipped.
 fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, words: &[Bytes]) -> Answer {
     let mut stream = open(draft, key)?;
     let (references, words) = parse(words)?;

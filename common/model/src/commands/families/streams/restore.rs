@@ -1,5 +1,5 @@
-//! The internal commands with which a copy of a stream gets what no command of Redis can set: the
-//! times of a consumer, and a pending entry whose entry is gone.
+//! Internal commands for copying the parts of a stream that no Redis command can set: a consumer's
+//! timestamps, and pending entries that were deleted from the stream.
 
 use bytes::Bytes;
 
@@ -7,12 +7,13 @@ use super::words::{LOOKUP_BYTES, group_of, id, now_ms, open};
 use crate::commands::arguments::number;
 use crate::commands::draft::{Answer, Draft, Reply};
 
-/// A Unix time in milliseconds, but none in the future. `None` if it is negative.
+/// Parses a Unix time in milliseconds, clamped to the present. Returns `None` if it is negative.
 fn past_ms(draft: &Draft<'_>, word: &[u8]) -> Result<Option<u64>, Reply> {
     Ok(u64::try_from(number(word)?).ok().map(|ms| ms.min(now_ms(draft))))
 }
 
-/// `stream.consumer key group name seen active`. A negative time means now, and never.
+/// `stream.consumer key group name seen active`. A negative `seen` means now, and a negative
+/// `active` means never.
 pub(super) fn consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let seen_ms = past_ms(draft, &words[4])?.unwrap_or(now_ms(draft));
     let mut stream = open(draft, &words[1])?;
@@ -24,8 +25,8 @@ pub(super) fn consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `stream.pending key group consumer id delivered deliveries`. A negative time means now. A
-/// missing consumer is added.
+/// `stream.pending key group consumer id delivered deliveries`. A negative `delivered` means now.
+/// The consumer is created if it does not exist.
 pub(super) fn pending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let id = id(&words[4])?;
     let delivered_ms = past_ms(draft, &words[5])?.unwrap_or(now_ms(draft));

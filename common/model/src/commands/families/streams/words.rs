@@ -1,4 +1,4 @@
-//! What the commands for streams have in common: keys, ids, and the forms of entries.
+//! Helpers shared by the stream commands, for keys, IDs and replies.
 
 use std::ops::RangeInclusive;
 
@@ -13,7 +13,8 @@ use crate::settings::Class;
 
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
-/// Finding or changing an entry takes about as long as copying so many bytes.
+/// The cost of finding or changing an entry, as the number of bytes that could be copied in the
+/// same time.
 pub(super) const LOOKUP_BYTES: usize = LEAF_BYTES;
 
 pub(super) const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
@@ -21,17 +22,17 @@ pub(super) const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
 const INVALID_ID: Reply =
     Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
 
-/// Redis takes no longer id.
+/// The maximum length of an ID that Redis accepts.
 const MAX_ID_BYTES: usize = 127;
 
-/// The stream under a key, for a command that changes it.
+/// Opens the stream at `key` for modification.
 pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
     check_stream_name(key)?;
     draft.open(key)
 }
 
-/// The stream under a key, for a command that only reads. It checks the rights, because a load
-/// balancer of format 3 knows `XREAD` and `XINFO STREAM` as commands without keys.
+/// Opens the stream at `key` for reading. Also checks the user's prefix, because a format 3 load
+/// balancer treats `XREAD` and `XINFO STREAM` as commands without keys.
 pub(super) fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
     check_stream_name(key)?;
     if !key.starts_with(&draft.scope().prefix) {
@@ -41,7 +42,7 @@ pub(super) fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<St
     draft.open_to_read(key)
 }
 
-/// The group of a command that begins with a key and a group's name.
+/// Returns the group of a command whose first arguments are a key and a group name.
 pub(super) fn group_of(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
     stream.group(&words[2]).ok_or_else(|| no_key_or_group(&words[1], &words[2], ""))
 }
@@ -51,7 +52,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8], end: &str) -> Reply {
     Reply::error([begin, key, b"' or consumer group '", group, b"'", end.as_bytes()].concat())
 }
 
-/// The group of a subcommand that begins with a key and a group's name.
+/// Returns the group of a subcommand whose first arguments are a key and a group name.
 pub(super) fn subcommand_group(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
     stream.group(&words[3]).ok_or_else(|| {
         let begin = &b"NOGROUP No such consumer group '"[..];
@@ -59,28 +60,29 @@ pub(super) fn subcommand_group(stream: &Stream, words: &[Bytes]) -> Result<Group
     })
 }
 
-/// The error for wrong options of a subcommand.
+/// Returns the error for a subcommand with invalid options.
 pub(super) fn subcommand_syntax(words: &[Bytes]) -> Reply {
     let end = format!("'. Try {} HELP.", String::from_utf8_lossy(&words[0]).to_uppercase());
     quoting("ERR unknown subcommand or wrong number of arguments for '", &words[1], &end)
 }
 
-/// The time in Unix milliseconds.
+/// Returns the transaction's time in Unix milliseconds.
 pub(super) fn now_ms(draft: &Draft<'_>) -> u64 {
     draft.now_ms().cast_unsigned()
 }
 
-/// The milliseconds from `then_ms` to `now_ms`, or 0 if the clock was set back.
+/// Returns the milliseconds from `then_ms` to `now_ms`, or 0 if the clock was set back.
 pub(super) fn elapsed(then_ms: u64, now_ms: u64) -> Reply {
     Reply::count(now_ms.saturating_sub(then_ms))
 }
 
-/// A count of which 0 and less mean no limit.
+/// Converts a count to a limit, where 0 or less means unlimited.
 pub(super) fn limit(count: i64) -> usize {
     usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX)
 }
 
-/// A half of an id. Like Redis, it takes what `strtoull` takes, except for plain negative numbers.
+/// Parses one half of an ID. Like Redis, accepts whatever `strtoull` accepts, except for plain
+/// negative numbers.
 fn half(word: &[u8]) -> Option<u64> {
     if let Some(number) = integer(word) {
         return number.try_into().ok();
@@ -93,7 +95,7 @@ fn half(word: &[u8]) -> Option<u64> {
     }
 }
 
-/// `MS-SEQUENCE`, or `MS` with this sequence number.
+/// Parses `MS-SEQUENCE`, or `MS` with `sequence` as the default sequence number.
 fn id_or(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     if word.len() > MAX_ID_BYTES {
         return Err(INVALID_ID);
@@ -103,17 +105,17 @@ fn id_or(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     Ok(StreamId { ms, sequence: halves.next().unwrap_or(Some(sequence)).ok_or(INVALID_ID)? })
 }
 
-/// `MS-SEQUENCE` or `MS`.
+/// Parses `MS-SEQUENCE` or `MS`.
 pub(super) fn id(word: &[u8]) -> Result<StreamId, Reply> {
     id_or(word, 0)
 }
 
-/// Some [`id`]s.
+/// Parses each argument with [`id`].
 pub(super) fn ids(words: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
     words.iter().map(|word| id(word)).collect()
 }
 
-/// Like [`id_or`], but also `-` and `+`.
+/// Like [`id_or`], but also accepts `-` and `+`.
 pub(super) fn bound(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     match word {
         b"-" => Ok(StreamId::MIN),
@@ -122,13 +124,13 @@ pub(super) fn bound(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     }
 }
 
-/// The first id of an interval. `(` excludes the id after it.
+/// Parses the start of an interval. A leading `(` makes the bound exclusive.
 pub(super) fn start(word: &[u8]) -> Result<StreamId, Reply> {
     let Some(excluded) = word.strip_prefix(b"(") else { return bound(word, 0) };
     id(excluded)?.next().ok_or(Reply::fixed_error("ERR invalid start ID for the interval"))
 }
 
-/// The ids from a [`start`] to an end.
+/// Parses an interval from its [`start`] and end arguments.
 pub(super) fn interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<StreamId>, Reply> {
     const INVALID_END: Reply = Reply::fixed_error("ERR invalid end ID for the interval");
     let first = start(first)?;
@@ -138,7 +140,7 @@ pub(super) fn interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<Strea
     })
 }
 
-/// The ids above this one.
+/// Returns the range of IDs greater than `id`.
 pub(super) fn above(id: StreamId) -> RangeInclusive<StreamId> {
     id.next().map_or(StreamId::MAX..=StreamId::MIN, |next| next..=StreamId::MAX)
 }
@@ -147,14 +149,14 @@ pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> Answer {
     draft.bulk(id.to_string().as_bytes())
 }
 
-/// An entry: its id, then its names and values in turn.
+/// Formats an entry as its ID followed by an array of alternating field names and values.
 pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> Answer {
     let words = entry.fields().flat_map(|(name, value)| [name, value]);
     let fields = array(draft, words, Draft::bulk)?;
     Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
 }
 
-/// An array with a reply for each part. Making one must charge the draft.
+/// Maps `parts` to an array reply. `reply` must charge the budget for each part.
 pub(super) fn array<'d, T>(
     draft: &mut Draft<'d>,
     parts: impl Iterator<Item = T>,
@@ -163,12 +165,13 @@ pub(super) fn array<'d, T>(
     parts.map(|part| reply(draft, part)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-/// The reply to `HELP`.
+/// Formats `text` as the reply to `HELP`.
 pub(super) fn help(text: &'static str) -> Reply {
     Reply::Array(text.lines().map(Reply::status).collect())
 }
 
-/// The consumer that reads or claims now in the stream under `key`. A missing one is created.
+/// Returns the consumer `name` of the stream at `key`, marked as seen now. The consumer is created
+/// if it does not exist.
 pub(super) fn see_consumer(
     draft: &mut Draft<'_>,
     (key, stream): (&[u8], &mut Stream),
