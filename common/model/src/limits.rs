@@ -339,13 +339,13 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A load balancer takes a server out of its rotation after this time without a report.
 pub const SILENT_AFTER: Duration = Duration::from_millis(1000);
 
-/// The leader lists a load balancer as silent after this time without a report. A load balancer
-/// that has reached no leader for so long names no master to Sentinel clients. An election is
-/// shorter.
+/// The time without a report after which the leader lists a load balancer as silent. A load
+/// balancer that has not reached a leader for this long stops reporting a master to Sentinel
+/// clients. An election takes less time than this.
 pub const LB_SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// A load balancer reports that it cannot reach the leader only after this time. In a failover,
-/// followers briefly name a leader that the load balancer has not heard from.
+/// The delay before a load balancer reports that it cannot reach the leader. During a failover,
+/// followers may briefly name a leader that the load balancer has not heard from yet.
 pub const UNSEEN_AFTER: Duration = Duration::from_secs(2);
 
 /// A certificate counts as expiring soon if it expires within this time.
@@ -365,9 +365,9 @@ const _: () = assert!(MAX_PAGE_BYTES < MAX_FORWARDED_REPLY_BYTES);
 const _: () = assert!(MAX_LANE_QUEUE_BYTES >= 2 * MAX_FRAME_BYTES);
 const _: () = assert!(MAX_PARKED_BYTES > MAX_PLAIN_TRANSACTION_BYTES + MAX_BATCH_BYTES);
 
-/// Most pops in doubt that a cluster keeps. Beyond that, the leader drops the oldest. A node that
-/// dies leaves at most one for each of its busy workers.
+/// The maximum number of pops in doubt that a cluster keeps. Beyond this, the leader drops the
+/// oldest. A node that dies leaves at most one for each busy worker connected to it.
 pub const MAX_IN_DOUBT_POPS: usize = 100_000;
 
-/// Most bytes of the keys and elements of all pops in doubt.
+/// The maximum total size of the keys and elements of all pops in doubt.
 pub const MAX_IN_DOUBT_BYTES: usize = 1024 * 1024 * 1024;

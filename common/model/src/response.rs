@@ -1,6 +1,7 @@
-//! The answers to requests, before a protocol words them.
+//! Protocol-independent responses to requests.
 //!
-//! A request is answered by a sequence of responses, so no answer is collected in memory first:
+//! A request is answered with a sequence of responses, so the complete reply never has to be
+//! collected in memory:
 //!
 //! | request | responses |
 //! | --- | --- |
@@ -19,123 +20,124 @@ use bytes::Bytes;
 use crate::operation::{ItemView, Outcome};
 use crate::transaction::Reply;
 
-/// The answer to a request, or a part of it.
+/// The reply to a request, or a part of that reply.
 #[derive(Clone, Copy)]
 pub enum Response<'a> {
-    /// The item under a requested key.
+    /// The item stored under a requested key.
     Item(Hit<'a>),
-    /// A requested key has no item.
+    /// A requested key does not exist.
     Miss,
-    /// All requested keys are answered.
+    /// All requested keys have been answered.
     End,
-    /// A write was applied, now or earlier.
+    /// A write was applied, either now or by an earlier attempt.
     Written {
-        /// What it did.
+        /// The outcome of the write.
         outcome: Outcome,
-        /// The token of the item that it has stored now, if any.
+        /// The CAS token of the item that the write has just stored, if any.
         cas: Option<u64>,
         /// The item after the write, if the request [needs](crate::request::Confirm::needs_item) it.
         item: Option<Hit<'a>>,
     },
-    /// A transaction has run, now or earlier.
+    /// A transaction ran, either now or in an earlier attempt.
     Replied(&'a Reply),
-    /// An item on the page of a listing.
+    /// An item on a page of a listing.
     Listed {
-        /// The item.
+        /// The listed item and its usage data.
         found: &'a Found<'a>,
-        /// The Unix time of the page, in milliseconds.
+        /// The time at which the page was read, in Unix milliseconds.
         now_ms: u64,
     },
-    /// The end of a page, with the key after which the next one begins, if there is one.
+    /// The end of a page, with the key after which the next page starts if there is one.
     PageEnd(Option<&'a [u8]>),
-    /// The statistics that were asked for.
+    /// The requested statistics.
     Statistics(&'a Statistics),
-    /// The counters of the statistics begin at 0 again.
+    /// The statistics counters were reset to 0.
     CountersReset,
-    /// The servers that a client should use, the best first.
+    /// The servers that a client should use, in order of preference.
     Servers(&'a [SocketAddr]),
-    /// All voters, for clients that spread their keys over them.
+    /// All voters, for clients that distribute their keys across servers.
     Voters {
-        /// Higher after each change of the voters.
+        /// A number that increases whenever the set of voters changes.
         version: u64,
-        /// Their addresses for clients.
+        /// The voters' client addresses.
         servers: &'a [SocketAddr],
     },
-    /// The request was carried out. For one of [`Kind::Local`](crate::request::Kind::Local), the
-    /// protocol knows the answer.
+    /// The request was carried out. For a [`Kind::Local`](crate::request::Kind::Local) request, the
+    /// protocol supplies the reply.
     Done,
-    /// This node does not know what is asked for.
+    /// This node does not support the request.
     Unsupported,
-    /// The words after a topic of statistics are wrong.
+    /// The arguments after a `stats` topic are invalid.
     BadArguments,
-    /// The request was not executed, or nobody knows.
+    /// The request was not executed, or its outcome is unknown.
     Refused(Refusal),
 }
 
 /// An item in a response.
 #[derive(Clone, Copy)]
 pub struct Hit<'a> {
-    /// The item.
+    /// The item and its usage data.
     pub found: &'a Found<'a>,
-    /// Returns its value without a copy. That does not change when the item changes.
+    /// Returns the item's value without copying it. The returned bytes are unaffected by later
+    /// changes to the item.
     pub share: &'a dyn Fn() -> Bytes,
 }
 
-/// Names with their values, in the order in which they are shown.
+/// Named statistics, in display order.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Statistics(Vec<(String, String)>);
 
 impl Statistics {
-    /// Adds a value. Its name is one word.
+    /// Adds a statistic. `name` must be a single word.
     pub fn put(&mut self, name: &str, value: impl Display) {
         self.0.push((name.to_owned(), value.to_string()));
     }
 
-    /// The names with their values.
+    /// Returns an iterator over the names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }
 }
 
-/// An item, and what this server knows about its use.
+/// An item together with this server's usage data for it.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
-    /// The item.
+    /// The stored item.
     pub item: ItemView<'a>,
-    /// Whether a client has read it on this server.
+    /// Whether a client has read the item on this server.
     pub was_read: bool,
-    /// Seconds since it was last stored or read on this server.
+    /// The number of seconds since the item was last stored or read on this server.
     pub idle_s: u64,
-    /// Seconds until it expires. `None` for never.
+    /// The number of seconds until the item expires, or `None` if it never does.
     pub ttl_s: Option<u64>,
 }
 
-/// Why there is no item under a key.
+/// The reason why a key has no item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Missing {
-    /// It was never stored, or it was deleted or evicted.
+    /// The item was never stored, or was deleted or evicted.
     Absent,
-    /// It has expired.
+    /// The item has expired.
     Expired,
-    /// It was flushed.
+    /// The item was removed by a flush.
     Flushed,
 }
 
-/// How many items a request has read, and how many of them were missing.
+/// Counts the keys that a request has looked up, by result.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Lookups {
-    /// The requested items.
+    /// The number of keys looked up.
     pub keys: u64,
-    /// Those that were found.
+    /// The number of keys that were found.
     pub hits: u64,
-    /// Those that had expired.
+    /// The number of keys whose items had expired.
     pub expired: u64,
-    /// Those that were flushed.
+    /// The number of keys whose items had been flushed.
     pub flushed: u64,
 }
 
 impl Lookups {
-    /// Counts the result of a lookup, and returns the item.
+    /// Counts the result of a lookup, and returns the item if it was found.
     #[inline]
     pub fn note<'a>(&mut self, found: Result<Found<'a>, Missing>) -> Option<Found<'a>> {
         self.keys += 1;
@@ -151,35 +153,38 @@ impl Lookups {
 
 /// A source of items.
 pub trait Items {
-    /// The item under `key`. `reads` says whether a client reads it.
+    /// Looks up the item at `key`. `reads` indicates whether the lookup counts as a read by a
+    /// client.
     ///
     /// # Errors
-    /// There is no such item.
+    /// Returns the reason why there is no item.
     fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing>;
 
-    /// The [value](ItemView::value) under `key`, without a copy. It does not change when the item changes.
+    /// Returns the [value](ItemView::value) at `key` without copying it. The returned bytes are
+    /// unaffected by later changes to the item.
     fn share(&self, key: &[u8]) -> Bytes;
 
-    /// Hears which keys will be looked up next, [`PREFETCH_KEYS`] at most. That may make it faster.
+    /// Hints that `keys`, at most [`PREFETCH_KEYS`] of them, will be looked up next, which may
+    /// speed up those lookups.
     fn prefetch<'k>(&self, _keys: impl Iterator<Item = &'k [u8]>) {}
 }
 
-/// So many keys are prefetched together.
+/// The number of keys that are prefetched together.
 pub const PREFETCH_KEYS: usize = 32;
 
-/// Keys that will be looked up in this order. It [prefetches](Items::prefetch) them in time.
+/// [Prefetches](Items::prefetch) a sequence of keys in groups, ahead of looking them up in order.
 pub struct Prefetcher<I> {
     keys: I,
     looked_up: usize,
 }
 
 impl<'k, I: Iterator<Item = &'k [u8]>> Prefetcher<I> {
-    /// Begins before the first key.
+    /// Creates a prefetcher positioned before the first key.
     pub fn new(keys: I) -> Self {
         Prefetcher { keys, looked_up: 0 }
     }
 
-    /// Call this before each lookup.
+    /// Prefetches the next group of keys if needed. Call this before each lookup.
     #[inline]
     pub fn step(&mut self, items: &impl Items) {
         if self.looked_up.is_multiple_of(PREFETCH_KEYS) {
@@ -189,57 +194,58 @@ impl<'k, I: Iterator<Item = &'k [u8]>> Prefetcher<I> {
     }
 }
 
-/// The reason why a request has no usual answer.
+/// The reason why a request did not get a normal reply.
 ///
-/// | refusal | may have been executed | send it again |
+/// | refusal | may have been executed | retry |
 /// | --- | --- | --- |
-/// | `NoLeader`, `ShuttingDown`, `DiskFull`, `NotLogged`, `DataDiffer` | no | to another server |
-/// | `Busy` | no | to the same server |
+/// | `NoLeader`, `ShuttingDown`, `DiskFull`, `NotLogged`, `DataDiffer` | no | on another server |
+/// | `Busy` | no | on the same server |
 /// | `SessionUnknown` | no | in another session |
 /// | `TooManySessions` | no | without a session |
-/// | `OutcomeUnknown` | yes | with the same ids |
-/// | `SessionOver` | yes | no: it could take effect twice |
-/// | `TooLarge`, `OutOfMemory`, `ReplyTooLarge`, `NotUpgraded` | as the answer says | no: the answer would be the same |
+/// | `OutcomeUnknown` | yes | with the same IDs |
+/// | `SessionOver` | yes | no, because it could take effect twice |
+/// | `TooLarge`, `OutOfMemory`, `ReplyTooLarge`, `NotUpgraded` | see the reply | no, same result |
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// No leader has answered in time.
+    /// No leader replied in time.
     NoLeader,
-    /// The node stops.
+    /// The node is shutting down.
     ShuttingDown,
     /// The leader's disk is full.
     DiskFull,
-    /// The leader cannot write its log for another reason.
+    /// The leader cannot write its log for a reason other than a full disk.
     NotLogged,
-    /// The server's data differ from those of the others.
+    /// The server's data differs from that of the other servers.
     DataDiffer,
     /// Too many requests are waiting.
     Busy,
     /// The write's session is not open.
     SessionUnknown,
-    /// The write would open a session, and there is no room for another one.
+    /// The write would open a session, but the session limit has been reached.
     TooManySessions,
     /// The write may or may not have taken effect.
     OutcomeUnknown,
-    /// The write's session is not open, but an earlier sending of the write may have taken effect.
+    /// The write's session is not open, and an earlier attempt may have taken effect.
     SessionOver,
-    /// The value is over the limit.
+    /// The value exceeds the size limit.
     TooLarge,
     /// The server has no memory left for the item.
     OutOfMemory,
-    /// The requested values do not fit into one answer.
+    /// The requested values do not fit in one reply.
     ReplyTooLarge,
-    /// A server of the cluster has a program without transactions.
+    /// A server in the cluster runs a release that does not support transactions.
     NotUpgraded,
 }
 
 impl Refusal {
-    /// Whether the request was not executed, for a reason that a working leader ends. A leader that
-    /// cannot write its log needs an operator.
+    /// Returns whether the request was not executed for a reason that goes away once a working
+    /// leader is available. This excludes a leader that cannot write its log, which needs an
+    /// operator.
     pub fn is_outage(self) -> bool {
         self.can_be_repeated() && !matches!(self, Refusal::DiskFull | Refusal::NotLogged)
     }
 
-    /// Whether the request was certainly not executed, and may succeed if it is sent again.
+    /// Returns whether the request was definitely not executed and may succeed if retried.
     pub fn can_be_repeated(self) -> bool {
         match self {
             Refusal::NoLeader

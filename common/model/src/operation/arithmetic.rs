@@ -1,8 +1,9 @@
-//! `incr` and `decr`: add to or subtract from a value that is a number.
+//! `incr` and `decr`, which add to or subtract from a numeric value.
 //!
-//! Numbers are unsigned with 64 bits: `incr` wraps around at 2^64, `decr` stops at 0. Flags and
-//! expiry stay. The outcome is `NonNumeric` if the value is not a number. If there is no item, the
-//! initial number is stored; without one, the outcome is `NotFound`.
+//! Numbers are unsigned 64-bit integers. `incr` wraps around at 2^64, and `decr` stops at 0. The
+//! item keeps its flags and expiry time. If the value is not a number, the outcome is `NonNumeric`.
+//! If the item does not exist, the initial number is stored if there is one, and the outcome is
+//! `NotFound` otherwise.
 //!
 //! ```text
 //! arithmetic  code:u8 delta:u64 [number:u64 exptime:i64 with an initial number] key
@@ -22,7 +23,7 @@ pub(super) const DECR: u8 = 9;
 pub(super) const INCR_OR_MAKE: u8 = 14;
 pub(super) const DECR_OR_MAKE: u8 = 15;
 
-/// Most digits of a number: those of the largest 64-bit number.
+/// The number of decimal digits in the largest 64-bit number.
 pub const MAX_DIGITS: usize = 20;
 
 /// An addition or subtraction.
@@ -30,27 +31,27 @@ pub const MAX_DIGITS: usize = 20;
 pub struct Arithmetic<B> {
     /// The key of the item.
     pub key: B,
-    /// The change of the number.
+    /// The amount and direction of the change.
     pub delta: Delta,
-    /// The item to store if there is none. Its number is then the outcome.
+    /// The item to create if the key does not exist. Its number then becomes the outcome.
     pub initial: Option<Initial>,
 }
 
-/// The item that is stored if there is none.
+/// The item that `incr` or `decr` creates if the key does not exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Initial {
-    /// Its number.
+    /// The initial value.
     pub number: u64,
-    /// Its expiry: see [`deadline_ms`].
+    /// The expiry time, as interpreted by [`deadline_ms`].
     pub exptime: i64,
 }
 
-/// The change of a number.
+/// The amount by which to increment or decrement a number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Delta {
-    /// Adds, wraps around at 2^64.
+    /// Adds the amount, wrapping around at 2^64.
     Incr(u64),
-    /// Subtracts, stops at 0.
+    /// Subtracts the amount, stopping at 0.
     Decr(u64),
 }
 
@@ -111,7 +112,7 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         Ok(Arithmetic { key: codec::key(input)?, delta, initial })
     }
 
-    /// The rule; see the top of this file.
+    /// Increments or decrements the number in `old`, and returns the resulting change and outcome.
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'static>, Outcome) {
         let Some(old) = old else {
             let Some(initial) = self.initial else { return (Change::Keep, Outcome::NotFound) };
@@ -136,15 +137,18 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
     }
 }
 
-/// A string that memcached's clients cannot read is no number for them.
+/// Parses a chunked string. A string too large for memcached clients to read does not count as a
+/// number.
 #[cold]
 fn unsigned_in(string: StringView<'_>) -> Option<u64> {
     (string.len() <= MAX_ITEM_BYTES).then(|| unsigned(&string.whole()))?
 }
 
-/// Parses an unsigned number like memcached, which uses C's `strtoull`. White space and a sign may
-/// come before it, and anything after white space or a NUL. A negative number counts from 2^64
-/// downwards, and is valid only if the result is below 2^63.
+/// Parses an unsigned number as memcached does with C's `strtoull`.
+///
+/// The number may be preceded by whitespace and a sign, and anything after trailing whitespace or a
+/// NUL byte is ignored. A negative number is subtracted from 2^64, and is valid only if the result
+/// is less than 2^63.
 #[inline]
 pub fn unsigned(text: &[u8]) -> Option<u64> {
     match sign_and_digits(text)? {
@@ -153,7 +157,7 @@ pub fn unsigned(text: &[u8]) -> Option<u64> {
     }
 }
 
-/// Whether the number in `text` is negative, and its digits.
+/// Parses the number in `text`, and returns whether it is negative and its magnitude.
 #[inline]
 pub fn sign_and_digits(text: &[u8]) -> Option<(bool, u64)> {
     let is_space = |byte: u8| matches!(byte, b'\t'..=b'\r' | b' ');

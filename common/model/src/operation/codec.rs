@@ -6,35 +6,35 @@ use super::database::{CHANNELS_DB, Db, put_slot, take_slot};
 use super::item::is_plain_key;
 use crate::limits::MAX_KEY_BYTES;
 
-/// The reason why bytes are not a valid operation.
+/// An error from decoding an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OperationError {
-    /// The bytes end too early.
+    /// The input ended too early.
     #[error("the operation is cut short")]
     Short,
-    /// The code is unknown.
+    /// The operation code is unknown.
     #[error("unknown operation code {0}: written by a newer version?")]
     Unknown(u8),
-    /// A key has 0 or more than 250 bytes.
+    /// A key is empty or longer than 250 bytes.
     #[error("a key of {0} bytes")]
     KeyLength(usize),
-    /// The session is 0, which means no session.
+    /// The session ID is 0, which is reserved to mean no session.
     #[error("a session with the id 0")]
     NoSession,
-    /// The operation does not have these options.
+    /// The options are not valid for this operation.
     #[error("options that are not known: written by a newer version?")]
     Options,
-    /// More bytes follow the operation.
+    /// This many unexpected bytes follow the operation.
     #[error("{0} bytes follow the operation: written by a newer version?")]
     Long(usize),
 }
 
-/// The source of an operation's bytes: an entry of the log, or a received frame.
+/// A buffer from which an operation is decoded: either a log entry or a received frame.
 pub trait Input: Buf {
-    /// The type of keys and values.
+    /// The type of the decoded keys and values.
     type Slice: AsRef<[u8]>;
 
-    /// Takes the next `length` bytes. `None` if there are fewer.
+    /// Consumes the next `length` bytes, or returns `None` if fewer remain.
     fn take_slice(&mut self, length: usize) -> Option<Self::Slice>;
 }
 
@@ -73,8 +73,9 @@ pub(super) fn u64(input: &mut impl Buf) -> Result<u64, OperationError> {
     input.try_get_u64_le().map_err(|_| OperationError::Short)
 }
 
-/// Appends some short fields, at most `N` bytes, in one step. The buffers of frames and entries have
-/// to check their room for each step, which takes longer than copying a number.
+/// Appends several short fields, totaling at most `N` bytes, in a single write. The buffers for
+/// frames and entries check their capacity on every write, which takes longer than copying a
+/// number.
 #[inline]
 pub fn put_fields<const N: usize>(out: &mut impl BufMut, put: impl FnOnce(&mut &mut [u8])) {
     let mut fields = [0; N];
@@ -84,8 +85,8 @@ pub fn put_fields<const N: usize>(out: &mut impl BufMut, put: impl FnOnce(&mut &
     out.put_slice(&fields[..length]);
 }
 
-/// Appends a byte and then the options that are set. The lowest bits of the byte say which ones
-/// these are; the higher bits are `more`.
+/// Appends a flag byte followed by the options that are set. The low four bits of the byte indicate
+/// which options are present, and the high bits are taken from `more`.
 pub(super) fn put_options(options: [Option<u64>; 4], more: u8, out: &mut impl BufMut) {
     let bits = options.iter().rev().fold(0, |bits, option| bits << 1 | u8::from(option.is_some()));
     out.put_u8(bits | more);
@@ -96,7 +97,7 @@ pub(super) fn options_bytes(options: [Option<u64>; 4]) -> usize {
     1 + 8 * options.iter().flatten().count()
 }
 
-/// Reads the options from [`put_options`].
+/// Reads the options and the extra bits written by [`put_options`].
 pub(super) fn options(input: &mut impl Buf) -> Result<([Option<u64>; 4], u8), OperationError> {
     let bits = u8(input)?;
     let mut options = [None; 4];
@@ -108,7 +109,7 @@ pub(super) fn options(input: &mut impl Buf) -> Result<([Option<u64>; 4], u8), Op
     Ok((options, bits & 0xf0))
 }
 
-/// Encoded length of a key.
+/// Returns the encoded length of a key.
 pub(super) fn key_bytes(key: &impl AsRef<[u8]>) -> usize {
     1 + key.as_ref().len()
 }
@@ -118,7 +119,7 @@ pub(super) fn put_key(key: &impl AsRef<[u8]>, out: &mut impl BufMut) {
     out.put_slice(key.as_ref());
 }
 
-/// The byte in front of a key.
+/// Returns the length byte that precedes a key.
 #[inline]
 pub(super) fn key_length(key: &impl AsRef<[u8]>) -> u8 {
     let length = key.as_ref().len();
@@ -135,20 +136,20 @@ pub(super) fn key<I: Input>(input: &mut I) -> Result<I::Slice, OperationError> {
     input.take_slice(length).ok_or(OperationError::Short)
 }
 
-/// Appends a key to packed keys, as `length:u8 bytes`.
+/// Appends a key to a list of packed keys, as `length:u8 bytes`.
 pub fn pack_key(key: &[u8], out: &mut impl BufMut) {
     put_key(&key, out);
 }
 
-/// The keys that [`pack_key`] has packed, in order.
+/// Returns an iterator over keys that were packed by [`pack_key`].
 pub fn packed_keys(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || key(&mut packed).ok())
 }
 
-/// Checks that `packed` has at least one key, and nothing else.
+/// Checks that `packed` consists of one or more keys and nothing else.
 ///
 /// # Errors
-/// [`OperationError::Short`] or [`OperationError::KeyLength`] for the first invalid key.
+/// Returns [`OperationError::Short`] or [`OperationError::KeyLength`] for the first invalid key.
 pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
     key(&mut packed)?;
     while !packed.is_empty() {
@@ -157,9 +158,11 @@ pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
     Ok(())
 }
 
-/// Appends a key of any database to packed keys. One that is not [plain](is_plain_key) has the form
-/// `0:u8 slot:number length:u16 bytes`, since format 3. From format 7 on, the highest length is
-/// followed by the rest of it, as another `u16`.
+/// Appends a key of any database to a list of packed keys.
+///
+/// Since format 3, a key that is not [plain](is_plain_key) is encoded as `0:u8 slot:number
+/// length:u16 bytes`. Since format 7, a length of `u16::MAX` is followed by another `u16` that
+/// holds the rest of the length.
 pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
     if is_plain_key(db, key) {
         return pack_key(key, out);
@@ -173,15 +176,15 @@ pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
     out.put_slice(key);
 }
 
-/// The keys that [`pack_any_key`] has packed, each with its database.
+/// Returns an iterator over the databases and keys that were packed by [`pack_any_key`].
 pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (Db, &[u8])> {
     std::iter::from_fn(move || any_key(&mut packed).ok())
 }
 
-/// Like [`check_packed`], for the keys of [`pack_any_key`].
+/// Like [`check_packed`], but for keys packed by [`pack_any_key`].
 ///
 /// # Errors
-/// As there.
+/// Returns the error for the first invalid key.
 pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
     any_key(&mut packed)?;
     while !packed.is_empty() {

@@ -1,6 +1,7 @@
-//! The numbers of the databases, and the slots by which logs and checkpoints name them.
+//! Database numbers, and the *slots* that identify databases in logs and checkpoints.
 //!
-//! Formats 3 to 5 have 16 databases for clients, followed by two internal ones. Those keep their slots:
+//! Formats 3 to 5 have 16 client databases followed by two internal ones. The internal databases
+//! keep those slots in later formats:
 //!
 //! ```text
 //! number   0 ... 15   scripts   channels   16 ... 255
@@ -10,29 +11,31 @@
 use bytes::BufMut;
 use collections::packing::{put_number, take_number};
 
-/// The number of any database. Where only those of clients can occur, it is a `u8`.
+/// The number of a client or internal database. Code that handles only client databases uses `u8`
+/// instead.
 pub type Db = u16;
 
-/// The number of databases that clients can select. memcached's clients use database 0.
+/// The number of databases that clients can select. Clients of the memcached protocols use
+/// database 0.
 pub const DATABASES: Db = 256;
 
-/// The first *high* database. These need [format 6](crate::version::HIGH_DATABASES).
+/// The first *high* database. High databases require [format 6](crate::version::HIGH_DATABASES).
 pub const FIRST_HIGH_DB: u8 = 16;
 
-/// The database of loaded scripts. Each is a string under its SHA-1.
+/// The internal database of loaded scripts. Each script is stored as a string under its SHA-1.
 pub const SCRIPTS_DB: Db = DATABASES;
 
-/// The database of the subscriptions to channels, from format 4 on, of unacknowledged pops, and of
-/// the libraries of functions.
+/// The internal database that holds channel subscriptions (since format 4), unacknowledged pops and
+/// function libraries.
 pub const CHANNELS_DB: Db = SCRIPTS_DB + 1;
 
-/// The number of databases with those of the scripts and the subscriptions.
+/// The total number of databases, including the two internal ones.
 pub const ALL_DATABASES: u16 = CHANNELS_DB + 1;
 
 const LOW: u16 = FIRST_HIGH_DB as u16;
 const INTERNAL: u16 = ALL_DATABASES - DATABASES;
 
-/// The slot of a database.
+/// Returns the slot of a database.
 #[inline(always)]
 pub const fn slot_of(db: Db) -> u16 {
     match db {
@@ -42,7 +45,7 @@ pub const fn slot_of(db: Db) -> u16 {
     }
 }
 
-/// The database in a slot below [`ALL_DATABASES`].
+/// Returns the database in `slot`, which must be less than [`ALL_DATABASES`].
 #[inline(always)]
 pub const fn db_in_slot(slot: u16) -> Db {
     match slot {
@@ -52,13 +55,14 @@ pub const fn db_in_slot(slot: u16) -> Db {
     }
 }
 
-/// Appends the slot of a database, as a number of one or two bytes.
+/// Appends a database's slot as a variable-length number of one or two bytes.
 #[inline(always)]
 pub(crate) fn put_slot(db: Db, out: &mut impl BufMut) {
     put_number(slot_of(db).into(), out);
 }
 
-/// Takes what [`put_slot`] has written. `None` if there is no such slot.
+/// Reads a slot written by [`put_slot`], and returns its database. Returns `None` if the slot is
+/// invalid.
 #[inline(always)]
 pub(crate) fn take_slot(input: &mut &[u8]) -> Option<Db> {
     if let [db @ ..FIRST_HIGH_DB, ref rest @ ..] = **input {

@@ -1,4 +1,4 @@
-//! `delete`: removes an item. The outcome is `Deleted` or `NotFound`.
+//! `delete`, which removes an item. The outcome is `Deleted` or `NotFound`.
 //!
 //! ```text
 //! delete  code:u8 key
@@ -13,10 +13,10 @@ use super::outcome::Outcome;
 
 pub(super) const CODE: u8 = 7;
 
-/// The removal of an item.
+/// An operation that removes one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Delete<B> {
-    /// Its key.
+    /// The key of the item to remove.
     pub key: B,
 }
 
@@ -42,7 +42,7 @@ impl<B: AsRef<[u8]>> Delete<B> {
         Ok(Delete { key: codec::key(input)? })
     }
 
-    /// The rule; see the top of this file.
+    /// Removes `old` if it exists, and returns the resulting change and outcome.
     pub fn apply(&self, old: Option<ItemView<'_>>) -> (Change<'static>, Outcome) {
         match old {
             Some(_) => (Change::Remove, Outcome::Deleted),

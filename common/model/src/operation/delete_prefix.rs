@@ -1,8 +1,8 @@
-//! `mx`: removes all items whose keys begin with a prefix. Locks, and items that are stored
-//! later, stay. The outcome is `Flushed`, even if there was no such item.
+//! `mx`, which removes all items whose keys start with a prefix. Locks and items stored later are
+//! not affected. The outcome is `Flushed`, even if no item matched.
 //!
-//! It is one log entry for any number of items, so no client sees only a part of them gone.
-//! `server/state/src/keystore/items/position.rs` explains how.
+//! The removal is a single log entry regardless of the number of items, so no client can observe a
+//! partial result. `server/state/src/keystore/items/position.rs` explains how this works.
 //!
 //! ```text
 //! delete_prefix  code:u8 prefix, in the form of a key
@@ -15,10 +15,10 @@ use super::codec::{self, Input, OperationError};
 
 pub(super) const CODE: u8 = 19;
 
-/// The removal of all items with a prefix.
+/// An operation that removes all items with a key prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeletePrefix<B> {
-    /// The prefix: 1 to 250 bytes.
+    /// The key prefix, from 1 to 250 bytes long.
     pub prefix: B,
 }
 

@@ -1,44 +1,44 @@
-//! Events: what entries of the log have done to items.
+//! Events, which describe the changes that log entries have made to items.
 //!
-//! The history, the keystore-file and the replies to watches hold them in this form:
+//! The change history, the keystore file and replies to watches use this encoding:
 //!
 //! ```text
 //! event  kind:u8 db:u8 type:u8 key_bytes:u16 value_bytes:u32 revision:u64 number:u32
 //!        flags:u32 cas:u64 deadline_ms:u64 key value
 //! ```
 //!
-//! Integers are little-endian. The highest bit of `type` is [`Event::omits_value`], from format 5 on.
-//! The highest bit of `kind` is the 17th bit of `key_bytes`, from format 7 on.
+//! Integers are little-endian. Since format 5, the top bit of `type` is [`Event::omits_value`].
+//! Since format 7, the top bit of `kind` is the 17th bit of `key_bytes`.
 
 use std::fmt;
 
 use super::item::ItemType;
 
-/// The entry among the cluster's settings that says by how much revisions exceed the indexes of the
-/// log. Operators do not set it: a cluster gets it when it is restored or recovered.
+/// The name of the cluster setting that holds the difference between revisions and log indexes. It
+/// is not set by operators, but when a cluster is restored or recovered.
 pub const REVISION_OFFSET: &str = "revision-offset";
 
-/// A place in the sequence of all events, written as `REVISION-NUMBER`.
+/// A position in the sequence of all events, formatted as `REVISION-NUMBER`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct EventId {
-    /// The index of an entry of the log, plus the cluster's [offset](REVISION_OFFSET).
+    /// The index of a log entry plus the cluster's [offset](REVISION_OFFSET).
     pub revision: u64,
-    /// Counts the events of that entry from 0, whatever their keys are.
+    /// The zero-based index of the event among all events of that entry, regardless of their keys.
     pub number: u32,
 }
 
 impl EventId {
-    /// The place after all events of a revision.
+    /// Returns the position after all events of `revision`.
     pub const fn end_of(revision: u64) -> Self {
         EventId { revision, number: u32::MAX }
     }
 
-    /// The newest revision that has no event after this place for certain.
+    /// Returns the newest revision that is certain to have no events after this position.
     pub fn whole_revision(self) -> u64 {
         self.revision.saturating_sub(u64::from(self.number != u32::MAX))
     }
 
-    /// Reads `REVISION-NUMBER`, or `REVISION` for [its end](EventId::end_of).
+    /// Parses `REVISION-NUMBER`, or `REVISION` for [the end of that revision](EventId::end_of).
     pub fn parse(text: &[u8]) -> Option<Self> {
         let number = |digits: &str| {
             digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse::<u64>().ok())?
@@ -56,28 +56,30 @@ impl fmt::Display for EventId {
     }
 }
 
-/// What has happened.
+/// The kind of change that an event reports.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum EventKind {
-    /// The key has this item now, whatever command has stored it.
+    /// An item was stored under the key, by any command.
     #[default]
     Set,
-    /// The item has another deadline, and keeps its value.
+    /// The item's deadline changed, but its value did not.
     Deadline,
-    /// A client has removed the item.
+    /// A client removed the item.
     Delete,
-    /// The deadline of the item has come.
+    /// The item expired.
     Expire,
-    /// The item has made room for others.
+    /// The item was evicted to free memory.
     Evict,
-    /// All items of the database are gone. Each lock that stays has a `Set` in the same revision.
+    /// All items in the database were removed. Each surviving lock gets a `Set` event in the same
+    /// revision.
     Flush,
-    /// All items whose keys begin with the event's key are gone. Locks stay as after a `Flush`.
+    /// All items whose keys start with the event's key were removed. Locks survive, as with
+    /// `Flush`.
     DeletePrefix,
 }
 
 impl EventKind {
-    /// By their codes.
+    /// All kinds, indexed by their codes.
     const ALL: [EventKind; 7] = [
         EventKind::Set,
         EventKind::Deadline,
@@ -88,7 +90,7 @@ impl EventKind {
         EventKind::DeletePrefix,
     ];
 
-    /// Its name for clients and people.
+    /// Returns the name that is shown to clients and operators.
     pub fn name(self) -> &'static str {
         match self {
             EventKind::Set => "set",
@@ -101,64 +103,67 @@ impl EventKind {
         }
     }
 
-    /// Whether the key of such an event is a prefix.
+    /// Returns whether the key of this kind of event is a prefix.
     #[inline]
     pub fn is_of_prefix(self) -> bool {
         matches!(self, EventKind::Flush | EventKind::DeletePrefix)
     }
 }
 
-/// One change. Only a [`EventKind::Set`] has a type, flags, a token and a value.
+/// A single change. Only an [`EventKind::Set`] event has a type, flags, a CAS token and a value.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Event<'a> {
-    /// Its place.
+    /// The event's position in the history.
     pub id: EventId,
-    /// What has happened.
+    /// The kind of change.
     pub kind: EventKind,
-    /// The database.
+    /// The database that was changed.
     pub db: u8,
     /// The key, or [a prefix](EventKind::is_of_prefix).
     pub key: &'a [u8],
-    /// How the value is to be read.
+    /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
-    /// The flags of memcached's clients.
+    /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
-    /// The cas token.
+    /// The item's CAS token.
     pub cas: u64,
-    /// Of `Set` and `Deadline`: when the item expires, in Unix milliseconds; 0 for never.
+    /// For `Set` and `Deadline`, the item's expiry time in Unix milliseconds, or 0 if it never
+    /// expires.
     pub deadline_ms: u64,
-    /// The whole new value of a string, or the packed fields of a hash within the item size. Else empty.
+    /// The complete new value of a string, or the packed fields of a hash, if within the item size.
+    /// Otherwise empty.
     pub value: &'a [u8],
-    /// Whether the item is a string above the item size, whose value is left out.
+    /// Whether the value is omitted because the item is a string larger than the item size.
     pub omits_value: bool,
 }
 
 /// The bit for [`Event::omits_value`].
 const OMITS_VALUE: u8 = 0x80;
 
-/// The events that a watcher can read.
+/// The kinds of events that a watcher understands.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum EventFormat {
-    /// Those of strings and hashes, with their values.
+    /// Events for strings and hashes, with their values.
     V3,
-    /// Also those of collections without their elements.
+    /// Adds events for collections, without their elements.
     V4,
-    /// Also those of strings without their values.
+    /// Adds events for strings whose values are omitted.
     #[default]
     V5,
 }
 
 impl<'a> Event<'a> {
-    /// The length of an encoded event without its key and value.
+    /// The length of an encoded event, excluding its key and value.
     pub const HEADER_BYTES: usize = 41;
 
-    /// An event without an item, and without an id so far.
+    /// Creates an event with no item data and no ID yet.
     #[inline]
     pub fn new(kind: EventKind, db: u8, key: &'a [u8]) -> Self {
         Event { kind, db, key, ..Event::default() }
     }
 
-    /// The event as a watcher of this prefix sees it. `None` if it concerns none of those keys.
+    /// Returns the event as seen by a watcher of `prefix`, or `None` if it affects no key with that
+    /// prefix.
     #[inline]
     pub fn for_prefix(self, db: u8, prefix: &'a [u8]) -> Option<Self> {
         match () {
@@ -169,7 +174,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The event for a watcher. A key that has an item which it cannot know is deleted for it.
+    /// Converts the event for a watcher that understands only `format`. An item that the watcher
+    /// cannot represent is reported as deleted.
     #[must_use]
     pub fn in_format(self, format: EventFormat) -> Self {
         let has_no_fields = self.item_type == ItemType::Hash && self.value.is_empty();
@@ -186,13 +192,13 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The length of its binary form.
+    /// Returns the length of the encoded event.
     #[inline(always)]
     pub fn encoded_bytes(&self) -> usize {
         Event::HEADER_BYTES + self.key.len() + self.value.len()
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded event to `out`.
     #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut header = [0; Event::HEADER_BYTES];
@@ -215,12 +221,12 @@ impl<'a> Event<'a> {
     }
 }
 
-/// Encoded events. The iteration ends early at bytes that are no event.
+/// An iterator over encoded events. Iteration stops early at bytes that are not a valid event.
 #[derive(Clone, Copy, Debug)]
 pub struct Events<'a>(pub &'a [u8]);
 
 impl Events<'_> {
-    /// Whether all bytes belong to events.
+    /// Returns whether the bytes consist entirely of valid events.
     pub fn are_whole(mut self) -> bool {
         while self.next().is_some() {}
         self.0.is_empty()

@@ -1,8 +1,8 @@
-//! `flush_all`: removes all items but locks, now or at a given time. Items that are stored after
-//! that stay. The outcome is always `Flushed`.
+//! `flush_all`, which removes all items except locks, either immediately or at a given time. Items
+//! stored after that time are not affected. The outcome is always `Flushed`.
 //!
-//! As in memcached, a new flush replaces one that is still to come. The keystore removes all items
-//! in one step, however many there are.
+//! As in memcached, a new flush replaces a pending one. The keystore removes all items in one step,
+//! regardless of their number.
 //!
 //! ```text
 //! flush  code:u8 exptime:i64; 0 or negative: now
@@ -16,10 +16,10 @@ use super::item::{Stamp, deadline_ms};
 
 pub(super) const CODE: u8 = 13;
 
-/// The removal of all items.
+/// An operation that removes all items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Flush {
-    /// The time of the flush: see [`deadline_ms`]. 0 for now.
+    /// The time of the flush, as interpreted by [`deadline_ms`], or 0 to flush immediately.
     pub exptime: i64,
 }
 
@@ -42,7 +42,8 @@ impl Flush {
         Ok(Flush { exptime: codec::u64(input)?.cast_signed() })
     }
 
-    /// The time of the flush on the replicated clock, if it is later than that of its entry.
+    /// Returns the time of the flush on the replicated clock, or `None` if it is not later than the
+    /// time of its entry.
     pub fn later(self, stamp: Stamp) -> Option<u64> {
         Some(deadline_ms(self.exptime, stamp)).filter(|at| *at > stamp.clock_ms)
     }

@@ -1,4 +1,4 @@
-//! An item, and its change by a write.
+//! Items, and the changes that writes make to them.
 
 use collections::types::StringView;
 use collections::{Collection, Tree};
@@ -6,29 +6,29 @@ use collections::{Collection, Tree};
 use super::database::{DATABASES, Db};
 use crate::limits::MAX_KEY_BYTES;
 
-/// The flags of a script that only `EVAL` has stored. Such a script may be evicted.
+/// The item flags of a script that was stored only by `EVAL`. Such a script may be evicted.
 pub const CACHED_SCRIPT: u32 = 1;
 
-/// How the value of an item is to be read. All but strings are [`collections`].
+/// The type of an item's value. All types except strings are [`collections`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ItemType {
-    /// Any bytes.
+    /// A binary-safe string.
     #[default]
     String,
-    /// Fields with values.
+    /// A map from fields to values.
     Hash,
-    /// Elements in the order in which they were pushed.
+    /// An ordered sequence of elements.
     List,
-    /// Distinct members.
+    /// A set of distinct members.
     Set,
-    /// Distinct members with scores.
+    /// A set of distinct members ordered by score.
     SortedSet,
-    /// Entries with rising ids, and their consumer groups.
+    /// A sequence of entries with increasing IDs, and its consumer groups.
     Stream,
 }
 
 impl ItemType {
-    /// All types, by their codes.
+    /// All types, indexed by their codes.
     pub const ALL: [ItemType; 6] = [
         ItemType::String,
         ItemType::Hash,
@@ -38,7 +38,7 @@ impl ItemType {
         ItemType::Stream,
     ];
 
-    /// Its name for clients and people.
+    /// Returns the name that is shown to clients and operators.
     pub fn name(self) -> &'static str {
         match self {
             ItemType::String => "string",
@@ -50,111 +50,113 @@ impl ItemType {
         }
     }
 
-    /// Its code on disks.
+    /// Returns the code that represents this type on disk.
     pub fn code(self) -> u8 {
         self as u8
     }
 
-    /// The type with this code.
+    /// Returns the type with the given code, if there is one.
     pub fn of_code(code: u8) -> Option<Self> {
         ItemType::ALL.get(usize::from(code)).copied()
     }
 
-    /// Whether programs of format 3 know it.
+    /// Returns whether format 3 programs support this type.
     pub fn is_in_format_3(self) -> bool {
         matches!(self, ItemType::String | ItemType::Hash)
     }
 }
 
-/// An item as readers and rules see it.
+/// A borrowed view of an item, used by reads and by the rules of writes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ItemView<'a> {
-    /// Its database.
+    /// The database that contains the item.
     pub db: Db,
-    /// Its key.
+    /// The item's key within its database.
     pub key: &'a [u8],
-    /// Its type.
+    /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
-    /// Flags of the client, which mean nothing to the store.
+    /// The client's flags, which are opaque to the store.
     pub flags: u32,
-    /// The cas token. It changes with each change of the item, and is never 0.
+    /// The CAS token, which changes whenever the item gets a new value and is never 0.
     pub cas: u64,
-    /// The expiry time in Unix milliseconds; 0 for never.
+    /// The expiry time in Unix milliseconds, or 0 if the item never expires.
     pub deadline_ms: u64,
-    /// The marks for clients that renew cached values.
+    /// The marks used by clients that refresh cached values.
     pub marks: Marks,
-    /// The bytes of a string, or the packed entries of a collection. With a tree, the totals of that.
+    /// The bytes of a string, or the packed entries of a collection. If `tree` is set, holds the
+    /// tree's totals instead.
     pub value: &'a [u8],
     /// The entries of a large collection, or the chunks of a string.
     pub tree: Option<&'a Tree>,
 }
 
 impl<'a> ItemView<'a> {
-    /// The bytes of an item that is a string.
+    /// Returns the contents of a string item.
     #[inline]
     pub fn string(&self) -> StringView<'a> {
         StringView::of_item(self.value, self.tree)
     }
 
-    /// The same fields, with an empty key and an empty value.
+    /// Returns a copy with an empty key and value.
     pub fn without_bytes(self) -> ItemView<'static> {
         let ItemView { db, item_type, flags, cas, deadline_ms, marks, .. } = self;
         ItemView { db, key: b"", item_type, flags, cas, deadline_ms, marks, value: b"", tree: None }
     }
 
-    /// The entries of an item that is no string.
+    /// Returns the collection of an item that is not a string.
     pub fn collection(&self) -> Collection {
         Collection::of_item(self.value, self.tree)
     }
 
-    /// Whether memcached's clients see it: a string in database 0, under a key that they can name.
+    /// Returns whether memcached clients can see the item, which must be a string in database 0
+    /// with a valid memcached key.
     #[inline]
     pub fn is_plain(&self) -> bool {
         self.item_type == ItemType::String && is_plain_key(self.db, self.key)
     }
 }
 
-/// Whether memcached's clients can name this key.
+/// Returns whether memcached clients can refer to this key.
 #[inline]
 pub fn is_plain_key(db: Db, key: &[u8]) -> bool {
     db == 0 && (1..=MAX_KEY_BYTES).contains(&key.len())
 }
 
-/// Marks for clients that use the store as a cache.
+/// Marks that coordinate clients that use the store as a cache.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Marks {
-    /// The value is out of date, and is used only until there is a new one.
+    /// Whether the value is out of date and is served only until it is replaced.
     pub stale: bool,
-    /// A client was told to make a new value.
+    /// Whether a client has been told to compute a new value.
     pub claimed: bool,
 }
 
-/// The effect of a write on an item. The keystore gives each new value the next cas token, unless
-/// the client has chosen one.
+/// The effect of a write on an item. The keystore assigns the next CAS token to each new value,
+/// unless the client has chosen a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
     /// Nothing changes.
     Keep,
     /// The item is removed.
     Remove,
-    /// The expiry time and the marks change. The value and the cas token stay.
+    /// The expiry time and the marks change, but the value and the CAS token do not.
     Mark {
-        /// The expiry time in Unix milliseconds; 0 for never.
+        /// The expiry time in Unix milliseconds, or 0 if the item never expires.
         deadline_ms: u64,
         /// The new marks.
         marks: Marks,
     },
     /// The item gets a new value.
     Put {
-        /// Flags of the client, which mean nothing to the store.
+        /// The client's flags, which are opaque to the store.
         flags: u32,
-        /// The expiry time in Unix milliseconds; 0 for never.
+        /// The expiry time in Unix milliseconds, or 0 if the item never expires.
         deadline_ms: u64,
         /// The new marks.
         marks: Marks,
-        /// The cas token, if a client has chosen one.
+        /// The CAS token, if the client has chosen one.
         cas: Option<u64>,
-        /// The value.
+        /// The new value, which may be based on the old one.
         value: NewValue<'a>,
     },
 }
@@ -162,68 +164,70 @@ pub enum Change<'a> {
 /// The new value of an item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NewValue<'a> {
-    /// These bytes.
+    /// These bytes replace the old value.
     Whole(&'a [u8]),
-    /// The old value, then these bytes.
+    /// These bytes are appended to the old value.
     Appended(&'a [u8]),
-    /// These bytes, then the old value.
+    /// These bytes are prepended to the old value.
     Prepended(&'a [u8]),
-    /// A number, in decimal digits.
+    /// This number, formatted in decimal, replaces the old value.
     Number(u64),
 }
 
 // The expiry times of items.
 
-/// Expiry times up to this number of seconds are relative; larger ones are Unix times (memcached's
-/// `REALTIME_MAXDELTA`, 30 days).
+/// Expiry times up to this many seconds are relative, and larger ones are Unix times. This is
+/// memcached's `REALTIME_MAXDELTA`, 30 days.
 const LONGEST_RELATIVE_S: i64 = 60 * 60 * 24 * 30;
 
-/// Expired items leave the keystore's sums in steps of this many milliseconds. In format 1, all
-/// deadlines are multiples of it.
+/// The granularity in milliseconds at which expired items are subtracted from the keystore's
+/// totals. In format 1, every deadline is a multiple of this.
 pub const EXPIRY_STEP_MS: u64 = 500;
 
-/// What the rule of a write knows about its log entry.
+/// The time and format of a log entry, as seen by the rule of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stamp {
-    /// The replicated clock, in milliseconds. It never goes back along the log.
+    /// The replicated clock in milliseconds. It never decreases from one log entry to the next.
     pub clock_ms: u64,
-    /// The replicated clock minus Unix time. It is 0 unless an operator has reset the cluster's
-    /// time.
+    /// The replicated clock minus Unix time. It is 0 unless the cluster's time has been set back.
     pub offset_ms: u64,
-    /// The entry's [format](crate::version). An entry keeps the meaning that it has in its format.
+    /// The entry's [format](crate::version). An entry always keeps the meaning that it has in that
+    /// format.
     pub version: u32,
 }
 
 impl Stamp {
-    /// The time in Unix milliseconds.
+    /// Returns the entry's time in Unix milliseconds.
     pub fn unix_ms(self) -> u64 {
         self.clock_ms.saturating_sub(self.offset_ms)
     }
 
-    /// A deadline as Unix time. 0 stays 0.
+    /// Converts a deadline on the replicated clock to Unix milliseconds. 0, which means no expiry,
+    /// stays 0.
     #[inline]
     pub fn deadline_in_unix_ms(self, deadline_ms: u64) -> u64 {
         deadline_ms.saturating_sub(self.offset_ms).max(deadline_ms.min(1))
     }
 }
 
-/// A stamp of format 1 is a time and nothing else.
+/// Creates a format 1 stamp, which consists only of a time.
 impl From<u64> for Stamp {
     fn from(clock_ms: u64) -> Self {
         Stamp { clock_ms, offset_ms: 0, version: 1 }
     }
 }
 
-/// The deadline of an item on the replicated clock; 0 if it never expires.
+/// Converts a memcached `exptime` to a deadline on the replicated clock. Returns 0 if the item
+/// never expires.
 ///
 /// | `exptime` | the item expires |
 /// | --- | --- |
 /// | 0 | never |
 /// | up to 30 days, in seconds | this long after the time of the entry |
-/// | more | at this Unix time, in seconds |
-/// | negative | at once |
+/// | larger | at this Unix time, in seconds |
+/// | negative | immediately |
 ///
-/// The result is the same on all replicas, because it does not depend on their clocks.
+/// The result is the same on all replicas, because it does not depend on their local clocks.
 #[inline]
 pub fn deadline_ms(exptime: i64, stamp: impl Into<Stamp>) -> u64 {
     let Stamp { clock_ms, offset_ms, version } = stamp.into();
@@ -231,7 +235,7 @@ pub fn deadline_ms(exptime: i64, stamp: impl Into<Stamp>) -> u64 {
     let exact = match exptime {
         0 => return 0,
         ..0 => return EXPIRY_STEP_MS,
-        // A stamp is rounded down. Without one more millisecond, the item could expire early.
+        // Stamps are rounded down, so add one millisecond to keep the item from expiring early.
         1..=LONGEST_RELATIVE_S => {
             clock_ms.saturating_add(exptime.unsigned_abs() * 1000 + u64::from(is_exact))
         }
@@ -240,59 +244,63 @@ pub fn deadline_ms(exptime: i64, stamp: impl Into<Stamp>) -> u64 {
     if is_exact { exact } else { step_of(exact) }
 }
 
-/// The first multiple of [`EXPIRY_STEP_MS`] that is not before a deadline.
+/// Rounds a deadline up to a multiple of [`EXPIRY_STEP_MS`].
 #[inline]
 pub fn step_of(deadline_ms: u64) -> u64 {
     deadline_ms.checked_next_multiple_of(EXPIRY_STEP_MS).unwrap_or(u64::MAX)
 }
 
-// Which items are locks.
+// Recognizing locks.
 //
-// A client takes the lock `nightly` by `add nightly.lock`. If that item went away under its holder,
-// a second client could take the lock. So locks are not evicted, and neither a flush nor the delete
-// of a prefix removes them.
+// A client acquires the lock `nightly` with `add nightly.lock`. If that item disappeared while the
+// lock was held, a second client could acquire the lock. Locks are therefore never evicted, and are
+// not removed by a flush or by deleting a prefix.
 //
-// A lock is known by its whole form, which clients of all releases write, also to a memcached:
+// An item is a lock only if all of its parts have the form below. Clients of every release write
+// this form, even when they talk to memcached itself:
 //
 // | part | form |
 // | --- | --- |
 // | key | ends with `.lock` |
-// | expiry time | has one, so no lock stays for ever |
-// | value | ends with a space, `#` and 16 hexadecimal digits in lower case: the holder's id |
+// | expiry time | is set, so that no lock lasts forever |
+// | value | ends with a space, `#` and the holder's ID as 16 lowercase hexadecimal digits |
 //
-// A user's `repo/yarn.lock` has no such value, and is an item like any other.
+// A user's `repo/yarn.lock` has no such value, so it is an ordinary item.
 //
-// This is a rule of applying entries: a change needs a new format version.
+// This definition affects how log entries are applied, so changing it requires a new format
+// version.
 
-/// The end of a lock's key.
+/// The suffix of every lock's key.
 pub const LOCK_SUFFIX: &str = ".lock";
 
-/// What comes before the holder's id, and the number of its digits.
+/// The separator before the holder's ID in a lock's value.
 const BEFORE_ID: &str = " #";
 const ID_DIGITS: usize = 16;
 
-/// The beginning of a migration's mark.
+/// The key prefix of a migration mark.
 const MIGRATED: &str = "migrated:";
 
-/// The value of a lock. `holder` is for people, `id` tells this holder from all others.
+/// Formats the value of a lock. `holder` is a human-readable description, and `id` uniquely
+/// identifies the holder.
 pub fn lock_value(holder: &str, id: u64) -> String {
     format!("{holder}{BEFORE_ID}{id:0ID_DIGITS$x}")
 }
 
-/// The description of the holder, if this is the value of a lock.
+/// Returns the description of the holder, or `None` if `value` is not the value of a lock.
 pub fn lock_holder(value: &[u8]) -> Option<&[u8]> {
     let (rest, id) = value.split_last_chunk::<ID_DIGITS>()?;
     let is_id = id.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     rest.strip_suffix(BEFORE_ID.as_bytes()).filter(|_| is_id)
 }
 
-/// The key of the item which says that the clients of this memcached have moved to the cluster.
+/// Returns the key of the item that records that the clients of the server `memcached` have moved
+/// to the cluster.
 pub fn migration_mark(memcached: impl std::fmt::Display) -> String {
     format!("{MIGRATED}{memcached}{LOCK_SUFFIX}")
 }
 
 impl ItemView<'_> {
-    /// Whether the item is a lock.
+    /// Returns whether the item is a lock.
     #[inline]
     pub fn is_lock(&self) -> bool {
         self.deadline_ms != 0
@@ -306,7 +314,8 @@ impl ItemView<'_> {
         lock_holder(&self.string().slice(from..usize::MAX)).is_some()
     }
 
-    /// Whether the item may be evicted: it is a client's, and no lock or [`migration_mark`].
+    /// Returns whether the item may be evicted. It must be in a client database, and be neither a
+    /// lock nor a [`migration_mark`].
     #[inline]
     pub fn is_evictable(&self) -> bool {
         let is_mark = self.value.is_empty()

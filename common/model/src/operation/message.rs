@@ -1,4 +1,4 @@
-//! The messages of channels, as servers keep them and ports receive them.
+//! Pub/Sub messages, in the encoding that servers store and client ports receive.
 //!
 //! ```text
 //! message  index:number number:number audience:u8 channel:bytes payload:bytes
@@ -9,52 +9,54 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 
 use super::event::EventId;
 
-/// Whom a message is for.
+/// The recipients of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audience {
-    /// The subscribers of its channel, and those of patterns that match it.
+    /// The subscribers of the message's channel, and of patterns that match the channel.
     Channel,
-    /// The subscribers of its shard channel.
+    /// The subscribers of the message's shard channel.
     Shard,
-    /// The port that its channel names. It is a *marker*: the payload is the number of a
-    /// registration that takes effect here, or empty if the leader has dropped the port. Without a
-    /// channel, it is an [`Omission`], and for all ports.
+    /// The client port named by the message's channel.
+    ///
+    /// Such a message is a *marker*. Its payload is the number of a registration that takes effect
+    /// at this position, or empty if the leader has dropped the port. If the channel is empty, the
+    /// message is instead an [`Omission`] addressed to all ports.
     Port,
 }
 
 impl Audience {
-    /// The audience with this code on disks.
+    /// Returns the audience with the given on-disk code.
     pub fn of_code(code: u8) -> Option<Self> {
         [Audience::Channel, Audience::Shard, Audience::Port].get(usize::from(code)).copied()
     }
 
-    /// What `store log` calls such a message.
+    /// Returns the name under which `store log` shows messages for this audience.
     pub fn verb(self) -> &'static str {
         match self {
             Audience::Channel => "publish",
             Audience::Shard => "spublish",
-            // The released name of a marker in `store log`.
+            // Released versions of `store log` call a marker a receipt, so keep that name.
             Audience::Port => "receipt",
         }
     }
 }
 
-/// What a subscription names.
+/// The kind of topic that a subscription refers to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TopicKind {
-    /// A channel of `PUBLISH`.
+    /// A channel used with `PUBLISH`.
     Channel,
-    /// A pattern of such channels.
+    /// A pattern that matches channels used with `PUBLISH`.
     Pattern,
-    /// A channel of `SPUBLISH`.
+    /// A shard channel used with `SPUBLISH`.
     Shard,
 }
 
 impl TopicKind {
-    /// All kinds.
+    /// All kinds of topics, indexed by their codes.
     pub const ALL: [TopicKind; 3] = [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard];
 
-    /// Its name in the registry of subscriptions.
+    /// Returns the name of this kind in the subscription registry.
     pub fn name(self) -> &'static str {
         match self {
             TopicKind::Channel => "channels",
@@ -63,8 +65,9 @@ impl TopicKind {
         }
     }
 
-    /// The field in the registry for a subscription of a user with this prefix. What a pattern
-    /// matches depends on the prefix, so its field begins with that.
+    /// Returns the registry field for a subscription to `name` by a user restricted to `prefix`.
+    /// What a pattern matches depends on the user's prefix, so a pattern's field starts with that
+    /// prefix.
     pub fn field(self, prefix: &[u8], name: &[u8]) -> Vec<u8> {
         let mut field = Vec::new();
         if self == TopicKind::Pattern {
@@ -78,18 +81,21 @@ impl TopicKind {
 /// A published message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Message<'a> {
-    /// The index of its entry, and its number among the messages of that entry.
+    /// The index of the log entry that published the message, and the message's number within that
+    /// entry.
     pub id: EventId,
-    /// Whom it is for.
+    /// The recipients of the message.
     pub audience: Audience,
-    /// Its channel.
+    /// The channel name, or the port name if the audience is `Audience::Port`.
     pub channel: &'a [u8],
-    /// Its content.
+    /// The message body.
     pub payload: &'a [u8],
 }
 
-/// It stands in the ring in place of messages of a burst. No port in the registry had subscribers for
-/// them, except those of the topics that it names: for these, there were too many.
+/// A placeholder for messages that the message ring dropped during a burst.
+///
+/// No registered port had subscribers for the dropped messages, except on the topics that the
+/// omission lists. Those topics received too many messages to keep.
 ///
 /// ```text
 /// payload  (kind:u8 field:bytes)*
@@ -98,7 +104,8 @@ pub struct Message<'a> {
 pub struct Omission<'a>(&'a [u8]);
 
 impl<'a> Omission<'a> {
-    /// The payload of one that names these topics, by their [fields](TopicKind::field).
+    /// Builds the payload of an omission that lists `topics`, which are identified by their
+    /// [registry fields](TopicKind::field).
     pub fn flooded(topics: &[(TopicKind, Vec<u8>)]) -> Vec<u8> {
         let mut payload = Vec::new();
         for (kind, field) in topics {
@@ -108,7 +115,7 @@ impl<'a> Omission<'a> {
         payload
     }
 
-    /// The topics that it names.
+    /// Returns the topics whose subscribers have missed messages.
     pub fn topics(self) -> impl Iterator<Item = (TopicKind, &'a [u8])> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
@@ -119,19 +126,19 @@ impl<'a> Omission<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The omission that it is, if it is one.
+    /// Returns this message as an omission, or `None` if it is not one.
     pub fn omission(&self) -> Option<Omission<'a>> {
         (self.audience == Audience::Port && self.channel.is_empty())
             .then_some(Omission(self.payload))
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded message to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         self.encode_head(out);
         out.put_slice(self.payload);
     }
 
-    /// Appends all of that before the bytes of the payload.
+    /// Appends the encoded message up to, but not including, the payload bytes.
     #[inline]
     pub fn encode_head(&self, out: &mut impl BufMut) {
         put_number(self.id.revision, out);
@@ -142,18 +149,18 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Encoded messages in their order.
+/// An iterator over encoded messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Messages<'a>(pub &'a [u8]);
 
 impl<'a> Messages<'a> {
-    /// Whether the bytes are nothing but messages.
+    /// Returns whether the bytes consist entirely of valid messages.
     pub fn are_whole(mut self) -> bool {
         self.by_ref().for_each(drop);
         self.0.is_empty()
     }
 
-    /// Takes the next message if it is wanted.
+    /// Consumes and returns the next message if it satisfies `is_wanted`.
     pub fn next_if(&mut self, is_wanted: impl FnOnce(&Message<'a>) -> bool) -> Option<Message<'a>> {
         let mut rest = *self;
         rest.next().filter(is_wanted).inspect(|_| *self = rest)

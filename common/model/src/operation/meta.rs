@@ -1,14 +1,15 @@
-//! `ms`, `md` and `ma` with flags that the classic commands do not have: a write with extra terms.
+//! `ms`, `md` and `ma` with flags that have no equivalent in the classic commands. These flags are
+//! represented as extra *terms* on a plain write.
 //!
 //! | term | used with | effect |
 //! | --- | --- | --- |
-//! | `compare` | all | the item must have this cas token, else `Exists` |
-//! | `cas` | all | sets the new cas token |
-//! | `exptime` | `append`, `prepend` | if there is no item, the value is stored with this expiry |
-//! | | `incr`, `decr`, an invalidation | sets the expiry |
-//! | `stale` | `cas` | with a token that is too old, the value is stored as stale |
-//! | | `delete` | the item stays, and becomes stale: an *invalidation* |
-//! | `empty` | `delete` | the item stays, but loses its value |
+//! | `compare` | all | fails with `Exists` unless the item has this CAS token |
+//! | `cas` | all | sets the new CAS token |
+//! | `exptime` | `append`, `prepend` | creates a missing item with this expiry time |
+//! | | `incr`, `decr`, an invalidation | sets the expiry time |
+//! | `stale` | `cas` | stores the value as stale if the token is too old |
+//! | | `delete` | keeps the item but marks it as stale: an *invalidation* |
+//! | `empty` | `delete` | keeps the item but clears its value |
 //!
 //! ```text
 //! meta  code:u8 terms:u8, for each of the three lowest bits from the lowest on a u64 (compare,
@@ -33,24 +34,24 @@ const EMPTY: u8 = 0x20;
 /// A write with extra terms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Meta<B> {
-    /// The terms.
+    /// The extra conditions and effects.
     pub terms: Terms,
-    /// The write.
+    /// The underlying write.
     pub write: Plain<B>,
 }
 
-/// The extra terms; see the top of this file.
+/// Conditions and effects that the flags of a meta command add to a plain write.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Terms {
-    /// The cas token that the item must have.
+    /// The CAS token that the item must have.
     pub compare: Option<u64>,
-    /// The new cas token.
+    /// The CAS token to assign to the new value.
     pub cas: Option<u64>,
-    /// The expiry: see [`deadline_ms`].
+    /// The expiry time, as interpreted by [`deadline_ms`].
     pub exptime: Option<i64>,
-    /// Whether the item becomes stale.
+    /// Whether the item is marked as stale.
     pub stale: bool,
-    /// Whether the item loses its value.
+    /// Whether a delete clears the item's value instead of removing the item.
     pub empty: bool,
 }
 
@@ -66,7 +67,7 @@ pub enum Plain<B> {
 }
 
 impl<B> Plain<B> {
-    /// Adds the terms to the write.
+    /// Combines the write with `terms`. If there are no terms, returns the plain operation.
     pub fn on(self, terms: Terms) -> Operation<B> {
         match self {
             write if terms != Terms::default() => Operation::Meta(Meta { terms, write }),
@@ -78,7 +79,7 @@ impl<B> Plain<B> {
 }
 
 impl<B: AsRef<[u8]>> Meta<B> {
-    /// The key of the write.
+    /// Returns the key of the item that is written.
     pub fn key(&self) -> &B {
         match &self.write {
             Plain::Store(store) => &store.key,
@@ -146,7 +147,7 @@ impl<B: AsRef<[u8]>> Meta<B> {
 }
 
 impl<'a> Meta<&'a [u8]> {
-    /// The rule; see the top of this file.
+    /// Applies the write and its terms to `old`, and returns the resulting change and outcome.
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'a>, Outcome) {
         let terms = &self.terms;
         if old.is_some_and(|old| terms.compare.is_some_and(|token| token != old.cas)) {

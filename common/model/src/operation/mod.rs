@@ -1,8 +1,8 @@
-//! The meaning of writes. Each family of commands has a file with its documentation, its binary
-//! form and its rule.
+//! Write operations and their semantics. Each family of commands has a file that contains its
+//! documentation, its encoding and its *rule*, the function that applies it to an item.
 //!
-//! For example, `incr hits 1` arrives as text. The parser makes an [`Operation`] from it, which is
-//! then used everywhere:
+//! For example, `incr hits 1` arrives as text. The parser turns it into an [`Operation`], which is
+//! used from then on:
 //!
 //! ```text
 //! client's bytes -> Operation -> its binary form in a frame to the leader
@@ -32,11 +32,11 @@
 //!
 //! Integers are little-endian.
 //!
-//! # To add a write
+//! # Adding a write
 //!
-//! Write its file, then follow the compiler's errors: add a variant of [`Operation`], a code, and a
-//! line in each protocol that has the command. The keystore needs no change if the command concerns
-//! single items ([`Target`]).
+//! Create a file for the operation, then follow the compiler errors to add a variant of
+//! [`Operation`], a code, and support in each protocol that has the command. The keystore needs no
+//! changes if the command affects only individual items (see [`Target`]).
 
 mod arithmetic;
 mod codec;
@@ -87,8 +87,8 @@ pub use session::OpenSession;
 pub use store::{Store, StoreVerb};
 pub use touch::{Fetch, Touch};
 
-/// A write. `B` is the type of its key and value: `Bytes` from a client or a frame, `&[u8]` from a
-/// log entry.
+/// A write operation. `B` is the type of its key and value: `Bytes` if it comes from a client or a
+/// frame, and `&[u8]` if it comes from a log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation<B> {
     /// `set`, `add`, `replace`, `append`, `prepend`, `cas`.
@@ -111,25 +111,26 @@ pub enum Operation<B> {
     Meta(Meta<B>),
 }
 
-/// What a write changes.
+/// The items that a write affects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target<'a> {
     /// The item with this key.
     Item(&'a [u8]),
-    /// The items with these keys, which are [packed](pack_key). The outcome is `NotFound` if none
-    /// of them exists.
+    /// The items with these [packed](pack_key) keys. The outcome is `NotFound` if none of them
+    /// exists.
     Items(&'a [u8]),
     /// All items with this prefix.
     Prefix(&'a [u8]),
     /// All items.
     All(Flush),
-    /// No item: it opens a session.
+    /// No items. The write opens a session.
     Session(OpenSession),
 }
 
 impl<'a> Operation<&'a [u8]> {
-    /// The rule: the change of one item, and the outcome. It depends only on the old item and on
-    /// the stamp of the entry. Writes without single items change none here.
+    /// Applies the operation's rule to one item, and returns the change and the outcome. The result
+    /// depends only on the old item and the entry's stamp. Operations that do not target individual
+    /// items return `Change::Keep`.
     #[inline]
     pub fn apply(
         &self,
@@ -149,7 +150,7 @@ impl<'a> Operation<&'a [u8]> {
         }
     }
 
-    /// Whether the result does not depend on the old item.
+    /// Returns whether the result is independent of the old item.
     #[inline]
     pub fn is_unconditional(&self) -> bool {
         matches!(self, Operation::Store(Store { verb: StoreVerb::Set, .. }))
@@ -157,7 +158,8 @@ impl<'a> Operation<&'a [u8]> {
 }
 
 impl<B: AsRef<[u8]>> Operation<B> {
-    /// Whether it is a `set` in any form. From format 4 on, no other write replaces a collection.
+    /// Returns whether this is a `set`, with or without meta flags. Since format 4, no other write
+    /// may replace a collection.
     pub fn is_set(&self) -> bool {
         matches!(
             self,
@@ -166,7 +168,7 @@ impl<B: AsRef<[u8]>> Operation<B> {
         )
     }
 
-    /// What it changes.
+    /// Returns the items that the operation affects.
     #[inline]
     pub fn target(&self) -> Target<'_> {
         match self {
@@ -182,13 +184,13 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// The key, if the command concerns one item.
+    /// Returns the key if the operation targets a single item.
     #[inline]
     pub fn key(&self) -> Option<&[u8]> {
         if let Target::Item(key) = self.target() { Some(key) } else { None }
     }
 
-    /// The storage command in it, if it has one.
+    /// Returns the storage command that this operation contains, if any.
     pub fn store(&self) -> Option<&Store<B>> {
         let (Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. })) =
             self
@@ -198,8 +200,8 @@ impl<B: AsRef<[u8]>> Operation<B> {
         Some(store)
     }
 
-    /// The longest value that it may leave, in bytes, if the old value has `old` bytes. `None` if
-    /// it makes no value longer.
+    /// Returns the maximum length of the resulting value, given the length `old` of the existing
+    /// value. Returns `None` if the operation does not make any value longer.
     pub fn value_bytes(&self, old: Option<usize>) -> Option<usize> {
         match self {
             Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. }) => {
@@ -219,7 +221,7 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// The same operation with borrowed key and value.
+    /// Returns a copy of the operation that borrows its key and value.
     pub fn borrowed(&self) -> Operation<&[u8]> {
         match self {
             Operation::Store(store) => Operation::Store(store.borrowed()),
@@ -248,7 +250,7 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// The write as people read it.
+    /// Returns the operation's fields for display.
     pub fn describe(&self) -> Description<'_> {
         match self {
             Operation::Store(store) => store.describe(),
@@ -263,7 +265,7 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded operation to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         match self {
             Operation::Store(store) => store.encode(out),
@@ -278,7 +280,7 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// Length of the binary form in bytes.
+    /// Returns the length of the encoded operation in bytes.
     pub fn encoded_bytes(&self) -> usize {
         match self {
             Operation::Store(store) => store.encoded_bytes(),
@@ -293,11 +295,11 @@ impl<B: AsRef<[u8]>> Operation<B> {
         }
     }
 
-    /// Decodes the binary form. All of `input` must be one operation. Keys and values are slices of
-    /// it.
+    /// Decodes an operation, which must occupy all of `input`. Keys and values are slices of
+    /// `input`.
     ///
     /// # Errors
-    /// `input` is not a valid operation.
+    /// Fails if `input` is not a valid operation.
     #[inline]
     pub fn decode<I: Input<Slice = B>>(mut input: I) -> Result<Self, OperationError> {
         let code = codec::u8(&mut input)?;
@@ -327,27 +329,27 @@ impl<B: AsRef<[u8]>> Operation<B> {
     }
 }
 
-/// The content of a write. Fields that it does not have are empty.
+/// The fields of a write, for display. Fields that the write does not have are empty.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Description<'a> {
     /// The name of the command.
     pub name: &'static str,
-    /// The key of its item, or the prefix of its items.
+    /// The key of the affected item, or the prefix of the affected items.
     pub key: Option<&'a [u8]>,
-    /// The keys of several items, packed: see [`packed_keys`].
+    /// The packed keys of an operation on several items. See [`packed_keys`].
     pub keys: &'a [u8],
-    /// The value.
+    /// The value to store.
     pub value: Option<&'a [u8]>,
-    /// Whether the value is only joined to that of the item.
+    /// Whether the value is appended or prepended to the item's existing value.
     pub is_part: bool,
-    /// The flags of the item.
+    /// The flags to store with the item.
     pub flags: Option<u32>,
-    /// The cas token that the item must have.
+    /// The CAS token that the item must have.
     pub cas: Option<u64>,
-    /// The change of a number.
+    /// The amount by which a number is incremented or decremented.
     pub delta: Option<u64>,
-    /// The expiry, or the time of a flush: see [`deadline_ms`].
+    /// The expiry time or the time of a flush, as interpreted by [`deadline_ms`].
     pub exptime: Option<i64>,
-    /// The session that is opened.
+    /// The ID of the session to open.
     pub session: Option<u64>,
 }

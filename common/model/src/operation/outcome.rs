@@ -2,44 +2,44 @@
 
 use bytes::{Buf, BufMut};
 
-/// The outcome of an applied operation. It is the same on all replicas. The replicated state keeps
-/// the outcomes of writes that may be sent again.
+/// The outcome of an applied operation, which is the same on all replicas. The replicated state
+/// keeps the outcomes of writes that may be retried.
 ///
 /// ```text
 /// outcome  code:u8 [number:u64 when code = 255]
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The item is stored.
+    /// The item was stored.
     Stored,
     /// A condition of the operation was not met.
     NotStored,
-    /// The item was changed since its cas token was read.
+    /// The item has changed since its CAS token was read.
     Exists,
-    /// There is no such item.
+    /// The item does not exist.
     NotFound,
     /// The item was removed.
     Deleted,
-    /// The session is open.
+    /// The session was opened.
     Opened,
     /// The value is not a number.
     NonNumeric,
     /// The expiry time was changed.
     Touched,
-    /// All items are removed, or will be at the given time.
+    /// The items were removed, or will be removed at the given time.
     Flushed,
     /// The item exists.
     Found,
-    /// The item exists, and the client is to make a new value.
+    /// The item exists, and this client should compute a new value for it.
     Won,
-    /// A transaction has a reply of its own, which is kept beside this.
+    /// A transaction ran. Its reply is stored alongside this outcome.
     Replied,
-    /// The new value of a number.
+    /// The new value after an increment or decrement.
     Number(u64),
 }
 
-/// Outcomes without a number. The position in this list is the code on disks. So add new ones only
-/// at the end, and never move one.
+/// The outcomes that carry no number, indexed by their on-disk codes. Add new outcomes only at the
+/// end, and never reorder this list.
 const CODES: [Outcome; 12] = [
     Outcome::Stored,
     Outcome::NotStored,
@@ -58,7 +58,7 @@ const CODES: [Outcome; 12] = [
 const NUMBER: u8 = u8::MAX;
 
 impl Outcome {
-    /// Whether the answer to the write is the item itself.
+    /// Returns whether the reply to the write is the item itself.
     pub fn returns_item(self) -> bool {
         matches!(self, Outcome::Found | Outcome::Won)
     }
@@ -81,7 +81,7 @@ impl Outcome {
         }
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded outcome to `out`.
     pub fn encode(self, out: &mut impl BufMut) {
         out.put_u8(self.code());
         if let Outcome::Number(number) = self {
@@ -89,7 +89,7 @@ impl Outcome {
         }
     }
 
-    /// Takes an outcome from the front of `input`. `None` if it is not valid.
+    /// Decodes an outcome from the front of `input`. Returns `None` if it is invalid.
     pub fn decode(input: &mut impl Buf) -> Option<Self> {
         match input.try_get_u8().ok()? {
             NUMBER => Some(Outcome::Number(input.try_get_u64_le().ok()?)),

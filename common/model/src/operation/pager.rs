@@ -1,4 +1,4 @@
-//! Goes through the elements of a collection of any type, at once or in pages.
+//! Iterates over the elements of a collection of any type, either all at once or in pages.
 
 use collections::Collection;
 use collections::packing::{put_number, take_number};
@@ -6,13 +6,15 @@ use collections::types::{Element, Group, Hash, List, Set, SortedSet, Stream, Str
 
 use super::item::ItemType;
 
-/// The work of passing over a group or a consumer, as the bytes that could be copied meanwhile.
+/// The cost of skipping a group or consumer, as the number of bytes that could be copied in the
+/// same time.
 const SKIP_BYTES: usize = 8;
 
-/// Where a page begins. Only streams have sections and ids.
+/// The position at which a page starts. Only streams use sections and IDs.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct PageCursor {
-    /// 0 for the entries. Then two for each group: itself with its consumers, and what is pending.
+    /// Section 0 holds a stream's entries. Each group then has two sections: one for the group and
+    /// its consumers, and one for its pending entries.
     section: u64,
     at: u64,
     id: StreamId,
@@ -41,20 +43,21 @@ impl PageCursor {
     }
 }
 
-/// Takes the elements of one page.
+/// Receives the elements of one page.
 pub trait PageSink {
-    /// What ends a page early.
+    /// The error that aborts a page.
     type Error;
 
-    /// Takes the next element. The expiry of a field is its deadline on the replicated clock.
+    /// Receives the next element. A field's expiry time is given as a deadline on the replicated
+    /// clock.
     fn push(&mut self, element: Element<'_>) -> Result<(), Self::Error>;
 
-    /// Whether the page should end.
+    /// Returns whether the page should end.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// Learns of work that brings no element.
+    /// Accounts for work that produced no element.
     fn spend(&mut self, _bytes: usize) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -68,14 +71,17 @@ impl<E, F: FnMut(Element<'_>) -> Result<(), E>> PageSink for F {
     }
 }
 
-/// The next cursor, unless the collection has ended.
+/// The cursor of the next page, or `None` at the end of the collection.
 type Next<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
 
-/// Gives `sink` the elements from a cursor on, without those that have expired at `clock_ms`. A stream
-/// has its entries, then each group with its consumers and what is pending, then its past.
+/// Passes a collection's elements to `sink`, starting at the cursor `from` and skipping those that
+/// have expired by `clock_ms`. Returns the cursor of the next page, if any.
+///
+/// A stream yields its entries, then each group with its consumers and pending entries, and finally
+/// an `Element::Past`.
 ///
 /// # Errors
-/// That of the sink.
+/// Returns any error from the sink.
 pub fn read_page<S: PageSink>(
     (item_type, collection): (ItemType, Collection),
     clock_ms: u64,
@@ -124,7 +130,8 @@ fn of_ranks<'v, S: PageSink>(
     Ok(None)
 }
 
-/// Ranks would shift when a field expires, which leaves the token as it is.
+/// Pages through a hash with its scan cursor. Ranks would not work, because they shift when a field
+/// expires, and that does not change the item's CAS token.
 fn of_hash<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> Next<S> {
     while !sink.is_full() {
         sink.spend(hash.lookup_bytes())?;
@@ -172,7 +179,7 @@ fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Ne
     Ok(None)
 }
 
-/// The group itself is at 0, and its consumers follow.
+/// Pages through a group and its consumers. Position 0 is the group itself.
 fn of_group<S: PageSink>(
     sink: &mut S,
     stream: &Stream,

@@ -1,15 +1,15 @@
-//! `mg` with flags that write: clients of a cache read an item, and one of them is told to make a
-//! new value. That one *wins*.
+//! `mg` with flags that write. When several clients of a cache read an item, one of them is told to
+//! compute a new value. That client *wins*.
 //!
 //! | option | effect |
 //! | --- | --- |
-//! | `exptime` | sets the expiry of the item |
-//! | `vivify` | if there is no item, stores an empty one with this expiry, and the client wins |
+//! | `exptime` | sets the item's expiry time |
+//! | `vivify` | creates a missing item, empty and with this expiry time, and the client wins |
 //! | `recache` | the client wins if the item expires earlier than this |
 //! | none | the client wins if the item is stale |
 //!
-//! After one client has won, no other one does until there is a new value. The outcome is `Won`,
-//! `Found` or `NotFound`; the answer contains the item.
+//! Once a client has won, no other client wins until a new value is stored. The outcome is `Won`,
+//! `Found` or `NotFound`, and the reply contains the item.
 //!
 //! ```text
 //! refresh  code:u8 wishes:u8, for each of its bits from the lowest on an i64 (exptime, vivify,
@@ -25,23 +25,24 @@ use super::outcome::Outcome;
 
 pub(super) const CODE: u8 = 17;
 
-/// A read of an item that may need a new value.
+/// A read of an item that may tell the client to compute a new value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Refresh<B> {
-    /// Its key.
+    /// The key of the item to read.
     pub key: B,
-    /// The new expiry: see [`deadline_ms`], as for the next two.
+    /// The item's new expiry time. This field, `vivify` and `recache` are interpreted by
+    /// [`deadline_ms`].
     pub exptime: Option<i64>,
-    /// The expiry of an empty item that is stored if there is none.
+    /// If set, a missing item is created with an empty value and this expiry time.
     pub vivify: Option<i64>,
     /// The client wins if the item expires earlier than this.
     pub recache: Option<i64>,
-    /// The cas token of an item that is stored now.
+    /// The CAS token for an item that `vivify` creates.
     pub cas: Option<u64>,
 }
 
 impl<B: AsRef<[u8]>> Refresh<B> {
-    /// A read that can only win a stale item.
+    /// Creates a read without options, which wins only if the item is stale.
     pub fn of(key: B) -> Self {
         Refresh { key, exptime: None, vivify: None, recache: None, cas: None }
     }
@@ -76,7 +77,7 @@ impl<B: AsRef<[u8]>> Refresh<B> {
         Ok(Refresh { key: codec::key(input)?, exptime, vivify, recache, cas })
     }
 
-    /// The rule; see the top of this file.
+    /// Applies the read to `old`, and returns the resulting change and whether the client has won.
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'static>, Outcome) {
         let Some(old) = old else {
             let Some(exptime) = self.vivify else { return (Change::Keep, Outcome::NotFound) };

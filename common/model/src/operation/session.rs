@@ -1,6 +1,6 @@
-//! `session`: opens a session. Writes in a session can be sent again, and take effect once. The
-//! outcome is `Opened`. A request that comes too late is not applied. The keystore's table of
-//! sessions has the rule.
+//! `session`, which opens a session. Writes in a session can be retried and still take effect only
+//! once. The outcome is `Opened`. A request that arrives too late is not applied. The rule is
+//! implemented by the keystore's session table.
 //!
 //! ```text
 //! session  code:u8 id:u64
@@ -16,7 +16,7 @@ pub(super) const CODE: u8 = 16;
 /// A request to open a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenSession {
-    /// Its id; never 0.
+    /// The session's ID, which is never 0.
     pub session: u64,
 }
 

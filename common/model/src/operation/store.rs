@@ -1,5 +1,5 @@
-//! `set`, `add`, `replace`, `append`, `prepend`, `cas`: store a value if the condition of the
-//! command is met.
+//! `set`, `add`, `replace`, `append`, `prepend` and `cas`, which store a value if the command's
+//! condition is met.
 //!
 //! | command | condition | the item gets |
 //! | --- | --- | --- |
@@ -28,7 +28,8 @@ const APPEND: u8 = 4;
 const PREPEND: u8 = 5;
 const CAS: u8 = 6;
 
-/// The length of all fields before the key: code, limit or token, flags, exptime, length of the key.
+/// The maximum length of the fields before the key: the code, the limit or token, the flags, the
+/// exptime and the key length.
 const MAX_FIELDS_BYTES: usize = 1 + 8 + 4 + 8 + 1;
 
 pub(super) const CODE_FIRST: u8 = SET;
@@ -37,41 +38,41 @@ pub(super) const CODE_LAST: u8 = CAS;
 /// A storage command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Store<B> {
-    /// The command, which decides about the condition.
+    /// The command, which determines the condition for storing.
     pub verb: StoreVerb,
-    /// The key.
+    /// The key of the item to store.
     pub key: B,
-    /// Flags of the client, which mean nothing to the store. `get` returns them.
+    /// The client's flags, which are opaque to the store. `get` returns them.
     pub flags: u32,
-    /// The expiry, as in the request: see [`deadline_ms`].
+    /// The expiry time from the request, as interpreted by [`deadline_ms`].
     pub exptime: i64,
-    /// The value.
+    /// The value to store, append or prepend.
     pub value: B,
 }
 
 /// The storage commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoreVerb {
-    /// Store the value.
+    /// Stores the value unconditionally.
     Set,
-    /// Store the value if there is no item.
+    /// Stores the value only if the item does not exist.
     Add,
-    /// Store the value if there is an item.
+    /// Stores the value only if the item exists.
     Replace,
-    /// Append the value to the existing one.
+    /// Appends the value to the existing value.
     Append(
-        /// Longest result in bytes. The port that receives the command sets it, because all
-        /// replicas must decide alike.
+        /// The maximum length of the result in bytes. The port that receives the command sets it,
+        /// so that all replicas make the same decision.
         u32,
     ),
-    /// Prepend the value to the existing one.
+    /// Prepends the value to the existing value.
     Prepend(
-        /// As for [`StoreVerb::Append`].
+        /// The maximum length of the result in bytes, as for [`StoreVerb::Append`].
         u32,
     ),
-    /// Store the value if the item was not changed since its token was read.
+    /// Stores the value only if the item has not changed since its CAS token was read.
     Cas(
-        /// The token from `gets`.
+        /// The CAS token returned by `gets`.
         u64,
     ),
 }
@@ -82,7 +83,7 @@ impl StoreVerb {
     /// [`StoreVerb::Prepend`] without a limit, as in a client's request.
     pub const PREPEND: StoreVerb = StoreVerb::Prepend(u32::MAX);
 
-    /// The same command with a limit for the result, in bytes.
+    /// Returns the same command with the result of an append or prepend limited to `most` bytes.
     #[must_use]
     pub fn within(self, most: usize) -> StoreVerb {
         let most = u32::try_from(most).unwrap_or(u32::MAX);
@@ -111,7 +112,7 @@ impl<B: AsRef<[u8]>> Store<B> {
             StoreVerb::Cas(token) => ("cas", false, Some(token)),
         };
         let (key, value) = (Some(self.key.as_ref()), Some(self.value.as_ref()));
-        // A value that is joined to another one changes neither flags nor expiry.
+        // Appending and prepending change neither the flags nor the expiry time.
         let (flags, exptime) =
             ((!is_part).then_some(self.flags), (!is_part).then_some(self.exptime));
         Description { name, key, value, is_part, flags, cas, exptime, ..Description::default() }
@@ -172,7 +173,7 @@ impl<B: AsRef<[u8]>> Store<B> {
         Ok(Store { verb, key: codec::key(input)?, flags, exptime, value: codec::rest(input)? })
     }
 
-    /// The length of the resulting value, if the old value has `old` bytes.
+    /// Returns the length of the resulting value, given the length `old` of the existing value.
     pub fn value_bytes(&self, old: Option<usize>) -> usize {
         let new = self.value.as_ref().len();
         match self.verb {
@@ -183,7 +184,7 @@ impl<B: AsRef<[u8]>> Store<B> {
 }
 
 impl<'a> Store<&'a [u8]> {
-    /// The rule; see the top of this file.
+    /// Checks the command's condition against `old`, and returns the resulting change and outcome.
     #[inline]
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'a>, Outcome) {
         let refused = |outcome| (Change::Keep, outcome);

@@ -1,4 +1,4 @@
-//! Random operations, for property tests here and in other crates.
+//! Strategies that generate random operations for property tests in this and other crates.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ fn key() -> impl Strategy<Value = Bytes> {
     prop::collection::vec(any::<u8>(), 1..=MAX_KEY_BYTES).prop_map(Bytes::from)
 }
 
-/// Any valid operation.
+/// Returns a strategy that generates any valid operation.
 pub fn operation() -> impl Strategy<Value = Operation<Bytes>> {
     let value = prop::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);
     let verb = prop_oneof![

@@ -26,7 +26,8 @@ proptest! {
                 | Operation::Meta(Meta { write: Plain::Store(_), .. })
         );
         if !has_rest {
-            // The value of a store and the keys of a touch take all remaining bytes.
+            // Storage commands and touches are excluded, because their value or keys extend to the
+            // end of the input.
             prop_assert!(Operation::decode(&bytes[..bytes.len() - 1]).is_err());
             let longer = [&bytes[..], b"x"].concat();
             prop_assert_eq!(Operation::decode(&longer[..]), Err(OperationError::Long(1)));
@@ -134,7 +135,7 @@ fn a_delete_removes_what_is_there() {
     assert_eq!(delete.apply(None), (Change::Keep, Outcome::NotFound));
 }
 
-/// The resulting item (deadline, marks, chosen token), and the outcome.
+/// Applies an operation, and returns a text summary of the resulting change along with the outcome.
 fn left(operation: Operation<&[u8]>, old: Option<ItemView<'_>>) -> (String, Outcome) {
     let (change, outcome) = operation.apply(old, NOW);
     let seconds = |deadline_ms: u64| deadline_ms.saturating_sub(NOW) / 1000;

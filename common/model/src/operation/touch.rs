@@ -1,7 +1,8 @@
-//! `touch`, `gat`, `gats`: change when items expire. Their values and cas tokens stay.
+//! `touch`, `gat` and `gats`, which change the expiry time of items without changing their values
+//! or CAS tokens.
 //!
-//! The outcome is `Touched` if any of the items exists, else `NotFound`. The answers to `gat` and
-//! `gats` contain the items after the change.
+//! The outcome is `Touched` if any of the items exists, and `NotFound` otherwise. The replies to
+//! `gat` and `gats` contain the items after the change.
 //!
 //! ```text
 //! touch  code:u8 exptime:i64 key, at least one
@@ -18,30 +19,30 @@ pub(super) const TOUCH: u8 = 10;
 const GAT: u8 = 11;
 pub(super) const GATS: u8 = 12;
 
-/// A change of the expiry of items.
+/// An operation that changes the expiry time of one or more items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Touch<B> {
-    /// The content of the answer.
+    /// What the reply contains.
     pub fetch: Fetch,
-    /// The new expiry: see [`deadline_ms`].
+    /// The new expiry time, as interpreted by [`deadline_ms`].
     pub exptime: i64,
-    /// The keys, packed: see [`pack_key`](super::pack_key).
+    /// The keys, packed by [`pack_key`](super::pack_key).
     pub keys: B,
 }
 
-/// The content of the answer to a touch.
+/// What the reply to a touch contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fetch {
     /// `touch`: the outcome.
     Outcome,
     /// `gat`: the items.
     Items,
-    /// `gats`: the items with their cas tokens.
+    /// `gats`: the items with their CAS tokens.
     ItemsWithCas,
 }
 
 impl<B: AsRef<[u8]>> Touch<B> {
-    /// The keys, in the order of the request.
+    /// Returns the keys in request order.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         codec::packed_keys(self.keys.as_ref())
     }
@@ -81,7 +82,7 @@ impl<B: AsRef<[u8]>> Touch<B> {
         Ok(Touch { fetch, exptime, keys })
     }
 
-    /// The rule for each of the items.
+    /// Applies the touch to one of its items, and returns the resulting change and outcome.
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'static>, Outcome) {
         let Some(ItemView { marks, .. }) = old else { return (Change::Keep, Outcome::NotFound) };
         let deadline_ms = deadline_ms(self.exptime, stamp);

@@ -1,12 +1,16 @@
-//! What a port asks the leader on behalf of its subscribers.
+//! The requests that a client port sends to the leader on behalf of its Pub/Sub subscribers.
+//!
+//! A port *registers* its subscriber counts. Each registration publishes a *marker* message, which
+//! shows where in the message stream the registration takes effect:
 //!
 //! ```text
 //! Registration 7: news has 2 subscribers here  ->  an entry, with the marker 7 as its message
 //! Poll: after 41-0                             ->  a message, the marker 7, another message
 //! ```
 //!
-//! The new subscriber gets the second message, and its publisher has counted it. Polls also show the
-//! leader that a port is alive, so idle subscribers cause no writes.
+//! The new subscriber receives the second message, and is included in the count returned to that
+//! message's publisher. Polls also show the leader that a port is alive, so idle subscribers cause
+//! no writes.
 
 use std::time::Duration;
 
@@ -15,24 +19,27 @@ use bytes::Bytes;
 use crate::operation::TopicKind;
 use crate::transaction::Transaction;
 
-/// The subscribers of a port stop counting if one leader has had no poll from it for this long.
+/// A port's subscribers are no longer counted once a single leader has received no poll from the
+/// port for this long.
 pub const LEASE: Duration = Duration::from_secs(5);
 
-/// Tells the cluster how many subscribers a port has. It may be repeated.
+/// Reports a port's subscriber counts to the cluster. A registration can safely be repeated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// The port's name, which no other port has ever had.
+    /// The port's name, which is never reused by another port.
     pub port: Bytes,
-    /// It is higher than that of the port's earlier registrations.
+    /// A sequence number, which must be higher than that of the port's earlier registrations.
     pub number: u64,
-    /// Whether it replaces those.
+    /// Whether this registration replaces all earlier ones instead of updating them.
     pub replaces: bool,
-    /// The new counts, each with its [field](TopicKind::field).
+    /// The new subscriber counts, each with the kind and [registry field](TopicKind::field) of its
+    /// topic.
     pub counts: Vec<(TopicKind, Bytes, usize)>,
 }
 
 impl Registration {
-    /// The transaction. Its reply is an index before the marker, or nil if the port was dropped.
+    /// Builds the transaction for this registration. Its reply is a log index that precedes the
+    /// marker, or nil if the port has been dropped.
     pub fn transaction(&self) -> Transaction {
         let mut words = vec![
             "channels.register".into(),
@@ -47,7 +54,7 @@ impl Registration {
     }
 }
 
-/// The transaction that drops a port which still has this value in the registry.
+/// Builds the transaction that drops `port` if its registry entry still equals `value`.
 pub fn dropping(port: &[u8], value: &[u8]) -> Transaction {
     transaction(&[b"channels.drop", port, value])
 }

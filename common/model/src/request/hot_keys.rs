@@ -1,45 +1,46 @@
-//! The keys that a server's requests name most often, estimated from a sample.
+//! Estimates by sampling which keys a server's requests access most often.
 //!
-//! A quiet server looks at every request, and a busy one at about one in a thousand. Each sample then
-//! stands for the requests since the last. Counts fade, so that a steady load settles at its uses per
-//! minute.
+//! An idle server samples every request, and a busy one about one in a thousand. Each sample
+//! represents all requests since the previous sample. Counts decay over time, so that under a
+//! steady load they settle at the number of accesses per minute.
 
 use super::Request;
 use crate::operation::packed_keys;
 
 pub use crate::commands::draft::{HotKey, HotKeys};
 
-/// Only so many keys of one request count.
+/// The maximum number of keys counted per request.
 const MAX_REQUEST_KEYS: usize = 16;
 
-/// Up to so many requests in a minute, each is a sample.
+/// Up to this many requests per minute, every request is sampled.
 const EXACT_REQUESTS: f64 = 128.0;
 
-/// The longest distance between two samples, in requests.
+/// The maximum number of requests between two samples.
 const MAX_GAP: u64 = 2048;
 
-/// The part of a count that is left after a second.
+/// The fraction of a count that remains after one second.
 const FADING: f64 = 59.0 / 60.0;
 
-/// Tools send these for all keys, which does not make them hot.
+/// Commands that are not counted, because tools send them for every key.
 const INSPECTIONS: [&str; 3] = ["object", "memory", "type"];
 
 /// Samples the requests of a server.
 #[derive(Default, Debug)]
 pub struct Sampler {
-    /// The counts so far.
+    /// The access counts so far.
     pub keys: HotKeys,
-    /// The requests between the last sample and the next, and how many of them are still to come.
+    /// The number of requests between the previous sample and the next. `to_skip` of them are still
+    /// to come.
     gap: usize,
     to_skip: usize,
-    /// All requests, fading like the counts.
+    /// The total number of requests, which decays like the per-key counts.
     requests: f64,
     random: u64,
     faded_at_s: u64,
 }
 
 impl Sampler {
-    /// Takes a batch that has arrived.
+    /// Counts a newly received batch of requests.
     #[inline]
     pub fn count(&mut self, requests: &[Request]) {
         match self.to_skip.checked_sub(requests.len()) {
@@ -48,7 +49,7 @@ impl Sampler {
         }
     }
 
-    /// Lets the counts fade. The time may count from any moment.
+    /// Decays the counts. `now_s` may be measured from any fixed point in time.
     pub fn tick(&mut self, now_s: u64) {
         let passed_s = now_s.saturating_sub(std::mem::replace(&mut self.faded_at_s, now_s));
         if passed_s == 0 {
@@ -57,7 +58,8 @@ impl Sampler {
         let left = FADING.powf(passed_s as f64);
         self.keys.fade(left);
         self.requests *= left;
-        // The last gap of a burst must not hide the few requests after it.
+        // Pick a new gap so that a long gap left over from a burst does not hide the few requests
+        // after it.
         if self.to_skip as f64 > self.requests / 8.0 {
             self.choose_gap();
         }
@@ -74,7 +76,8 @@ impl Sampler {
         self.to_skip -= requests.len();
     }
 
-    /// Gaps are random, because a fixed one could always hit the same command of a client's loop.
+    /// Picks the gap to the next sample. It is random because a fixed gap could always hit the same
+    /// command in a client's loop.
     fn choose_gap(&mut self) {
         // Knuth's linear congruential generator.
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -86,7 +89,7 @@ impl Sampler {
     fn add_request(&mut self, request: &Request) {
         if let Request::Transaction(transaction) = request {
             let inspects = |name: &&str| transaction.single(name).is_some();
-            // A search for the keys of a huge one would hold up the server.
+            // Skip huge transactions, because extracting their keys would stall the server.
             if !transaction.needs().long_work && !INSPECTIONS.iter().any(inspects) {
                 self.add(transaction.keys());
             }
@@ -104,7 +107,7 @@ impl Sampler {
         }
     }
 
-    /// At `most` so many keys, the hottest first.
+    /// Returns up to `most` keys, hottest first.
     pub fn hottest(&self, most: usize) -> Vec<HotKey> {
         self.keys.hottest(most)
     }

@@ -1,7 +1,7 @@
-//! The requests of clients, whichever protocol they came in.
+//! Client requests, independent of the protocol in which they arrived.
 //!
-//! A request says what is to be done, and in which form its client wants the answer ([`Form`],
-//! [`Confirm`], [`ListForm`], flags). Only a protocol's codec reads the form.
+//! A request describes what to do and the form in which the client wants the reply ([`Form`],
+//! [`Confirm`], [`ListForm`] or flags). Only a protocol's codec interprets the form.
 
 pub mod channels;
 pub mod hot_keys;
@@ -21,78 +21,78 @@ use crate::transaction::{ReplyForm, Transaction};
 use crate::version::ERROR_CAUSES;
 use poll::Poll;
 
-/// One request of a client. Keys and values are slices of the received bytes.
+/// A client request. Keys and values are slices of the received bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// `get` and `gets`.
     Get {
-        /// The keys.
+        /// The keys to read.
         keys: Keys,
-        /// The form of the items in the answer.
+        /// How the items are formatted in the reply.
         form: Form,
     },
     /// `mg` without flags that write, and `me`.
     MetaGet {
-        /// The key.
+        /// The key to read.
         key: Bytes,
-        /// The flags that ask for data, as in the request.
+        /// The flags that select the data to return, exactly as in the request.
         flags: Bytes,
-        /// Whether it is `me`, which returns everything known about the item.
+        /// Whether the command is `me`, which returns everything known about the item.
         debug: bool,
-        /// Whether the client may be told to make a new value of a stale item. That is a write.
+        /// Whether the client may be told to recompute a stale item, which requires a write.
         claims: bool,
-        /// Whether the read does not count as a use of the item.
+        /// Whether the read leaves the item's usage data for eviction untouched.
         peeks: bool,
     },
-    /// `ml`, `lru_crawler metadump` and `mgdump`. It has a batch of its own.
+    /// `ml`, `lru_crawler metadump` and `mgdump`. A listing is always alone in its batch.
     List(List),
-    /// A change of the replicated state.
+    /// A change to the replicated state.
     Write {
-        /// The change.
+        /// The operation to apply.
         operation: Operation<Bytes>,
-        /// The form of the answer.
+        /// The form of the reply.
         confirm: Confirm,
     },
-    /// Conditions and commands, which may read and write several keys.
+    /// A list of conditions and commands, which may read and write several keys.
     Transaction(Transaction),
-    /// A read that waits at a server. It has a batch of its own.
+    /// A read that waits at a server. A poll is always alone in its batch.
     Poll(Box<Poll>),
-    /// A request that its connection has answered itself, with these bytes.
+    /// A request that the connection handler has already answered with these bytes.
     Replied(Bytes),
     /// `version`.
     Version,
     /// `stats [what]`.
     Stats {
-        /// The words after `stats`; may be empty.
+        /// The arguments after `stats`, which may be empty.
         what: Bytes,
     },
     /// `verbosity N`, and the binary protocol's `Noop`.
     Verbosity {
-        /// How much the node that the client has asked should log. It is not forwarded.
+        /// The log level for the node that the client is connected to. It is not forwarded.
         level: Option<u8>,
         /// Whether the client wants no reply.
         noreply: bool,
     },
     /// `get-servers` and `config get cluster`: lists the servers, the leader first.
     Discover {
-        /// Whether the answer has the form of ElastiCache.
+        /// Whether the reply uses ElastiCache's format.
         elasticache: bool,
     },
-    /// `quit`: close the connection.
+    /// `quit`, which closes the connection.
     Quit,
-    /// A request whose answer is known before anybody executes it: an invalid one, one that its
-    /// client may not make, a login, or `mn`.
+    /// A request whose reply is known without executing it: an invalid request, one that the client
+    /// is not permitted to make, a login, or `mn`.
     Answered {
-        /// The reply, in the words of the protocol that has read the request.
+        /// The reply, already formatted for the protocol that parsed the request.
         reply: &'static str,
-        /// Whether the client gets no answer. memcached does not answer all errors after `noreply`.
+        /// Whether the reply is suppressed. After `noreply`, memcached suppresses some errors too.
         silent: bool,
         /// Whether to close the connection after the reply.
         close: bool,
     },
 }
 
-/// The keys of a get in the order of the request, at least one.
+/// The keys of a get, in request order. There is always at least one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Keys {
     /// One key, the usual case.
@@ -112,7 +112,7 @@ impl Keys {
         one.into_iter().chain(packed_keys(many))
     }
 
-    /// Splits off the last `count` keys. At least one key must stay.
+    /// Splits off the last `count` keys. At least one key must remain.
     #[must_use]
     fn split_off_last(&mut self, count: usize) -> Self {
         let Keys::Many(packed) = self else { return Keys::Many(Bytes::new()) };
@@ -121,7 +121,7 @@ impl Keys {
         Keys::packed(last)
     }
 
-    /// Takes keys that [`pack_key`] has packed.
+    /// Wraps keys that were packed by [`pack_key`].
     pub fn packed(packed: Bytes) -> Self {
         match packed.first() {
             Some(length) if usize::from(*length) + 1 == packed.len() => {
@@ -132,7 +132,7 @@ impl Keys {
     }
 }
 
-/// Splits off the last `count` of packed keys.
+/// Splits off the last `count` keys from `packed`.
 fn split_off_last(packed: &mut Bytes, count: usize) -> Bytes {
     let stay = packed_keys(packed).count().saturating_sub(count);
     let at = packed_keys(packed).take(stay).map(|key| 1 + key.len()).sum();
@@ -147,58 +147,58 @@ impl<B: AsRef<[u8]>> FromIterator<B> for Keys {
     }
 }
 
-/// The form of the items in the answer to a get.
+/// How items are formatted in the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// Lines, for `get`.
+    /// Text lines, for `get`.
     Lines,
-    /// Lines with cas tokens, for `gets`.
+    /// Text lines with CAS tokens, for `gets`.
     LinesWithCas,
     /// Typed values for a frame of the binary protocol, whose requests have one key.
     Typed,
 }
 
-/// The form of the answer to a write.
+/// The form of the reply to a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Confirm {
-    /// No answer: `noreply`.
+    /// No reply, as requested with `noreply`.
     Nothing,
-    /// The outcome.
+    /// The outcome of the write.
     Outcome,
-    /// Typed values for a frame of the binary protocol: the outcome, and the new cas token if there
+    /// Typed values for a frame of the binary protocol: the outcome, and the new CAS token if there
     /// is one. A touch returns the item.
     Typed,
-    /// [`Refusal::TooLarge`](crate::response::Refusal::TooLarge). The write deletes the old
-    /// value, so that clients do not take that for the new one.
+    /// [`Refusal::TooLarge`](crate::response::Refusal::TooLarge). The write deletes the old value
+    /// so that clients do not mistake it for the new one.
     TooLarge,
-    /// The answer to a meta command with these flags.
+    /// The reply to a meta command with these flags.
     Meta(Bytes),
 }
 
 impl Confirm {
-    /// The form for a text command.
+    /// Returns the reply form for a text command, which is `Nothing` if `noreply` is set.
     pub fn unless(noreply: bool) -> Self {
         if noreply { Confirm::Nothing } else { Confirm::Outcome }
     }
 
-    /// Whether the answer may tell about the item as it is after the write.
+    /// Returns whether the reply may include data about the item after the write.
     #[inline]
     pub fn needs_item(&self) -> bool {
         matches!(self, Confirm::Meta(_))
     }
 }
 
-/// What is needed to answer a request. All code that treats requests differently uses this, or a
-/// match without a wildcard.
+/// What a node needs in order to answer a request. Code that distinguishes between requests must
+/// use either this type or a `match` without a wildcard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// A log entry.
+    /// The request needs a log entry.
     Write,
-    /// The current items.
+    /// The request needs the current items.
     Read,
-    /// What the receiver knows about the cluster or itself.
+    /// The request needs the receiving node's knowledge of the cluster or of itself.
     Cluster,
-    /// Nothing: every node gives the same answer.
+    /// The request needs nothing, so every node gives the same reply.
     Local,
 }
 
@@ -215,12 +215,12 @@ impl From<Transaction> for Request {
 }
 
 impl Request {
-    /// A request with this answer: see [`Request::Answered`].
+    /// Creates a [`Request::Answered`] that leaves the connection open.
     pub fn answered(reply: &'static str, silent: bool) -> Self {
         Request::Answered { reply, silent, close: false }
     }
 
-    /// What the request needs.
+    /// Returns what a node needs in order to answer the request.
     #[inline]
     pub fn kind(&self) -> Kind {
         match self {
@@ -237,25 +237,25 @@ impl Request {
         }
     }
 
-    /// Whether it must go through the log.
+    /// Returns whether the request must go through the log.
     #[inline]
     pub fn is_write(&self) -> bool {
         self.kind() == Kind::Write
     }
 
-    /// The transaction, if it is one.
+    /// Returns the transaction, or `None` for any other request.
     #[inline]
     pub fn transaction(&self) -> Option<&Transaction> {
         if let Request::Transaction(transaction) = self { Some(transaction) } else { None }
     }
 
-    /// The poll, if it is one.
+    /// Returns the poll, or `None` for any other request.
     #[inline]
     pub fn poll(&self) -> Option<&Poll> {
         if let Request::Poll(poll) = self { Some(poll) } else { None }
     }
 
-    /// The oldest version whose servers can read it.
+    /// Returns the oldest format version whose servers can read this request.
     #[inline]
     pub fn least_version(&self) -> u32 {
         match self.transaction() {
@@ -264,22 +264,23 @@ impl Request {
         }
     }
 
-    /// Whether it is a Redis client's, and all nodes on its way take the causes of errors as types.
+    /// Returns whether the request comes from a Redis client, and every node on its path accepts
+    /// typed error causes.
     #[inline]
     pub fn wants_causes(&self) -> bool {
         self.transaction()
             .is_some_and(|it| it.form != ReplyForm::Packed && it.origin() >= ERROR_CAUSES)
     }
 
-    /// Whether it may take long to answer. It then has a batch of its own, which is answered in
-    /// parts.
+    /// Returns whether the request may take long to answer. Such a request is alone in its batch,
+    /// and is answered in parts.
     #[inline]
     pub fn is_long(&self) -> bool {
         match self {
             Request::List(_) | Request::Poll(_) => true,
             Request::Get { keys: Keys::Many(packed), .. } => packed.len() > MAX_LINE_BYTES,
             Request::Write { .. } => self.touched_items() > 1,
-            // The writes of a batch are all transactions, or none is.
+            // Either all writes in a batch are transactions, or none of them is.
             Request::Transaction(transaction) => {
                 transaction.form == ReplyForm::Packed
                     || (transaction.needs().any_key
@@ -299,8 +300,8 @@ impl Request {
         }
     }
 
-    /// The keys that a `get`, `mg` or `me` reads, and the [likely](Transaction::likely_key) one of a
-    /// transaction.
+    /// Returns the keys that a `get`, `mg` or `me` reads, or the [likely
+    /// key](Transaction::likely_key) of a transaction.
     #[inline]
     pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         let (many, one) = match self {
@@ -321,7 +322,7 @@ impl Request {
         many.into_iter().flat_map(|keys| keys.iter()).chain(one)
     }
 
-    /// The number of items that a `gat` or `gats` returns. 0 for other requests.
+    /// Returns the number of items that a `gat` or `gats` requests, or 0 for other requests.
     #[inline]
     pub fn touched_items(&self) -> usize {
         if let Request::Write { operation: Operation::Touch(touch), .. } = self
@@ -333,7 +334,7 @@ impl Request {
     }
 
     /// Splits off a request for the last `count` keys of a `get` or `gat`. At least one key must
-    /// stay. `None` for other requests.
+    /// remain. Returns `None` for other requests.
     #[must_use]
     pub fn split_off_last(&mut self, count: usize) -> Option<Request> {
         if let Request::Get { keys, form } = self {
@@ -347,7 +348,7 @@ impl Request {
         Some(Request::Write { operation, confirm: confirm.clone() })
     }
 
-    /// Turns an `mg` that can win a stale item into a write.
+    /// Converts an `mg` that may claim a stale item into a write.
     pub fn claim(&mut self) {
         if let Request::MetaGet { key, flags, claims: true, .. } = self {
             let operation = Operation::Refresh(Refresh::of(std::mem::take(key)));
@@ -355,7 +356,7 @@ impl Request {
         }
     }
 
-    /// Whether the client wants no answer.
+    /// Returns whether the client wants no reply.
     #[inline]
     pub fn noreply(&self) -> bool {
         match self {
@@ -376,40 +377,42 @@ impl Request {
     }
 }
 
-/// The requests at the end of a batch that are left for later.
+/// The requests at the end of a batch that are deferred until later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Left {
-    /// The number of these requests.
+    /// The number of deferred requests.
     pub requests: usize,
-    /// How many keys are left of the first of them, if it is a `get`. 0 for all.
+    /// If the first deferred request is a `get`, the number of its keys that remain. 0 means all of
+    /// them.
     pub keys: usize,
 }
 
-/// The ids of a batch's writes.
+/// The IDs of a batch's writes, by which retries are recognized.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct WriteIds {
-    /// The forwarder's session; 0 for none.
+    /// The forwarder's session, or 0 if it has none.
     pub session: u64,
-    /// The sequence of the batch's first request. Without a session, it is random and only names
-    /// the batch in logs.
+    /// The sequence number of the batch's first request. Without a session, it is random and serves
+    /// only to identify the batch in log messages.
     pub first_sequence: u64,
-    /// All requests with lower sequences were answered to their clients, so their replies need not
-    /// be kept any longer.
+    /// All requests with lower sequence numbers have been answered to their clients, so their
+    /// replies no longer need to be kept.
     pub done_below: u64,
-    /// Whether an earlier sending may have taken effect.
+    /// Whether an earlier attempt may have taken effect.
     pub again: bool,
 }
 
 impl WriteIds {
-    /// The name of the batch in logs. `None`: no other node knows the batch.
+    /// Returns the ID of the batch in log messages, or `None` if no other node knows about the
+    /// batch.
     pub fn trace(&self) -> Option<TraceId> {
         let trace = TraceId { session: self.session, first_sequence: self.first_sequence };
         (trace != TraceId::default()).then_some(trace)
     }
 }
 
-/// Names a batch of requests in the logs of all nodes that it passes. Written as 32 hexadecimal
-/// digits.
+/// Identifies a batch of requests in the log messages of every node that it passes through.
+/// Formatted as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct TraceId {
     session: u64,
@@ -422,19 +425,19 @@ impl fmt::Display for TraceId {
     }
 }
 
-/// A page of items.
+/// A request for a page of items.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct List {
-    /// The prefix of the keys; may be empty.
+    /// The prefix of the keys to list, which may be empty.
     pub prefix: Bytes,
-    /// List only keys after this one. Empty for all.
+    /// Only keys after this one are listed. If empty, the listing starts at the beginning.
     pub after: Bytes,
-    /// Most keys on the page.
+    /// The maximum number of keys on the page.
     pub count: u32,
-    /// Whether the page may end before it is full although there are more keys, even without any
-    /// key. Then it need not take long, however many items there are.
+    /// Whether the page may be incomplete, or even empty, although more keys follow. This keeps
+    /// each page quick regardless of the number of items.
     pub may_end_early: bool,
-    /// The form of the answer.
+    /// The form of the reply.
     pub form: ListForm,
 }
 
@@ -447,12 +450,12 @@ pub enum ListForm {
     Metadump,
     /// `lru_crawler mgdump`: all pages.
     Mgdump,
-    /// `stats cachedump`: one page, which does not tell whether there are more.
+    /// `stats cachedump`: one page, with no indication of whether more follow.
     Cachedump,
 }
 
 impl List {
-    /// Whether the client asked for all pages.
+    /// Returns whether the client asked for all pages.
     pub fn is_dump(&self) -> bool {
         matches!(self.form, ListForm::Metadump | ListForm::Mgdump)
     }

@@ -1,4 +1,4 @@
-//! Checks a request of any protocol against a client's rights.
+//! Checks a request of any protocol against a client's permissions.
 
 use bytes::Bytes;
 
@@ -8,10 +8,10 @@ use crate::operation::{Delta, Fetch, Meta, Operation, Plain, StoreVerb, Target, 
 use crate::transaction::Scope;
 
 impl Request {
-    /// Confines it to a client's rights.
+    /// Checks the request against `scope`, and restricts it to what that scope permits.
     ///
     /// # Errors
-    /// It exceeds them.
+    /// Returns the permission that the client lacks.
     pub fn confine(&mut self, scope: &Scope) -> Result<(), Denial> {
         let may_get = |key: &[u8]| scope.check_as("get", Keyspace::Key(key));
         match self {
@@ -20,7 +20,7 @@ impl Request {
                 *claims &= scope.check_as("set", Keyspace::Key(key)).is_ok();
                 may_get(key)
             }
-            // A listing may have the values.
+            // A listing may include values, so it also needs permission to read them.
             Request::List(list) => ["scan", "get"]
                 .into_iter()
                 .try_for_each(|it| scope.check_as(it, Keyspace::Prefix(&list.prefix))),
@@ -33,13 +33,14 @@ impl Request {
                 .split(|byte| *byte == b' ')
                 .find(|word| !word.is_empty())
             {
-                // It shows the addresses of all users' clients.
+                // `stats conns` reveals the addresses of all users' clients.
                 Some(b"conns") if !scope.prefix.is_empty() => Err(Denial::Command("client|list")),
                 Some(b"conns") => scope.check_as("client|list", Keyspace::Unnamed),
                 Some(b"reset") => scope.decide_as("config|resetstat", Keyspace::Unnamed),
                 _ => scope.check_as("info", Keyspace::Unnamed),
             },
-            // No decoder makes one: a client sends a poll as a transaction.
+            // No protocol decoder produces this variant, because clients send polls as
+            // transactions.
             Request::Poll(_) => Err(Denial::Command("poll")),
             Request::Replied(_)
             | Request::Discover { .. }
@@ -70,7 +71,8 @@ fn check_write(operation: &Operation<Bytes>, scope: &Scope) -> Result<(), Denial
         Operation::Touch(it) if it.fetch == Fetch::Outcome => &["expire"],
         Operation::Touch(_) => &["getex"],
         Operation::Refresh(_) => &["getex", "set"],
-        // Operators who forbid either one want no way to empty the store.
+        // Require both, because an operator who denies either one wants the user to be unable to
+        // empty the store.
         Operation::Flush(_) => &["flushdb", "flushall"],
         Operation::OpenSession(_) if scope.is_read_only => &["set"],
         Operation::OpenSession(_) => &[],

@@ -1,38 +1,39 @@
-//! What a node tells the cluster about the replies to its blocking pops.
-//! `commands/families/unacked` has the idea.
+//! Lets a node report to the cluster whether the replies to its blocking pops were delivered. See
+//! `commands/families/unacked.rs` for the protocol.
 
 use serde::{Deserialize, Serialize};
 
 use super::channels::transaction;
 use crate::transaction::Transaction;
 
-/// Delivery tags, by what has become of their replies. They may be sent more than once.
+/// Delivery tags, grouped by whether their replies were delivered. Settlements can safely be sent
+/// more than once.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Settlements {
-    /// The client has got the reply, so the cluster forgets the elements.
+    /// The tags whose replies reached the client. The cluster forgets their elements.
     pub acked: Vec<u64>,
-    /// No client has got it, so they go back into their queue.
+    /// The tags whose replies reached no client. Their elements are returned to their queues.
     pub requeued: Vec<u64>,
 }
 
 impl Settlements {
-    /// The number of tags.
+    /// Returns the total number of tags.
     pub fn len(&self) -> usize {
         self.acked.len() + self.requeued.len()
     }
 
-    /// Whether there is no tag.
+    /// Returns whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds those of `other`.
+    /// Adds the tags of `other`.
     pub fn extend(&mut self, other: Settlements) {
         self.acked.extend(other.acked);
         self.requeued.extend(other.requeued);
     }
 
-    /// The transaction that carries them out.
+    /// Builds the transaction that applies these settlements.
     pub fn transaction(&self) -> Transaction {
         let pack = |tags: &[u64]| Vec::from_iter(tags.iter().flat_map(|tag| tag.to_be_bytes()));
         transaction(&[&b"unacked.settle"[..], &pack(&self.acked), &pack(&self.requeued)])

@@ -1,4 +1,5 @@
-//! How the connection of a blocking command asks the leader for its turn.
+//! The protocol by which a connection with a blocking command (a *waiter*) asks the leader for its
+//! turn.
 //!
 //! ```text
 //! connection                                leader
@@ -8,13 +9,15 @@
 //! BLPOP jobs 0 as a write, tag 31      -->  pops, and may wake the next waiter
 //! ```
 //!
-//! The *receipt* has what must outlast this leader: the ticket, and the id behind each `$`. Later polls
-//! bring these along. A waiter that ends without a pop says that its ticket *leaves*.
+//! The *receipt* contains the state that must survive a change of leader: the waiter's ticket,
+//! which is its position in the queues, and the ID that each `$` resolved to. Later polls include
+//! this state. A waiter that finishes without a pop tells the leader that it *leaves* the queues.
 //!
-//! Before [`RECEIPTS`](crate::version::RECEIPTS), the first poll returns at once with the same facts, and
-//! the ticket also leaves behind a pop.
+//! Before [`RECEIPTS`](crate::version::RECEIPTS), the first poll returns immediately with the same
+//! information, and the waiter must also leave explicitly after a pop.
 //!
-//! Polls change nothing, so they can be lost or repeated. Only the pop decides who gets an element.
+//! Polls change no data, so they can safely be lost or repeated. Only the pop decides who gets an
+//! element.
 
 use std::time::Duration;
 
@@ -27,16 +30,16 @@ use crate::transaction::{Reply, Transaction, Words, put_single};
 /// A blocking command with valid arguments.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Blocking {
-    /// The command as it runs.
+    /// The transaction that runs the command.
     pub transaction: Transaction,
-    /// How long it waits; [`Duration::MAX`] is no limit.
+    /// How long the command waits. [`Duration::MAX`] means no timeout.
     pub timeout: Duration,
     pub(super) words: Vec<Bytes>,
 }
 
 impl Blocking {
-    /// The blocking command that a transaction is. `None` if that is answered at once; an error if it
-    /// is too large to wait.
+    /// Interprets a transaction as a blocking command. Returns `None` if the transaction is
+    /// answered immediately, and an error if it is too large to wait or is not permitted.
     pub fn of(transaction: &Transaction) -> Option<Result<Blocking, Reply>> {
         let words = transaction.may_block().then(|| transaction.parts().commands().next())??;
         Some(parse(transaction, words)?.map(|(words, Demand { timeout, .. })| Blocking {
@@ -46,12 +49,12 @@ impl Blocking {
         }))
     }
 
-    /// Whether it also ends when its key is removed.
+    /// Returns whether the command also stops waiting when its key is removed.
     pub fn needs_its_keys(&self) -> bool {
         self.words[0].eq_ignore_ascii_case(b"xreadgroup")
     }
 
-    /// The keys at which it waits.
+    /// Returns the keys that the command waits on.
     pub fn awaited_keys(&self) -> impl Iterator<Item = &[u8]> {
         let words = self.words.iter().map(|word| &word[..]);
         Spec::of(words.clone()).into_iter().flat_map(move |spec| {
@@ -60,12 +63,14 @@ impl Blocking {
         })
     }
 
-    /// Whether its reply has the only copy of its elements, so that it needs a delivery tag.
+    /// Returns whether the reply holds the only copy of its elements, so that the command needs a
+    /// delivery tag.
     pub fn needs_ack(&self) -> bool {
         Origin::of(&self.words).is_some()
     }
 
-    /// Replaces the ids of an `XREAD` by [those of the leader](super::poll::KeysAnswer::ids).
+    /// Replaces the IDs of an `XREAD` with [those resolved by the
+    /// leader](super::poll::KeysAnswer::ids).
     pub fn set_ids(&mut self, ids: &[Bytes]) {
         if replace_ids(&mut self.words, ids) {
             let words: Vec<_> = self.words.iter().map(|word| &word[..]).collect();
@@ -73,7 +78,7 @@ impl Blocking {
         }
     }
 
-    /// Another command of the same client, in the same database.
+    /// Builds a transaction for another command of the same client, in the same database.
     fn in_same_scope(&self, words: &[&[u8]]) -> Transaction {
         let mut body = BytesMut::with_capacity(64 + self.transaction.body().len());
         put_single(self.transaction.parts().db, words.iter().copied(), &mut body);
@@ -89,7 +94,7 @@ impl Blocking {
     }
 }
 
-/// Puts `ids` in place of the last words. Returns whether that has changed them.
+/// Replaces the last arguments with `ids`, and returns whether anything changed.
 pub(super) fn replace_ids(words: &mut Vec<Bytes>, ids: &[Bytes]) -> bool {
     let differs = ids.len() < words.len() && !words.ends_with(ids);
     if differs {
@@ -99,7 +104,8 @@ pub(super) fn replace_ids(words: &mut Vec<Bytes>, ids: &[Bytes]) -> bool {
     differs
 }
 
-/// The words of a command within this transaction, and what they wait for.
+/// Checks a blocking command contained in the transaction `within`, and returns its arguments and
+/// what it waits for.
 pub(super) fn parse(
     within: &Transaction,
     words: Words<'_>,

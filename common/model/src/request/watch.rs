@@ -1,16 +1,18 @@
-//! Watches. A watch is a repeated [poll](super::poll), so no node keeps state for it in between.
+//! Watches. A watch is a sequence of [polls](super::poll), so no node keeps state for it between
+//! polls.
 //!
 //! ```text
 //! Poll: "app/" after 41-0, wait 20 s  ->  any server: events 44-0, 44-1; through the end of 45
 //! Poll: "app/" after the end of 45    ->  the same server, or after a failure another one
 //! ```
 //!
-//! A server first confirms a poll like any read, so its history has all that was acknowledged before.
-//! To list and then follow, a client asks for [`Page`]s of items, and applies the events since the
-//! first page to them. Once it is past the last page's revision, it has the items of one revision.
+//! A server first confirms a poll like any other read, so its history includes every write that was
+//! acknowledged before the poll. To list items and then follow their changes, a client requests
+//! [`Page`]s of items and applies all events since the first page to them. Once it has passed the
+//! last page's revision, it has a consistent view of a single revision.
 //!
-//! One event of an unknown type spoils a whole reply. So a watcher gets only
-//! [what it knows](crate::operation::Event::in_format).
+//! A single event of an unknown type would make the entire reply unreadable, so a watcher receives
+//! only [events that it understands](crate::operation::Event::in_format).
 
 use bytes::{Bytes, BytesMut};
 
@@ -21,45 +23,46 @@ use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::fixed_error("ERR the request of a watch is malformed");
 
-/// Asks for a page of the items of a prefix, of all types.
+/// A request for one page of the items with a key prefix, regardless of their types.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ListItems {
-    /// The database.
+    /// The database to list.
     pub db: u8,
-    /// The prefix.
+    /// The prefix of the keys to list.
     pub prefix: Bytes,
-    /// The last key of the page before.
+    /// The last key of the previous page.
     pub after: Option<Bytes>,
-    /// The events that the watcher can read.
+    /// The kinds of events that the watcher understands.
     pub format: EventFormat,
-    /// Whether only keys and types are wanted. A server of format 3 sends the values all the same.
+    /// Whether only keys and types are requested. A format 3 server sends the values anyway.
     pub skips_values: bool,
 }
 
 /// The answer to [`ListItems`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Page {
-    /// The encoded items: see [`Page::items`].
+    /// The encoded items. Use [`Page::items`] to iterate over them.
     pub encoded: Bytes,
-    /// The items are those after this entry of the log.
+    /// The revision as of which the items were read.
     pub revision: u64,
-    /// Whether there are items after the last one.
+    /// Whether more items follow this page.
     pub has_more: bool,
 }
 
 impl Page {
-    /// A `set` for each item, in the order of the keys. Their ids are the end of the page's revision.
+    /// Returns a `set` event for each item, in key order. Each event's ID is the end of the page's
+    /// revision.
     pub fn items(&self) -> Events<'_> {
         Events(&self.encoded)
     }
 
-    /// The page as a reply.
+    /// Converts the page to a reply.
     pub fn into_reply(self) -> Reply {
         let Page { encoded, revision, has_more } = self;
         Reply::Array(vec![Reply::Bulk(encoded), Reply::count(revision), Reply::Boolean(has_more)])
     }
 
-    /// Reads a reply. `None` if it is an error, or malformed.
+    /// Decodes a reply. Returns `None` if it is an error or is malformed.
     pub fn of(reply: &Reply) -> Option<Page> {
         let Reply::Array(parts) = reply else { return None };
         let [items, Reply::Integer(revision), Reply::Boolean(has_more), ..] = &parts[..] else {
@@ -70,10 +73,10 @@ impl Page {
     }
 }
 
-/// The part of a prefix that a client with this scope may watch.
+/// Narrows `prefix` to the keys that a client with `scope` may watch.
 ///
 /// # Errors
-/// The reply if there is none.
+/// Returns an error reply if the prefix is too long or the client may watch none of its keys.
 pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
     if prefix.len() > MAX_PREFIX_BYTES {
         return Err(Reply::error(format!(
@@ -83,8 +86,10 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
     scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
 }
 
+/// Builds a transaction with a single command and a packed reply.
+///
 /// # Errors
-/// The reply if the words exceed the limits of a transaction.
+/// Returns an error reply if the command exceeds the limits of a transaction.
 pub(super) fn transaction(db: u8, words: &[&[u8]]) -> Result<Transaction, Reply> {
     let mut body = BytesMut::new();
     put_single(db, words.iter().copied(), &mut body);

@@ -1,4 +1,5 @@
-//! The settings that there are. Each is named as the option of nodes that it stands for.
+//! The catalog of cluster settings. Each setting has the same name as the corresponding node
+//! option.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,53 +9,54 @@ use std::time::Duration;
 use super::{REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
 use crate::units::{duration_text, memory_limit_text};
 
-/// A copy of the file of users: a [`StoredUser`](super::StoredUser) in each line.
+/// A copy of the users file, with one [`StoredUser`](super::StoredUser) per line.
 pub const AUTH_FILE: &str = "auth-file";
-/// A [`RequiredTls`].
+/// Whether clients must use TLS, as a [`RequiredTls`].
 pub const REQUIRE_TLS: &str = "require-tls";
-/// The memory limit for items in bytes; 0 for none.
+/// The memory limit for items in bytes, or 0 for no limit.
 pub const MEMORY_LIMIT: &str = "memory-limit";
-/// An [`EvictionPolicy`](super::EvictionPolicy).
+/// The [`EvictionPolicy`](super::EvictionPolicy) that applies at the memory limit.
 pub const EVICT: &str = "evict";
-/// The largest value in bytes.
+/// The maximum size of a value in bytes.
 pub const MAX_ITEM_SIZE: &str = "max-item-size";
-/// The size of the history for watches in bytes; 0 for none.
+/// The size of the change history for watches in bytes, or 0 to keep no history.
 pub const HISTORY_SIZE: &str = "history-size";
-/// The processor time in milliseconds for the scripts of one transaction.
+/// The CPU time limit in milliseconds for the scripts of one transaction.
 pub const SCRIPT_TIME: &str = "script-time";
-/// [`KeyspaceEvents`](super::KeyspaceEvents).
+/// The [`KeyspaceEvents`](super::KeyspaceEvents) that are published.
 pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
-/// A pattern as for `SCAN`: the keys of lists and streams that reports may name. Empty for none.
+/// A `SCAN`-style pattern for the keys of lists and streams that reports may reveal. If empty, no
+/// keys are revealed.
 pub const PUBLIC_QUEUES: &str = "public-queues";
-/// The [`Prefixes`](super::Prefixes) of the keys whose pops in doubt return by themselves.
+/// The [`Prefixes`](super::Prefixes) of the keys whose pops in doubt are returned automatically.
 pub const RETURN_IN_DOUBT: &str = "return-in-doubt";
-/// The name by which Sentinel's clients ask for their master.
+/// The name under which Sentinel clients look up their master.
 pub const SENTINEL_NAME: &str = "sentinel-name";
-/// Whether nodes answer `CLUSTER`, for the clients of Redis Cluster.
+/// Whether nodes answer `CLUSTER` for Redis Cluster clients.
 pub const CLUSTER_CLIENTS: &str = "cluster-clients";
-/// `index` or `lease`.
+/// How reads are confirmed: `index` or `lease`.
 pub const READS: &str = "reads";
-/// The silence in milliseconds after which a voter is removed; 0 for never.
+/// The time in milliseconds after which an unresponsive voter is removed, or 0 to never remove it.
 pub const DEAD_AFTER: &str = "dead-after";
-/// The place of scheduled backups; empty for none.
+/// The destination of scheduled backups, or empty to disable them.
 pub const BACKUP_TO: &str = "backup-to";
-/// Milliseconds between two scheduled backups.
+/// The interval between scheduled backups in milliseconds.
 pub const BACKUP_EVERY: &str = "backup-every";
 /// How many scheduled backups are kept.
 pub const KEEP: &str = "keep";
-/// Whether the log is kept beside the backups.
+/// Whether the log is kept alongside the backups.
 pub const KEEP_LOG: &str = "keep-log";
 /// The [`Format`](rdb::Format) of the file that `SYNC` sends.
 pub const RDB_FORMAT: &str = "rdb-format";
 /// How many voters the cluster should have.
 pub const VOTERS: &str = "voters";
 
-/// One setting.
+/// The definition of a cluster setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its name.
+    /// The setting's name, which is also the name of its node option.
     pub name: &'static str,
-    /// Its default, in the form of [`Options`](super::Options).
+    /// The default value, in the format used by [`Options`](super::Options).
     pub default: &'static str,
     unit: Unit,
 }
@@ -71,7 +73,7 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
     Setting { name, default, unit }
 }
 
-/// All settings, in the order in which they are shown.
+/// All settings, in display order.
 pub const ALL: [Setting; 20] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
@@ -99,12 +101,13 @@ fn find(name: &str) -> Option<&'static Setting> {
     ALL.iter().find(|setting| setting.name == name)
 }
 
-/// The default of a setting.
+/// Returns the default value of a setting.
 pub fn default(name: &str) -> &'static str {
     find(name).map_or("", |setting| setting.default)
 }
 
-/// A value as people read and type it. Users are only counted.
+/// Formats a setting's value for display, in the form that an operator would type. For users, only
+/// their number is shown.
 pub(super) fn show(name: &str, value: &str) -> String {
     match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
         _ if value.is_empty() => "none".to_owned(),
@@ -116,22 +119,23 @@ pub(super) fn show(name: &str, value: &str) -> String {
                 count => format!("{count} users"),
             }
         }
-        // Always with a unit: without one, a memory limit counts MiB.
+        // Always include a unit, because a memory limit without one is read as MiB.
         (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
         (Unit::Milliseconds, Ok(ms @ 1..)) => duration_text(Duration::from_millis(ms)),
         _ => value.to_owned(),
     }
 }
 
-/// What a port asks of its clients. Each variant includes those before it.
+/// The TLS requirement that a port imposes on its clients. Each variant is stricter than the
+/// previous one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum RequiredTls {
-    /// Nothing.
+    /// TLS is not required.
     #[default]
     No,
-    /// TLS.
+    /// Clients must use TLS.
     Yes,
-    /// TLS, and a certificate of their own.
+    /// Clients must use TLS and present a certificate.
     ClientCertificate,
 }
 

@@ -1,16 +1,16 @@
-//! The values of the setting `evict`, which is Redis's `maxmemory-policy`.
+//! The values of the `evict` setting, which corresponds to Redis's `maxmemory-policy`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::version::ALL_POLICIES;
 
-/// What a leader does when a write would exceed the memory limit. A *volatile* policy evicts only
-/// keys with a TTL, and refuses the write if there are none.
+/// What the leader does when a write would exceed the memory limit. A *volatile* policy evicts only
+/// keys with a TTL, and rejects the write if there are none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[allow(missing_docs, reason = "the names are Redis's")]
 pub enum EvictionPolicy {
-    /// The leader refuses the write.
+    /// The leader rejects the write.
     #[default]
     None,
     Lru,
@@ -54,7 +54,7 @@ impl EvictionPolicy {
         Self::VolatileTtl,
     ];
 
-    /// The policy's name in Redis's `maxmemory-policy`.
+    /// Returns the policy's name in Redis's `maxmemory-policy`.
     pub fn redis_name(self) -> &'static str {
         match self {
             Self::None => "noeviction",
@@ -70,7 +70,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Which keys the policy evicts first. `None` if it evicts nothing.
+    /// Returns which keys the policy evicts first, or `None` if it never evicts.
     #[inline]
     pub fn order(self) -> Option<EvictionOrder> {
         Some(match self {
@@ -83,24 +83,24 @@ impl EvictionPolicy {
         })
     }
 
-    /// Whether the policy evicts keys at all.
+    /// Returns whether the policy evicts keys at all.
     #[inline]
     pub fn evicts(self) -> bool {
         self != Self::None
     }
 
-    /// Whether the policy evicts only keys with a TTL.
+    /// Returns whether the policy evicts only keys with a TTL.
     #[inline]
     pub fn is_volatile(self) -> bool {
         !matches!(self, Self::None | Self::Lru | Self::Lfu | Self::Lrm | Self::Random)
     }
 
-    /// Whether reads affect the order of eviction.
+    /// Returns whether reads affect the eviction order.
     pub fn needs_usage(self) -> bool {
         matches!(self.order(), Some(EvictionOrder::LeastRecent | EvictionOrder::LeastFrequent))
     }
 
-    /// The nearest policy that all servers of a cluster with this format know.
+    /// Returns the closest policy that all servers support in a cluster with format `version`.
     #[must_use]
     pub fn in_format(self, version: u32) -> Self {
         match self {

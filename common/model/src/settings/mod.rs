@@ -1,17 +1,20 @@
-//! The settings of a cluster: what must be equal on all of its nodes.
+//! Cluster settings, which must be the same on all nodes.
 //!
-//! They are replicated state. A [`Change`] is an entry of the log, and [`ClusterSettings`] are in
-//! checkpoints and backups. The value of a setting at a node is the first of these:
+//! Settings are replicated state. A [`Change`] is a log entry, and [`ClusterSettings`] are stored
+//! in checkpoints and backups. A node takes the value of a setting from the first of these sources
+//! that provides one:
 //!
-//! 1. what an operator has set, by `store config set`;
-//! 2. what the cluster has adopted, because a majority of the voters were started with that option;
-//! 3. what a client has set, by `CONFIG SET`. That also overrides an adopted value from redis.conf;
-//! 4. the node's own option;
-//! 5. the default.
+//! 1. A value that an operator set with `store config set`.
+//! 2. A value that the cluster *adopted* because a majority of the voters were started with that
+//!    option.
+//! 3. A value that a client set with `CONFIG SET`. This also overrides a value adopted from
+//!    redis.conf.
+//! 4. The node's own option.
+//! 5. The default.
 //!
-//! A node whose own option is not the cluster's value has a [`Conflict`]. Users and certificates
-//! are the exception to this order: a node's own files always apply there, so no setting opens a
-//! port that its options have closed.
+//! A node whose own option differs from the cluster's value has a [`Conflict`]. Users and
+//! certificates are exceptions to this order: a node's own files always apply on that node, so no
+//! setting can open a port that the node's options have restricted.
 
 mod catalog;
 pub mod directives;
@@ -49,45 +52,45 @@ pub use values::{Class, KeyspaceEvents, Prefixes};
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
 
-/// The setting that records a switchover under way: `srv-4 srv-5 #6 in CLUSTER`. Only leaders
-/// change it.
+/// The setting that records a switchover in progress, such as `srv-4 srv-5 #6 in CLUSTER`. Only
+/// leaders change it.
 pub const SWITCHOVER: &str = "switchover";
 
-/// The hidden setting that lists the recoveries from which the cluster stems, as JSON.
+/// The hidden setting that lists, as JSON, the recoveries from which the cluster descends.
 pub const FORKS: &str = "forks";
 
-/// The hidden setting that lists the rival clusters that have given way to this one, as JSON.
+/// The hidden setting that lists, as JSON, the rival clusters that have yielded to this one.
 pub const STOPPED_RIVALS: &str = "stopped-rivals";
 
 /// The hidden setting that marks a cluster that has had a watch or a tracking client. From then on,
-/// its history of changes has the full size.
+/// the cluster keeps a full-size change history.
 pub const WATCHED: &str = "watched";
 
 /// The hidden setting that marks a cluster restored from a backup, until its first start. The
 /// options of that start override all settings in the backup.
 const RESTORED: &str = "restored";
 
-/// So many ids of operators' orders are remembered, to tell a retry from a new order.
+/// The number of recent operator order IDs that are remembered in order to recognize retries.
 const REMEMBERED_ORDERS: usize = 64;
 
-/// The options that a node was given and that are also settings of its cluster. Sizes are in bytes
-/// and times in milliseconds, so equal values are equal texts.
+/// The options given to a node that are also cluster settings. Sizes are normalized to bytes and
+/// times to milliseconds, so equal values have equal text.
 pub type Options = BTreeMap<String, String>;
 
 /// The replicated settings.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// The index of the entry with the last change; 0 before the first one.
+    /// The index of the log entry that made the last change, or 0 if there has been none.
     version: u64,
     entries: BTreeMap<String, Entry>,
-    /// The ids of the latest orders of operators, oldest first.
+    /// The IDs of the most recent operator orders, oldest first.
     orders: Vec<u64>,
 }
 
 /// The value of one setting.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
-    /// The value, in the form of [`Options`].
+    /// The value, in the format used by [`Options`].
     pub value: String,
     /// Where the value comes from.
     pub source: Source,
@@ -103,21 +106,22 @@ pub enum Source {
     Membership,
     /// An *order*: an operator's command, such as `store config set`.
     Operator {
-        /// Who gave the order, as reported by the command itself.
+        /// Who issued the order, as reported by the command itself.
         who: String,
-        /// The order's random id. An order takes effect once, however often it is retried.
+        /// The order's random ID, which ensures that the order takes effect only once however often
+        /// it is retried.
         order: u64,
     },
 }
 
 impl Source {
-    /// The source of a client's `CONFIG SET`. It has no variant of its own, because load balancers
-    /// of format 3 must be able to parse every source.
+    /// Returns the source for a client's `CONFIG SET`. It has no variant of its own, because format
+    /// 3 load balancers must be able to parse every source.
     fn client() -> Source {
         Source::Operator { who: "CONFIG SET".to_owned(), order: 0 }
     }
 
-    /// Whether the source is a client's `CONFIG SET`.
+    /// Returns whether the source is a client's `CONFIG SET`.
     pub fn is_client(&self) -> bool {
         *self == Source::client()
     }
@@ -128,23 +132,25 @@ impl Source {
 pub struct Change {
     /// Where the values come from.
     pub source: Source,
-    /// The new values by the names of their settings. `None` unsets a setting.
+    /// The new values by setting name. `None` unsets a setting.
     pub values: BTreeMap<String, Option<String>>,
 }
 
 impl Change {
-    /// A change of one setting.
+    /// Creates a change to a single setting.
     pub fn of(source: Source, name: &str, value: Option<String>) -> Change {
         Change { source, values: BTreeMap::from([(name.to_owned(), value)]) }
     }
 
-    /// The format that all servers need for this change. Older servers would keep an old password
-    /// after the removal of its user, and the record of a switchover after its end.
+    /// Returns the format version that all servers must support before this change is made. Older
+    /// servers would keep an old password after its user was removed, and the record of a
+    /// switchover after it ended.
     pub fn least_version(&self) -> u32 {
         if self.values.contains_key(SWITCHOVER) {
             return crate::version::RECORDED_SWITCHOVERS;
         }
-        // A server that cannot read an adopted policy keeps to its own option.
+        // An adopted policy needs no newer format, because a server that cannot parse it falls back
+        // to its own option.
         let policy = self.values.get(EVICT).and_then(|it| it.as_ref()?.parse().ok());
         let is_new = |it: EvictionPolicy| it.in_format(SINCE_VERSION) != it;
         if self.source != Source::Options && policy.is_some_and(is_new) {
@@ -156,7 +162,7 @@ impl Change {
         }
     }
 
-    /// The change as the text of equivalent commands, without password hashes.
+    /// Describes the change as the equivalent commands, omitting password hashes.
     pub fn in_words(&self) -> String {
         let each = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
             (Some(user), Some(value)) if value.is_empty() || value == DELETED_USER => {
@@ -173,13 +179,13 @@ impl Change {
 }
 
 impl ClusterSettings {
-    /// The index of the entry with the last change. Equal versions of one cluster have equal
-    /// settings.
+    /// Returns the index of the log entry that made the last change. Within one cluster, equal
+    /// versions imply equal settings.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Applies the change in the entry at `index`.
+    /// Applies `change`, which comes from the log entry at `index`.
     pub fn apply(&mut self, index: u64, change: Change) {
         if self.has_applied(&change) {
             return;
@@ -189,8 +195,8 @@ impl ClusterSettings {
             self.orders.push(order);
         }
         self.version = index;
-        // An old password stays only if the change includes it again. The commands of format 3 do
-        // not know of old passwords.
+        // Keep an old password only if the change includes it again. Format 3 commands are unaware
+        // of old passwords.
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }
@@ -206,8 +212,8 @@ impl ClusterSettings {
         }
     }
 
-    /// Applies a client's change in the entry at `index`. An empty value removes the entry of a
-    /// user.
+    /// Applies a client's change, which comes from the log entry at `index`. For a user, an empty
+    /// value removes the entry.
     pub fn set_by_client(&mut self, index: u64, name: &[u8], value: &[u8]) {
         let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text).into_owned());
         self.version = index;
@@ -218,7 +224,7 @@ impl ClusterSettings {
         };
     }
 
-    /// The changes that clients have made between the `earlier` settings and these.
+    /// Returns the changes that clients have made since the settings were `earlier`.
     pub fn set_by_clients_since(&self, earlier: &ClusterSettings) -> Change {
         let by_clients = self.entries.iter().filter(|(_, entry)| entry.source.is_client());
         let new = by_clients.filter(|(name, entry)| earlier.entry(name) != Some(entry));
@@ -231,24 +237,24 @@ impl ClusterSettings {
         Change { source: Source::client(), values }
     }
 
-    /// The future voters of a recorded switchover, and the id of the cluster that began the
-    /// switchover.
+    /// Returns the future voters of the recorded switchover, and the ID of the cluster that began
+    /// it.
     pub fn switchover(&self) -> Option<(&str, &str)> {
         self.entry(SWITCHOVER)?.value.rsplit_once(" in ")
     }
 
-    /// The keyspace notifications that the settings enable.
+    /// Returns the keyspace notifications that the settings enable.
     pub fn keyspace_events(&self) -> KeyspaceEvents {
         self.get(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()
     }
 
-    /// Whether `change` is an operator's order that has already taken effect.
+    /// Returns whether `change` is an operator's order that has already taken effect.
     pub fn has_applied(&self, change: &Change) -> bool {
         matches!(change.source, Source::Operator { order, .. } if self.orders.contains(&order))
     }
 
-    /// The settings of a new cluster that is restored from a backup of this one. The new cluster
-    /// has other servers, and must not write its backups among those of this one.
+    /// Returns the settings for a new cluster that is restored from a backup of this one. The new
+    /// cluster has different servers, and must not write its backups to the same location.
     #[must_use]
     pub fn for_restore(&self) -> ClusterSettings {
         let mut kept = self.clone();
@@ -263,28 +269,31 @@ impl ClusterSettings {
         kept
     }
 
-    /// Whether the settings come from a backup, and the first start's options are not adopted yet.
+    /// Returns whether the settings come from a backup and the options of the first start have not
+    /// been adopted yet.
     pub fn is_restored(&self) -> bool {
         self.entries.contains_key(RESTORED)
     }
 
-    /// The cluster's entry for a setting.
+    /// Returns the cluster's entry for a setting.
     pub fn entry(&self, name: &str) -> Option<&Entry> {
         self.entries.get(name)
     }
 
-    /// The cluster's value of a setting. `None` if it has none, or one that this program cannot
-    /// read.
+    /// Returns the cluster's value of a setting, or `None` if it is unset or this release cannot
+    /// parse it.
     pub fn get<T: FromStr>(&self, name: &str) -> Option<T> {
         self.entry(name)?.value.parse().ok()
     }
 
-    /// The value in force at a node with these options. `None` if the default applies.
+    /// Returns the effective value on a node with the given `options`, or `None` if the default
+    /// applies.
     pub fn at<T: FromStr>(&self, options: &Options, name: &str) -> Option<T> {
         self.get(name).or_else(|| options.get(name)?.parse().ok())
     }
 
-    /// Those `options` that the cluster would adopt from a majority of its voters.
+    /// Returns the subset of `options` that the cluster would adopt if a majority of its voters had
+    /// them.
     pub fn adoptable(&self, options: &Options) -> Options {
         if self.is_restored() {
             let says_nothing = |name: &str, value: &str| {
@@ -296,7 +305,7 @@ impl ClusterSettings {
                 .filter(|(name, value)| !says_nothing(name, value))
                 .collect();
         }
-        // Setting one of these two changes behaviour, even if the value equals the default.
+        // Setting either of these options changes behavior even if the value equals the default.
         let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
         let given = unset.filter_map(|name| options.get_key_value(name));
         let open = self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));

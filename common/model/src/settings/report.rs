@@ -1,4 +1,4 @@
-//! What a node tells about its settings. Nothing here is a secret.
+//! A node's report on its settings. Reports never contain secrets.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,33 +7,34 @@ use super::{
     ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
 };
 
-/// The settings in a server's report. Earlier releases report none.
+/// The settings section of a server's report. Earlier releases do not send it.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct SettingsReport {
     /// See [`ClusterSettings::version`].
     pub version: u64,
-    /// No leader has confirmed them since the process started. Until then, it serves no data.
+    /// Whether no leader has confirmed the settings since the process started. The server serves no
+    /// data until one has.
     pub is_pending: bool,
-    /// All settings, as they are in force at this server.
+    /// The effective values of all settings on this server.
     pub shown: Vec<Shown>,
     /// How many voters the cluster should have.
     pub wanted_voters: Option<usize>,
-    /// The future voters, while a switchover is under way.
+    /// The future voters, while a switchover is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switchover: Option<String>,
-    /// Its options that differ from the cluster's settings.
+    /// The server's options that differ from the cluster's settings.
     pub conflicts: Vec<Conflict>,
     /// The value of [`STOPPED_RIVALS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_rivals: Option<String>,
 }
 
-/// A setting, for people.
+/// A setting formatted for display.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shown {
-    /// Its name.
+    /// The name of the setting.
     pub name: String,
-    /// Its value.
+    /// The value in human-readable form.
     pub value: String,
     /// Where the value comes from.
     pub source: String,
@@ -44,15 +45,15 @@ pub struct Shown {
 pub struct Conflict {
     /// The name of the setting.
     pub setting: String,
-    /// The node's option.
+    /// The value of the node's option.
     pub node: String,
     /// The cluster's value.
     pub cluster: String,
 }
 
 impl Conflict {
-    /// What clients have overridden of a host's directives, and the ways out. `None` if that is nothing.
-    /// A password and a user come without values.
+    /// Describes how clients have overridden a host's directives, and how to keep or revert those
+    /// changes. Returns `None` if `all` is empty. The values of passwords and users are omitted.
     pub fn overrides_in_words(all: &[Conflict]) -> Option<(String, String)> {
         let each = all.iter().map(|Conflict { setting, node, cluster }| {
             match setting.strip_prefix("user ") {
@@ -84,7 +85,7 @@ impl Conflict {
 }
 
 impl SettingsReport {
-    /// The report of the server `name`.
+    /// Builds the report of the server `name`, whose options are `own`.
     pub fn new(settings: &ClusterSettings, is_pending: bool, name: &str, own: &Options) -> Self {
         SettingsReport {
             version: settings.version,
@@ -99,7 +100,7 @@ impl SettingsReport {
 }
 
 impl Source {
-    /// The source as people read it.
+    /// Returns a human-readable description of the source.
     pub fn in_words(&self) -> String {
         match self {
             Source::Options => "the servers' options".to_owned(),
@@ -110,7 +111,8 @@ impl Source {
 }
 
 impl ClusterSettings {
-    /// All settings, as they are in force at the node `node` with these options.
+    /// Returns the effective values of all settings on the node named `node` with the given
+    /// `options`.
     pub fn shown(&self, node: &str, options: &Options) -> Vec<Shown> {
         let each = ALL.iter().map(|setting| {
             let own = options.get(setting.name).filter(|own| *own != setting.default);
@@ -134,8 +136,9 @@ impl ClusterSettings {
         std::iter::once(users).chain(each).collect()
     }
 
-    /// The `options` of a node that differ from these settings. A node may ask more of its clients
-    /// than the cluster does, once an operator has said that the cluster asks for nothing.
+    /// Returns the `options` of a node that conflict with these settings. Stricter authentication
+    /// or TLS on a node is not a conflict once an operator has explicitly set the cluster to
+    /// require none.
     pub fn conflicts(&self, options: &Options) -> Vec<Conflict> {
         let is_free = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)
@@ -147,7 +150,7 @@ impl ClusterSettings {
             .filter(|(name, _)| !is_free(name) && !name.starts_with(IN_FILE));
         let each = each.map(|(name, own)| {
             let (node, cluster) = (show(name, own), show(name, self.value_or_default(name)));
-            // Two files may have equally many users.
+            // Two different files may contain the same number of users.
             let node = if node == cluster { format!("{node} of another file") } else { node };
             Conflict { setting: name.clone(), node, cluster }
         });

@@ -1,10 +1,10 @@
-//! A user as the cluster stores it: one line, with a salted hash in place of the password.
+//! A user as the cluster stores it: a single line, with a salted hash instead of the password.
 //!
 //! ```text
 //! NAME:PREFIX:r|rw:pbkdf2-sha256:ITERATIONS:SALT:HASH
 //! ```
 //!
-//! Name, prefix, salt and hash are in base64.
+//! The name, prefix, salt and hash are base64-encoded.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -14,35 +14,37 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 
-/// Most users in the copy of a file, and most entries of `store user`.
+/// The maximum number of users in the cluster's copy of a users file, and of entries created by
+/// `store user`.
 pub const MAX_USERS: usize = 1000;
 
-/// Stands for the copy of a file with more than [`MAX_USERS`].
+/// The placeholder for the copy of a users file with more than [`MAX_USERS`] users.
 pub const TOO_MANY_USERS: &str = "too many users to copy";
 
-/// Stands for the copy of a file whose passwords are still being hashed. A cluster adopts it only in
-/// place of no copy at all, so that its ports are not open meanwhile.
+/// The placeholder for the copy of a users file whose passwords are still being hashed. A cluster
+/// adopts it only if it has no copy at all, so that its ports require a login in the meantime.
 pub const UNHASHED_USERS: &str = "users that are being hashed";
 
 const SCHEME: &str = "pbkdf2-sha256";
 
-/// As OWASP recommends. Each hash records its own number, so this one may grow.
+/// The iteration count that OWASP recommends. Each hash records its own count, so this can be
+/// raised later.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
 
 /// A user of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredUser {
-    /// The name.
+    /// The name that the user logs in with.
     pub name: Vec<u8>,
-    /// The prefix of all keys that the user may use.
+    /// The prefix of every key that the user may access.
     pub prefix: Vec<u8>,
     /// Whether the user may write.
     pub writes: bool,
-    /// The password.
+    /// The salted hash of the user's password.
     pub password: PasswordHash,
 }
 
-/// A salted hash of a password. Making or checking one takes about a tenth of a second.
+/// A salted password hash. Creating or verifying one takes about 100 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PasswordHash {
     iterations: NonZeroU32,
@@ -51,34 +53,34 @@ pub struct PasswordHash {
 }
 
 impl PasswordHash {
-    /// Hashes a password. No two users may have the same salt.
+    /// Hashes a password. `salt` must be unique to the user.
     pub fn new(password: &[u8], salt: &[u8]) -> Self {
         PasswordHash::with_iterations(password, salt, ITERATIONS)
     }
 
-    /// As [`PasswordHash::new`], at another cost.
+    /// Like [`PasswordHash::new`], but with a custom iteration count.
     pub fn with_iterations(password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Self {
         let mut hash = vec![0; 32];
         pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt, password, &mut hash);
         PasswordHash { iterations, salt: salt.to_vec(), hash }
     }
 
-    /// Whether it costs less than a new one.
+    /// Returns whether this hash uses fewer iterations than a new one would.
     pub fn is_cheap(&self) -> bool {
         self.iterations < ITERATIONS
     }
 
-    /// Whether it costs no more than a new one.
+    /// Returns whether verifying this hash costs no more than verifying a new one.
     pub fn is_affordable(&self) -> bool {
         self.iterations <= ITERATIONS && self.hash.len() == 32
     }
 
-    /// Its iterations, its salt and its hash.
+    /// Returns the iteration count, the salt and the hash.
     pub fn parts(&self) -> (NonZeroU32, &[u8], &[u8]) {
         (self.iterations, &self.salt, &self.hash)
     }
 
-    /// Whether this is the hash of `password`.
+    /// Returns whether this is the hash of `password`.
     pub fn is_of(&self, password: &[u8]) -> bool {
         let PasswordHash { iterations, salt, hash } = self;
         pbkdf2::verify(PBKDF2_HMAC_SHA256, *iterations, salt, password, hash).is_ok()

@@ -1,63 +1,66 @@
-//! The users that are stored in the settings. For each name, the first of these sources counts:
+//! The users stored in the settings. Each user is defined by the first of these sources that has
+//! its name:
 //!
-//! 1. the user's entry in the settings, from `store user` or from an ACL command;
-//! 2. the servers' redis.conf or ACL file;
-//! 3. the servers' *file of users* (`--auth-file`). `requirepass` counts as such a file.
+//! 1. The user's entry in the settings, created by `store user` or by an ACL command.
+//! 2. The servers' redis.conf or ACL file.
+//! 3. The servers' *users file* (`--auth-file`). `requirepass` counts as such a file.
 //!
-//! A node of an earlier format treats an entry that it cannot read as a removed user, and requires
-//! all clients to log in. So it admits nobody whose ACL rules it cannot enforce.
+//! A node of an earlier format treats an entry that it cannot parse as a removed user, and requires
+//! all clients to log in. It therefore never admits a user whose ACL rules it cannot enforce.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::redis_conf::{REDIS_CONF, RedisConf, SAVED};
 use super::{AUTH_FILE, Change, ClusterSettings, Entry, Options, Source, StoredUser};
 
-/// The prefix of the names of users' entries. `store user` writes a [`StoredUser`] as the value, or
-/// an empty value for a removed user.
+/// The name prefix of user entries. `store user` writes a [`StoredUser`] as the value, or an empty
+/// value for a removed user.
 pub const USER: &str = "user.";
 
-/// The suffix of the name of the entry with a user's old password, during a rotation. No user's
-/// name has a line feed. The value is a [`StoredUser`], too, so load balancers of format 3 accept
-/// both passwords.
+/// The name suffix of the entry that holds a user's old password during a rotation. It cannot
+/// collide with a user name, because names never contain a line feed. The value is also a
+/// [`StoredUser`], so format 3 load balancers accept both passwords.
 pub const OLD_PASSWORD: &str = "\n(old password)";
 
-/// The user of clients that name none.
+/// The user for clients that do not specify one.
 pub const DEFAULT_USER: &str = "default";
 
-/// The prefix of the value of a user with ACL rules. The revision of the user's creation and the
-/// rules follow, separated by tabs.
+/// The value prefix for a user with ACL rules. It is followed by the revision at which the user was
+/// created and by the rules, separated by tabs.
 pub const ACL_USER: &str = "acl\t";
 
 /// The value for a user that an ACL command has deleted. Unlike an empty value, it does not make
 /// logins mandatory.
 pub const DELETED_USER: &str = "deleted";
 
-/// The value for a user that redis.conf defines or limits. Only nodes of earlier formats heed it.
+/// The value for a user that redis.conf defines or restricts. Only nodes of earlier formats act on
+/// it.
 const IN_REDIS_CONF: &str = "in redis.conf";
 
-/// The prefix of an entry that marks a user as redefined: a client changed the user, and then a
-/// majority's file of users defined it anew. Other nodes' files may still have the password that
-/// the client revoked.
+/// The name prefix of an entry that marks a user as redefined: a client changed the user, and the
+/// users file of a majority then defined it again. The files of other nodes may still contain the
+/// password that the client revoked.
 const REDEFINED: &str = "redefined-user.";
 
 impl ClusterSettings {
-    /// The entries of users, by their names.
+    /// Returns the user entries, each with the user's name.
     pub fn user_entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name.strip_prefix(USER)?, entry)))
     }
 
-    /// The cluster's copy of the servers' file of users.
+    /// Returns the users in the cluster's copy of the servers' users file.
     pub fn file_users(&self) -> impl Iterator<Item = StoredUser> {
         let lines = self.entry(AUTH_FILE).into_iter().flat_map(|entry| entry.value.lines());
         lines.filter_map(|line| line.parse().ok())
     }
 
-    /// The users that `store user` has added.
+    /// Returns the users added by `store user`.
     pub fn added_users(&self) -> impl Iterator<Item = StoredUser> {
         self.user_entries().filter_map(|(_, entry)| entry.value.parse().ok())
     }
 
-    /// The names and the stored forms of the users with ACL rules, at a node that uses this `conf`.
+    /// Returns the name and stored form of each user with ACL rules, on a node configured with
+    /// `conf`.
     pub fn acl_users<'a>(
         &'a self,
         conf: RedisConf<'a>,
@@ -68,27 +71,28 @@ impl ClusterSettings {
         set.chain(conf.users().filter(|(name, _)| !self.overrides_user(name.as_bytes())))
     }
 
-    /// Whether an entry in the settings has replaced or removed the files' users of this name.
+    /// Returns whether an entry in the settings has replaced or removed the files' definition of
+    /// the user `name`.
     pub fn overrides_user(&self, name: &[u8]) -> bool {
         let entry = str::from_utf8(name).ok().and_then(|name| self.entry(&format!("{USER}{name}")));
         entry.is_some_and(|it| it.value != IN_REDIS_CONF)
     }
 
-    /// Whether the cluster's copy of the file of users counts for this name, even at a node that
-    /// has a file of its own.
+    /// Returns whether the cluster's copy of the users file takes precedence for the user `name`,
+    /// even on a node that has its own file.
     pub fn has_redefined_user(&self, name: &[u8]) -> bool {
         let mark = format!("{REDEFINED}{}", String::from_utf8_lossy(name));
         self.entry(&mark).is_some() && self.file_users().next().is_some()
     }
 
-    /// The names of all users, with or without ACL rules.
+    /// Returns the names of all users, with or without ACL rules.
     pub fn user_names(&self) -> BTreeSet<Vec<u8>> {
         let with_rules = self.acl_users(self.redis_conf()).map(|(name, _)| name.into());
         self.users().map(|user| user.name).chain(with_rules).collect()
     }
 
-    /// The users without ACL rules, at a node without its own file of users. A user appears once
-    /// for each of its passwords, with the old password last.
+    /// Returns the users without ACL rules, as seen by a node without its own users file. A user
+    /// appears once per password, with the old password last.
     pub fn users(&self) -> impl Iterator<Item = StoredUser> {
         let in_conf = BTreeSet::from_iter(self.redis_conf().users().map(|it| it.0.as_bytes()));
         let counts = move |user: &StoredUser| {
@@ -97,25 +101,26 @@ impl ClusterSettings {
         self.file_users().filter(counts).chain(self.added_users())
     }
 
-    /// The names of the users that the servers' files define.
+    /// Returns the names of the users that the servers' files define.
     pub fn names_in_files(&self) -> BTreeSet<String> {
         definitions(self.value_or_default(AUTH_FILE), self.redis_conf()).into_keys().collect()
     }
 
-    /// Whether the servers have `--auth-file` or `requirepass`.
+    /// Returns whether the servers have `--auth-file` or `requirepass`.
     pub fn has_file_of_users(&self) -> bool {
         !self.value_or_default(AUTH_FILE).is_empty()
     }
 
-    /// Whether clients must log in. They still must after the last user is removed.
+    /// Returns whether clients must log in. This remains true after the last user is removed.
     pub fn needs_login(&self) -> bool {
         self.needs_login_by(self.redis_conf())
     }
 
-    /// Whether clients must log in at a node that uses this `conf`.
+    /// Returns whether clients must log in on a node configured with `conf`.
     pub fn needs_login_by(&self, conf: RedisConf<'_>) -> bool {
         if let Some((_, rules)) = self.acl_users(conf).find(|(name, _)| *name == DEFAULT_USER) {
-            // Only a client, not redis.conf, can turn off a password from the file of users.
+            // Only a client, and not redis.conf, can disable a password that comes from the users
+            // file.
             let is_closed =
                 self.has_file_of_users() && !self.overrides_user(DEFAULT_USER.as_bytes());
             return is_closed
@@ -129,14 +134,15 @@ impl ClusterSettings {
             || self.user_entries().any(|(_, entry)| !is_of_acls(&entry.value))
     }
 
-    /// The users that ACL commands have changed, each in its stored form unless it is deleted.
+    /// Returns the users that ACL commands have changed, each with its stored form, or with `None`
+    /// if it was deleted.
     pub fn users_by_clients(&self) -> BTreeMap<&str, Option<&str>> {
         let entries = self.user_entries().filter(|(_, entry)| is_by_client(entry));
         entries.map(|(name, entry)| (name, entry.value.strip_prefix(ACL_USER))).collect()
     }
 
-    /// The change that makes the files count again for `default`, if a client has turned its
-    /// password off.
+    /// If a client has disabled the password of `default`, returns the change that restores the
+    /// files' definition of that user.
     pub fn password_reset(&self) -> Option<Change> {
         let key = format!("{USER}{DEFAULT_USER}");
         self.entry(&key).filter(|it| it.source.is_client() && !self.needs_login())?;
@@ -144,8 +150,9 @@ impl ClusterSettings {
         Some(Change::of(Source::Options, &key, is_ruled.then(|| IN_REDIS_CONF.to_owned())))
     }
 
-    /// The entries of users that change when the cluster adopts these options. A user that an
-    /// edited file redefines loses what ACL commands have done to it. All others stay as they are.
+    /// Returns the user entries that change when the cluster adopts the options `adopted`. A user
+    /// that an edited file redefines loses the changes made by ACL commands. All other users are
+    /// unaffected.
     pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
         let after = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
         let given =
@@ -168,8 +175,8 @@ impl ClusterSettings {
         if conf.get("rename-command").is_some() {
             ruled.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
         }
-        // The first file of users ends passwordless access as `default`, even if it lacks that
-        // user.
+        // Adding the first users file ends passwordless access as `default`, even if the file does
+        // not define that user.
         if !self.has_file_of_users() && !after(AUTH_FILE).is_empty() && !self.needs_login() {
             new.entry(DEFAULT_USER.to_owned()).or_default();
         }
@@ -192,7 +199,7 @@ impl ClusterSettings {
         changes.chain(shortened).chain(self.marks_after(after(AUTH_FILE))).collect()
     }
 
-    /// The [`REDEFINED`] marks that begin or end when the cluster adopts this file of users.
+    /// Returns the [`REDEFINED`] marks to add or remove when the cluster adopts `auth_file`.
     fn marks_after(&self, auth_file: &str) -> Vec<(String, Option<String>)> {
         let [old, new] = [self.value_or_default(AUTH_FILE), auth_file]
             .map(|file| definitions(file, RedisConf("")));
@@ -214,7 +221,7 @@ fn is_by_client(entry: &Entry) -> bool {
     entry.source.is_client() || entry.value == DELETED_USER
 }
 
-/// Each user's definition in the files. ACL rules in `conf` override the file of users.
+/// Returns each user's definition in the files. ACL rules in `conf` override the users file.
 fn definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
     let name_in = |line: &str| String::from_utf8(line.parse::<StoredUser>().ok()?.name).ok();
     let lines = auth_file.lines().filter_map(|line| Some((name_in(line)?, line)));

@@ -1,4 +1,4 @@
-//! The values of settings that are more than a number or a switch.
+//! Types for setting values that are more complex than a number or a boolean.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,13 +10,13 @@ use crate::version::COLLECTIONS;
 
 const MAX_TEXT_BYTES: usize = 4096;
 
-/// Prefixes of keys, written with commas between them. A `*` at the end of one means nothing, so `*`
-/// alone stands for all keys.
+/// A comma-separated list of key prefixes. A trailing `*` on a prefix is ignored, so `*` alone
+/// matches all keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Prefixes(Vec<String>);
 
 impl Prefixes {
-    /// Whether the key has one of them.
+    /// Returns whether `key` starts with any of the prefixes.
     pub fn cover(&self, key: &[u8]) -> bool {
         self.0.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
@@ -45,17 +45,19 @@ impl fmt::Display for Prefixes {
     }
 }
 
-// The values of the setting `notify-keyspace-events`, and the messages that it asks for.
+// The value of `notify-keyspace-events`, and the messages that it enables.
 
 /// The letter of each bit, in the order in which Redis prints them.
 const LETTERS: &str = "g$lshzxetdnKE";
 
-/// `A` stands for the letters up to `d`, which is for modules and has no events here.
+/// The bits that `A` stands for, which are the letters up to `d`. That last class is for modules,
+/// and has no events in this store.
 const ALL: u16 = (1 << 10) - 1;
 const KEYSPACE: u16 = 1 << 11;
 const KEYEVENT: u16 = 1 << 12;
 
-/// A class of keyspace notifications. Its number is the place of its letter.
+/// A class of keyspace notifications. The discriminant is the index of the class's letter in
+/// `LETTERS`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Class {
@@ -89,26 +91,27 @@ impl From<ItemType> for Class {
 pub struct KeyspaceEvents(u16);
 
 impl KeyspaceEvents {
-    /// Those of a cluster that writes this format. Earlier formats have no messages.
+    /// Returns the notifications that a cluster with format `version` publishes. Formats before 4
+    /// do not support messages.
     #[inline]
     #[must_use]
     pub fn in_format(self, version: u32) -> Self {
         if version >= COLLECTIONS { self } else { KeyspaceEvents(0) }
     }
 
-    /// Whether either kind of channel is chosen.
+    /// Returns whether keyspace or keyevent channels are enabled.
     #[inline]
     pub fn is_on(self) -> bool {
         self.0 & (KEYSPACE | KEYEVENT) != 0
     }
 
-    /// Whether the events of this class are published.
+    /// Returns whether events of this class are published.
     #[inline]
     pub fn has(self, class: Class) -> bool {
         self.is_on() && self.0 & 1 << class as u16 != 0
     }
 
-    /// Calls `publish` with the channel and the payload of each message about an event.
+    /// Calls `publish` with the channel and payload of each enabled message for an event.
     #[cold]
     pub fn announce(
         self,

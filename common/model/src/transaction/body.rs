@@ -1,24 +1,24 @@
-//! The body of a transaction: its conditions and commands in one piece of memory.
+//! The body of a transaction, which holds its conditions and commands in a single buffer.
 //!
 //! ```text
 //! body     shape:u8 db:u8 conditions:bytes otherwise:bytes command*
 //! command  count:number, so many words as bytes: its name, then its arguments
 //! ```
 //!
-//! A number has 7 bits in each byte, the lowest first; the highest bit says that another byte
-//! follows. Bytes are a number, then so many bytes.
-//! From format 5 on, the two highest bits of the shape say what is [`Tracked`].
+//! A `number` is stored with 7 bits per byte, least significant first, and the top bit is set if
+//! another byte follows. `bytes` is a `number` followed by that many bytes. Since format 5, the top
+//! two bits of the shape indicate what is [`Tracked`].
 //!
 //! # In memcached's protocol
 //!
-//! The block of `txn` is a body with the shape 2. If a command fails, its error is the reply, and
-//! nothing changes. Otherwise the reply is an array of two: 1 or 0 for whether the conditions were
-//! met, and an array with the replies of the commands. `commands/draft/reply.rs` has its form; an
-//! integer n is written as 2n, or as -2n - 1 if it is negative.
+//! The data block of `txn` is a body with shape 2. If a command fails, its error is the reply and
+//! nothing changes. Otherwise the reply is a two-element array: 1 or 0 for whether the conditions
+//! were met, and an array of the commands' replies. `commands/draft/reply.rs` defines the encoding,
+//! in which an integer n is written as 2n, or as -2n - 1 if it is negative.
 //!
-//! The limits are those of a `MULTI`. A larger transaction gets `SERVER_ERROR object too large for
-//! cache`, and a malformed one `CLIENT_ERROR bad command line format`. With a write id, even a
-//! transaction that only reads goes through the log, so that a repeat gets the same reply.
+//! The limits are the same as for `MULTI`. A larger transaction fails with `SERVER_ERROR object too
+//! large for cache`, and a malformed one with `CLIENT_ERROR bad command line format`. With a write
+//! ID, even a read-only transaction goes through the log, so that a retry gets the same reply.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
@@ -27,35 +27,36 @@ use collections::types::FieldDeadlines;
 use crate::commands::draft::Source;
 use crate::operation::ItemType;
 
-/// How the replies of the commands become that of their transaction.
+/// How the replies of the commands are combined into the reply of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
-    /// One command, and its reply.
+    /// The transaction has a single command, and returns that command's reply.
     Single,
-    /// `EXEC`: an array of the replies, or [`NilArray`](super::Reply::NilArray) if a condition is
-    /// not met. A command that fails does not undo the others, except at a
-    /// [limit](super::Reply::is_limit).
+    /// As for `EXEC`, the reply is an array of the commands' replies, or
+    /// [`NilArray`](super::Reply::NilArray) if a condition is not met. A failing command does not
+    /// undo the others, unless it hits a [limit](super::Reply::is_limit).
     Exec,
-    /// An array of two: whether the conditions were met, as 1 or 0, and an array of the replies. If a
-    /// command fails, its error is the reply, and the transaction has no effect.
+    /// The reply is a two-element array: 1 or 0 for whether the conditions were met, and an array
+    /// of the commands' replies. If a command fails, its error is the reply and the transaction has
+    /// no effect.
     Branch,
 }
 
-/// What the [footprint](super::Footprint) of a transaction tells.
+/// Which keys a transaction's [footprint](super::Footprint) reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tracked {
-    /// It has none.
+    /// The transaction has no footprint.
     Nothing = 0,
-    /// The keys that it changes.
+    /// The footprint reports the changed keys.
     Changes = 0x40,
-    /// Also those that it reads.
+    /// The footprint reports both the changed keys and the keys that were read.
     Reads = 0x80,
 }
 
-/// The other bits of a body's first byte.
+/// The bits of a body's first byte that hold the `Shape`. The remaining bits hold `Tracked`.
 pub(super) const SHAPE_BITS: u8 = 0x3f;
 
-/// The words of one command.
+/// An iterator over the name and arguments of one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
     count: usize,
@@ -78,7 +79,7 @@ impl<'a> Iterator for Words<'a> {
 
 impl ExactSizeIterator for Words<'_> {}
 
-/// Commands in their order.
+/// An iterator over encoded commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Commands<'a>(pub(super) &'a [u8]);
 
@@ -97,17 +98,17 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// The parts of a body.
+/// A parsed view of a transaction's body.
 #[derive(Clone, Copy, Debug)]
 pub struct Parts<'a> {
     /// The form of the reply.
     pub shape: Shape,
-    /// The database in which the commands begin.
+    /// The initially selected database.
     pub db: u8,
     conditions: &'a [u8],
-    /// What runs if all conditions are met.
+    /// The commands to run if all conditions are met.
     pub then: Commands<'a>,
-    /// What runs if one is not.
+    /// The commands to run if any condition is not met.
     pub otherwise: Commands<'a>,
 }
 
@@ -121,19 +122,19 @@ impl<'a> Parts<'a> {
         Some(Parts { shape, db, conditions, then: Commands(body), otherwise: Commands(otherwise) })
     }
 
-    /// The conditions.
+    /// Returns an iterator over the conditions.
     pub fn conditions(&self) -> impl Iterator<Item = Condition<'a>> + use<'a> {
         let mut packed = self.conditions;
         std::iter::from_fn(move || Condition::take(&mut packed))
     }
 
-    /// The commands of both branches.
+    /// Returns an iterator over the commands of both branches.
     pub fn commands(&self) -> impl Iterator<Item = Words<'a>> + use<'a> {
         self.then.chain(self.otherwise)
     }
 
-    /// Visits all commands, and returns the number of conditions. `None` if a condition or a command
-    /// is malformed.
+    /// Calls `visit` for every command, and returns the number of conditions. Returns `None` if a
+    /// condition or command is malformed.
     #[inline]
     pub(super) fn check(mut self, mut visit: impl FnMut(Words<'a>)) -> Option<usize> {
         let mut counts = [0; 3];
@@ -165,22 +166,22 @@ impl Builder {
         condition.encode(&mut self.conditions);
     }
 
-    /// Adds a command for the case that all conditions are met.
+    /// Adds a command to run if all conditions are met.
     pub fn then(&mut self, words: &[impl AsRef<[u8]>]) {
         put_command(words.iter().map(AsRef::as_ref), &mut self.then);
     }
 
-    /// Adds a command for the case that a condition is not met.
+    /// Adds a command to run if any condition is not met.
     pub fn otherwise(&mut self, words: &[impl AsRef<[u8]>]) {
         put_command(words.iter().map(AsRef::as_ref), &mut self.otherwise);
     }
 
-    /// The length of what was added, in bytes.
+    /// Returns the encoded size in bytes of everything added so far.
     pub fn bytes(&self) -> usize {
         self.conditions.len() + self.then.len() + self.otherwise.len()
     }
 
-    /// The body, whose commands begin in the database `db`.
+    /// Builds the body, with database `db` initially selected.
     pub fn body(&self, shape: Shape, db: u8) -> Bytes {
         let mut body = Vec::with_capacity(16 + self.bytes());
         body.put_slice(&[shape as u8, db]);
@@ -208,10 +209,10 @@ pub(super) fn key_of_get(body: &[u8]) -> Option<&[u8]> {
     take_bytes(&mut rest).filter(|_| matches!(name, b"GET" | b"get"))
 }
 
-/// Appends the body of one command.
+/// Appends the body of a transaction that consists of a single command.
 #[inline]
 pub fn put_single<'a>(db: u8, words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut BytesMut) {
-    // `BufMut` would call `memcpy` for each byte.
+    // Use a fast path for short lengths, because `BufMut` would call `memcpy` for each byte.
     let put_length = |length: usize, out: &mut BytesMut| match length {
         ..0x80 => out.extend_from_slice(&[length as u8]),
         _ => put_number(length as u64, out),
@@ -240,36 +241,36 @@ fn put_command<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut imp
 /// A condition on one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Condition<'a> {
-    /// The database.
+    /// The database of the key.
     pub db: u8,
-    /// The key.
+    /// The key to test.
     pub key: &'a [u8],
-    /// What must be true of it.
+    /// The test that the key must pass.
     pub test: Test<'a>,
 }
 
-/// What must be true of a key.
+/// The test that a condition applies to a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Test<'a> {
-    /// It has an item.
+    /// The key exists.
     Exists,
-    /// It has none.
+    /// The key does not exist.
     Missing,
-    /// Its item has this cas token.
+    /// The item has this CAS token.
     Token(u64),
-    /// Its item is a string with this value.
+    /// The item is a string with this value.
     Value(&'a [u8]),
-    /// Nothing has happened to it since `WATCH`: no write, no expiry, no flush.
+    /// The key has not been written, expired or flushed since `WATCH`.
     Unchanged {
-        /// The revision that `WATCH` has seen.
+        /// The revision that `WATCH` observed.
         since: u64,
-        /// Whether the key had an item then.
+        /// Whether the key existed at that revision.
         existed: bool,
     },
 }
 
 impl<'a> Condition<'a> {
-    /// Whether it is met.
+    /// Returns whether the condition is met in `source`.
     pub fn holds(&self, source: &dyn Source) -> bool {
         match (self.test, source.get(self.db.into(), self.key)) {
             (Test::Exists, Some(_)) | (Test::Missing, None) => true,
@@ -278,7 +279,8 @@ impl<'a> Condition<'a> {
                 item.item_type == ItemType::String && item.string().equals(value)
             }
             (Test::Unchanged { since, existed }, Some(item)) => {
-                // A field may have expired since, although no entry has removed it yet.
+                // A field may have expired in the meantime even though no log entry has removed it
+                // yet.
                 let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
                 existed
                     && item.revision <= since

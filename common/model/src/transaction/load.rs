@@ -1,4 +1,4 @@
-//! Turns the keys of a Redis's snapshot into effects, without a command for each.
+//! Converts the keys of a Redis snapshot directly into effects, without running a command for each.
 
 use std::io::BufRead;
 
@@ -8,19 +8,19 @@ use crate::commands::draft::{Budget, Draft, Effects, Reply, Scope, Source};
 use crate::commands::load_key;
 use crate::limits::MAX_STRING_BYTES;
 
-/// A part ends after so many sections, or bytes of the snapshot.
+/// A part ends after this many sections, or after `BYTES` bytes of the snapshot.
 const SECTIONS: usize = 128;
 const BYTES: u64 = 256 * 1024;
 
-/// An error shows so many bytes of a key.
+/// The maximum number of bytes of a key that an error message shows.
 const SHOWN_BYTES: usize = 60;
 
-/// Some consecutive sections of a snapshot.
+/// A run of consecutive sections of a snapshot.
 #[derive(Debug, Default)]
 pub struct SnapshotPart {
-    /// Those that are no keys.
+    /// The sections that are not keys.
     pub others: Vec<Section>,
-    /// Whether the snapshot ends with them, and is sound.
+    /// Whether this part reaches the end of the snapshot, and the snapshot is intact.
     pub is_last: bool,
     /// The number of keys that this part stores.
     pub keys: u64,
@@ -28,11 +28,11 @@ pub struct SnapshotPart {
 }
 
 impl SnapshotPart {
-    /// Reads the next part. `empty` has no items, and tells the time. With `holds`, expiries are
-    /// [held](crate::commands::held_ms).
+    /// Reads the next part of `snapshot`. `empty` must contain no items, and supplies the current
+    /// time. If `holds` is set, expiry times are [held](crate::commands::held_ms).
     ///
     /// # Errors
-    /// The snapshot is damaged, or has a key that this store cannot hold.
+    /// Fails if the snapshot is corrupt or contains a key that this store cannot hold.
     pub fn read(
         snapshot: &mut Snapshot<impl BufRead>,
         empty: &dyn Source,
@@ -63,7 +63,7 @@ impl SnapshotPart {
         Ok(part)
     }
 
-    /// What stores its keys.
+    /// Returns the effects that store this part's keys.
     pub fn effects(&self) -> Effects<'_> {
         Effects { reply: Reply::ENCODED_OK, changes: &self.changes, ..Effects::default() }
     }

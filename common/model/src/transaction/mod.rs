@@ -1,7 +1,8 @@
-//! Transactions: conditions on several keys, then commands, else others. Each command of a Redis
-//! client is one, and so is a `MULTI` with its `WATCH`.
+//! Transactions. A transaction has conditions on any number of keys, commands to run if the
+//! conditions hold, and commands to run otherwise. Every command from a Redis client is a
+//! transaction, and so is a `MULTI` block together with its `WATCH`.
 //!
-//! For example, a client sends `INCR hits`, and the value is 41:
+//! For example, suppose that a client sends `INCR hits` while the value is 41:
 //!
 //! ```text
 //! client's bytes -> Transaction -> the leader runs it on a draft -> Effects: hits = 42, reply 42
@@ -10,17 +11,18 @@
 //!                                                                -> Reply -> client's bytes
 //! ```
 //!
-//! **Only the leader runs commands and scripts.** It runs them against the state at the end of its
-//! log, which includes what it has proposed and not applied yet. If the entry is ever committed, it
-//! follows exactly these entries. So the effects are right, and replicas cannot differ by a fault
-//! in a command or an interpreter. A transaction that only reads needs no entry: any server runs it
-//! against its keystore, as it answers a `get`.
+//! **Only the leader runs commands and scripts that write.** It runs them against the state at the
+//! end of its log, which includes entries that it has proposed but not yet applied. If the
+//! transaction's entry is ever committed, it follows exactly those entries. The effects are
+//! therefore correct, and a bug in a command or an interpreter cannot make replicas diverge. A
+//! read-only transaction needs no entry: any server can run it against its keystore, just as it
+//! answers a `get`.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `body` | what a client asks for |
-//! | `run` | the whole run, of which each of its [`commands`] is a step |
-//! | `load` | the keys of a Redis's snapshot as effects |
+//! | `body` | the encoding of a client's conditions and commands |
+//! | `run` | running a transaction by executing each of its [`commands`] |
+//! | `load` | converting the keys of a Redis snapshot to effects |
 
 mod body;
 mod load;
@@ -51,38 +53,41 @@ pub use run::Done;
 /// See [`Transaction::is_large`].
 const LARGE_BYTES: usize = 32 * 1024;
 
-/// A transaction, on its way from a client to the server that runs it.
+/// A transaction on its way from a client to the server that runs it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
     body: Bytes,
     needs: Needs,
     origin: u32,
     may_block: bool,
-    /// It only reads, and gets an entry all the same.
+    /// Whether the transaction is read-only but gets a log entry anyway.
     is_logged_read: bool,
-    /// Whether it has a `PUBLISH` or an `SPUBLISH`. Only the node of its client needs to know.
+    /// Whether the transaction contains a `PUBLISH` or `SPUBLISH`. Only the client's node needs
+    /// this.
     publishes: bool,
-    /// Whether it has a command that earlier servers would take for an unknown read.
+    /// Whether the transaction contains a command that changes users, which older servers would
+    /// treat as an unknown read.
     needs_acls: bool,
-    /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
+    /// Whether reads leave the items' usage data for eviction untouched, as with `CLIENT NO-TOUCH`.
     pub peeks: bool,
-    /// Whether its reply is to come with the [`ScriptCalls`].
+    /// Whether the reply should include the [`ScriptCalls`].
     pub is_monitored: bool,
-    /// The form of the answer.
+    /// The encoding of the reply.
     pub form: ReplyForm,
-    /// The limit for values of the port that has received it: see [`Sizes::of`].
+    /// The value size limit of the port that received the transaction. See [`Sizes::of`].
     pub max_value_bytes: usize,
-    /// What its client may do.
+    /// The client's permissions.
     pub scope: Scope,
-    /// For a blocking pop: the tag under which the cluster keeps its elements, until it gets a
-    /// [settlement](crate::request::settlements). The polls before it have the same. 0 for none.
+    /// For a blocking pop, the tag under which the cluster keeps the popped elements until it
+    /// receives a [settlement](crate::request::settlements). The polls that precede the pop carry
+    /// the same tag. 0 if there is no tag.
     pub delivery_tag: u64,
 }
 
-/// The form of the answer to a transaction.
+/// The encoding of the reply to a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyForm {
-    /// The [binary form](Reply::encode), in a block of memcached's text protocol.
+    /// The store's [binary encoding](Reply::encode), in a data block of memcached's text protocol.
     Packed,
     /// RESP2.
     Resp2,
@@ -90,34 +95,35 @@ pub enum ReplyForm {
     Resp3,
 }
 
-/// Whether a client waits until its save is on the disk.
+/// Whether a client waits until its save has been written to disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SaveMode {
     /// `SAVE`, which waits.
     Foreground,
-    /// `BGSAVE`, which gets its reply as soon as the state is frozen.
+    /// `BGSAVE`, which replies as soon as the state is frozen.
     Background,
 }
 
-/// What the commands of a transaction need.
+/// The requirements of a transaction's commands.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Needs {
-    /// An entry of the log.
+    /// Whether the transaction needs a log entry.
     pub entry: bool,
-    /// The items as they are. Otherwise its effects are the same in any state.
+    /// Whether the transaction needs the current items. If not, its effects are the same in any
+    /// state.
     pub state: bool,
-    /// The interpreter of scripts.
+    /// Whether the transaction needs the script interpreter.
     pub interpreter: bool,
-    /// Items under other keys than [`Transaction::keys`].
+    /// Whether the transaction may access keys other than [`Transaction::keys`].
     pub any_key: bool,
-    /// To be alone in its transaction: see [`Transaction::is_standalone`].
+    /// Whether the command must be alone in its transaction. See [`Transaction::is_standalone`].
     pub standalone: bool,
-    /// A server that speaks [`LONG_WORK`]: it is too large for others.
+    /// Whether the transaction is so large that it needs a server that supports [`LONG_WORK`].
     pub long_work: bool,
 }
 
 impl Needs {
-    /// Adds those of a command in a transaction of this shape.
+    /// Adds the requirements of one command in a transaction of the given shape.
     #[inline(always)]
     fn add<'a, W>(&mut self, spec: &Spec, words: W, shape: Shape)
     where
@@ -131,13 +137,13 @@ impl Needs {
     }
 }
 
-/// The reason why bytes are no transaction.
+/// An error from validating a transaction's body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransactionError {
-    /// They are malformed.
+    /// The body is malformed.
     #[error("the transaction is malformed")]
     Malformed,
-    /// They exceed a limit.
+    /// The body exceeds a limit. The field is the maximum size in bytes.
     #[error(
         "the transaction is too large: split it. It may have {MAX_COMMANDS} commands, {MAX_WORDS} \
          arguments and {0} bytes"
@@ -146,11 +152,11 @@ pub enum TransactionError {
 }
 
 impl Transaction {
-    /// Checks a body from a [`Builder`], or from [`put_single`]. Unknown commands and wrong
-    /// arguments are no error here: they get theirs when they run.
+    /// Validates a body produced by a [`Builder`] or by [`put_single`]. Unknown commands and
+    /// invalid arguments are not errors here, and are reported when the commands run.
     ///
     /// # Errors
-    /// [`TransactionError`].
+    /// Returns a [`TransactionError`] if the body is malformed or too large.
     pub fn new(
         body: Bytes,
         form: ReplyForm,
@@ -159,11 +165,14 @@ impl Transaction {
         Transaction::of_origin(NEWEST, body, form, max_value_bytes)
     }
 
-    /// Like [`Transaction::new`], for a body that a node of this format has taken from its client.
-    /// Such a node takes a newer command for a read that anybody may send. So that is refused.
+    /// Like [`Transaction::new`], but for a body that a node with format `origin` accepted from its
+    /// client.
+    ///
+    /// Such a node mistakes any newer command for a read that every user may send, so newer
+    /// commands are rejected when the transaction runs.
     ///
     /// # Errors
-    /// [`TransactionError`].
+    /// Returns a [`TransactionError`] if the body is malformed or too large.
     #[inline]
     pub fn of_origin(
         origin: u32,
@@ -178,7 +187,8 @@ impl Transaction {
         let mut needs_acls = false;
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
-            // Both sides must agree on which transactions are writes, because those are numbered.
+            // Ignore commands that the origin does not know. Both nodes must agree on which
+            // transactions are writes, because writes are numbered.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.add(spec, command, parts.shape);
                 publishes |= spec.publishes();
@@ -194,7 +204,8 @@ impl Transaction {
             if form == ReplyForm::Packed {
                 return Err(TransactionError::Malformed);
             }
-            // Its footprint tells its place in the log.
+            // A tracked transaction needs the state, because its footprint reports its position in
+            // the log.
             needs.state = true;
         }
         needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
@@ -221,21 +232,21 @@ impl Transaction {
         })
     }
 
-    /// The same under another limit for values.
+    /// Returns a copy of the transaction with a different value size limit.
     ///
     /// # Errors
-    /// It is too large for that limit.
+    /// Fails if the transaction is too large for that limit.
     pub fn with_limit(&self, max_value_bytes: usize) -> Result<Self, TransactionError> {
         let new = Self::of_origin(self.origin, self.body.clone(), self.form, max_value_bytes)?;
         let needs = Needs { long_work: new.needs.long_work, ..self.needs };
         Ok(Transaction { needs, max_value_bytes, ..self.clone() })
     }
 
-    /// Like [`Transaction::new`], for the body that [`put_single`] has made of these words. That is not
-    /// parsed again.
+    /// Like [`Transaction::new`], but for a body that [`put_single`] built from `words`, which
+    /// avoids parsing the body again.
     ///
     /// # Errors
-    /// [`TransactionError::TooLarge`].
+    /// Returns [`TransactionError::TooLarge`] if the command exceeds a limit.
     #[inline(always)]
     pub fn of_command<'a>(
         (spec, words): (&Spec, impl ExactSizeIterator<Item = &'a [u8]> + Clone),
@@ -271,11 +282,12 @@ impl Transaction {
         Ok(new)
     }
 
-    /// Takes a body whose `needs` another node has found with [`Transaction::new`]. To check a million
-    /// commands again would hold up a server's loop.
+    /// Creates a transaction from a body whose `needs` another node has already computed with
+    /// [`Transaction::new`]. Validating up to a million commands again would stall the server's
+    /// main loop.
     ///
     /// # Errors
-    /// It does not even begin like a body.
+    /// Fails if even the body's header is malformed.
     pub fn checked(
         origin: u32,
         body: Bytes,
@@ -301,30 +313,32 @@ impl Transaction {
         })
     }
 
-    /// The newest format of the node that has taken it from its client.
+    /// Returns the newest format supported by the node that accepted the transaction from its
+    /// client.
     #[inline]
     pub fn origin(&self) -> u32 {
         self.origin
     }
 
-    /// Its binary form.
+    /// Returns the encoded body.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// Its conditions and commands.
+    /// Returns the conditions and commands.
     #[inline]
     pub fn parts(&self) -> Parts<'_> {
         Parts::of(&self.body).expect("it was checked")
     }
 
-    /// What it needs.
+    /// Returns the requirements of the transaction's commands.
     #[inline]
     pub fn needs(&self) -> Needs {
         self.needs
     }
 
-    /// The oldest version whose servers take a transaction of its size, in its databases, and with its rights.
+    /// Returns the oldest format version whose servers accept this transaction, given its size, its
+    /// databases and its ACL rules.
     pub fn least_version(&self) -> u32 {
         let parts = self.parts();
         if parts.db >= FIRST_HIGH_DB || parts.conditions().any(|it| it.db >= FIRST_HIGH_DB) {
@@ -338,32 +352,33 @@ impl Transaction {
         }
     }
 
-    /// Gives a transaction that only reads an entry, too. Then a repeat gets the same reply.
+    /// Forces a read-only transaction to get a log entry, so that a retry gets the same reply.
     pub fn log(&mut self) {
         self.is_logged_read |= !self.needs.entry;
         self.needs.entry = true;
     }
 
-    /// Whether it has a command that may write. A [logged](Transaction::log) read has none.
+    /// Returns whether the transaction has a command that may write. This is `false` for a
+    /// [logged](Transaction::log) read.
     #[inline]
     pub fn writes(&self) -> bool {
         self.needs.entry && !self.is_logged_read
     }
 
-    /// The first argument of a single command in database 0. It is mostly a key, and worth
-    /// prefetching.
+    /// Returns the first argument if the transaction is a single command in database 0. That
+    /// argument is usually a key, and is worth prefetching.
     #[inline]
     pub fn likely_key(&self) -> Option<&[u8]> {
         body::first_argument(&self.body)
     }
 
-    /// Its key, if it is a single `GET` in database 0.
+    /// Returns the key if the transaction is a single `GET` in database 0.
     #[inline]
     pub fn key_of_get(&self) -> Option<&[u8]> {
         body::key_of_get(&self.body)
     }
 
-    /// The name of its command, or of its kind.
+    /// Returns the command's name for a single command, and `exec` or `txn` for the other shapes.
     pub fn name(&self) -> &'static str {
         let parts = self.parts();
         match parts.shape {
@@ -373,20 +388,22 @@ impl Transaction {
         }
     }
 
-    /// The words of its command, if it is a single one with this name.
+    /// Returns the command's name and arguments if the transaction is a single command named
+    /// `name`.
     pub fn single(&self, name: &str) -> Option<Words<'_>> {
         let parts = self.parts();
         let words = parts.commands().next().filter(|_| parts.shape == Shape::Single)?;
         { words }.next()?.eq_ignore_ascii_case(name.as_bytes()).then_some(words)
     }
 
-    /// Whether even a pass over its keys could hold up a server's loop.
+    /// Returns whether the transaction is so large that even iterating over its keys could stall
+    /// the server's main loop.
     #[inline]
     pub fn is_large(&self) -> bool {
         self.body.len() > LARGE_BYTES
     }
 
-    /// Whether it is a single `KEYS`, which examines all items.
+    /// Returns whether the transaction is a single `KEYS`, which examines all items.
     pub fn lists_keys(&self) -> bool {
         let is_valid = |words: Words<'_>| {
             words.len() == 2 && words.last().is_some_and(|it| commands::glob::check(it).is_ok())
@@ -394,8 +411,9 @@ impl Transaction {
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
-    /// Whether its reply may have the only copy of elements that it removes. That holds for a pop,
-    /// for a `MULTI` that can read elements and then delete them, and for a script that may write.
+    /// Returns whether the reply may hold the only copy of elements that the transaction removes.
+    /// This is the case for a pop, for a `MULTI` that can read elements and then delete them, and
+    /// for a script that may write.
     pub fn pops(&self) -> bool {
         if !self.writes() {
             return false;
@@ -414,9 +432,11 @@ impl Transaction {
         })
     }
 
-    /// The kind of save, if this is a single valid `SAVE` or `BGSAVE` of a client that may send one.
-    /// Such a command has a batch of its own, so that the saved state has all earlier commands of
-    /// its pipeline and no later one.
+    /// Returns the kind of save if the transaction is a single valid `SAVE` or `BGSAVE` from a
+    /// client that is permitted to send it.
+    ///
+    /// Such a command is alone in its batch, so that the saved state includes all earlier commands
+    /// of its pipeline and none of the later ones.
     #[inline]
     pub fn save_mode(&self) -> Option<SaveMode> {
         if self.needs.any_key { self.permitted_save_mode() } else { None }
@@ -434,34 +454,37 @@ impl Transaction {
         is_valid.then_some(SaveMode::Background)
     }
 
-    /// Whether it is a read that is served outside the table of commands, in a batch of its own: a
-    /// [poll](crate::request::poll), a page of a watch, or an `XREAD` of the history.
+    /// Returns whether the transaction is a read that is served outside the command table, alone in
+    /// its batch. This is the case for a [poll](crate::request::poll), a page of a watch, and an
+    /// `XREAD` of the change history.
     #[inline]
     pub fn is_standalone(&self) -> bool {
         self.needs.standalone && !self.needs.entry
     }
 
-    /// The words of its command, if it is standalone and has this name.
+    /// Returns the command's name and arguments if the transaction is standalone and the command is
+    /// named `name`.
     #[inline]
     pub fn standalone(&self, name: &str) -> Option<Words<'_>> {
         self.is_standalone().then(|| self.single(name))?
     }
 
-    /// Whether it is a single command of a Redis client that may [wait](crate::request::waiter). It
-    /// then has a batch of its own.
+    /// Returns whether the transaction is a single command from a Redis client that may
+    /// [wait](crate::request::waiter). Such a transaction is alone in its batch.
     #[inline]
     pub fn may_block(&self) -> bool {
         self.may_block
     }
 
-    /// Whether it may send messages, by a command or by a script.
+    /// Returns whether the transaction may publish messages, either directly or from a script.
     #[inline]
     pub fn may_publish(&self) -> bool {
         self.publishes || self.needs.interpreter
     }
 
-    /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
-    /// one server, and only the leader has a script to show or kill, and knows how idle consumers are.
+    /// Returns whether the transaction must run on the leader even if it only reads. A `SCAN`
+    /// cursor is valid on only one server, and only the leader has a running script to show or kill
+    /// and knows the idle times of consumers.
     pub fn needs_leader(&self) -> bool {
         let needs_leader = |words| Spec::of(words).is_some_and(Spec::needs_leader);
         let asks_leader = |mut words: Words<'_>| {
@@ -483,7 +506,7 @@ impl Transaction {
         }
     }
 
-    /// The keys that its conditions and commands name, each with its database.
+    /// Returns the keys named by the conditions and commands, each with its database.
     pub fn keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let parts = self.parts();
         let db = parts.db;
@@ -495,7 +518,8 @@ impl Transaction {
         parts.conditions().map(|condition| (condition.db, condition.key)).chain(of_commands)
     }
 
-    /// Gives it a client's rights. The rules stay behind, unless it may use keys that it does not name.
+    /// Attaches a client's permissions. The ACL rules are omitted unless the transaction may access
+    /// keys that it does not name.
     #[inline]
     pub fn set_scope(&mut self, scope: &Scope) {
         let Needs { any_key, standalone, .. } = self.needs;
@@ -509,13 +533,15 @@ impl Transaction {
         };
     }
 
-    /// Checks its conditions and commands. What a script does is checked when it runs.
+    /// Checks the conditions and commands against `scope`. Commands called by a script are checked
+    /// when the script runs.
     ///
     /// # Errors
-    /// What the client lacks.
+    /// Returns the permission that the client lacks.
     pub fn check(&self, scope: &Scope) -> Result<(), Denial> {
         let parts = self.parts();
-        // A Redis client has passed these checks with its `SELECT`, and when its names were resolved.
+        // A Redis client has already passed these checks, when it sent `SELECT` and when its
+        // command names were resolved.
         if self.form == ReplyForm::Packed && scope.rules.is_some() {
             self.check_names(scope)?;
             let select = Spec::named(b"select").expect("it is in the table");
@@ -538,10 +564,11 @@ impl Transaction {
             .try_for_each(|words| Spec::of(words).map_or(Ok(()), |it| scope.check(it, words)))
     }
 
-    /// Checks that none of its commands is renamed, or only for the node of a Redis client.
+    /// Checks that no command has been renamed, or is reserved for nodes acting on behalf of a
+    /// Redis client.
     ///
     /// # Errors
-    /// The first that is.
+    /// Returns a denial for the first such command.
     pub fn check_names(&self, scope: &Scope) -> Result<(), Denial> {
         self.parts().commands().filter_map(Spec::of).try_for_each(|spec| match spec.name {
             commands::CHANGE_SETTINGS | commands::LOAD_USERS => Err(Denial::Command(spec.name)),
@@ -550,7 +577,7 @@ impl Transaction {
     }
 }
 
-/// Whether a program of format 3 would take such a transaction for a malformed one.
+/// Returns whether a format 3 program would reject a transaction of this size as malformed.
 #[inline]
 fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes: usize) -> bool {
     commands > 10_000
@@ -561,7 +588,7 @@ fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes
 // Transactions whose replies carry a `Footprint`.
 
 impl Transaction {
-    /// What its footprint tells.
+    /// Returns which keys the transaction's footprint reports.
     #[inline]
     pub fn tracked(&self) -> Tracked {
         match self.body.first() {
@@ -571,8 +598,8 @@ impl Transaction {
         }
     }
 
-    /// Changes that. Only a cluster that speaks [`TRACKING`](crate::version::TRACKING) can read a
-    /// tracked transaction.
+    /// Sets which keys the footprint reports. Only a cluster that supports
+    /// [`TRACKING`](crate::version::TRACKING) can read a tracked transaction.
     pub fn track(&mut self, tracked: Tracked) {
         let mut body = BytesMut::from(std::mem::take(&mut self.body));
         body[0] = body[0] & SHAPE_BITS | tracked as u8;
@@ -580,7 +607,8 @@ impl Transaction {
         self.needs.state = true;
     }
 
-    /// Returns the index for its footprint, if it has one.
+    /// Starts recording the footprint, and returns its log index. Returns `None` if the transaction
+    /// is not tracked.
     #[inline]
     fn begin_footprint(&self, draft: &mut Draft<'_>) -> Option<u64> {
         match self.tracked() {
@@ -593,7 +621,8 @@ impl Transaction {
 }
 
 impl Done {
-    /// Wraps the reply. Nodes act on errors, so these stay bare, except the one that tells of an item.
+    /// Wraps the reply with its footprint. Errors are left unwrapped because nodes act on them,
+    /// except for `WRONGTYPE`, which reveals information about an item.
     #[cold]
     fn add_footprint(&mut self, index: u64, draft: &mut Draft<'_>) {
         if !self.reply.is_error() || self.reply == WRONG_TYPE {

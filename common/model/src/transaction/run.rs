@@ -1,4 +1,5 @@
-//! Runs a transaction: checks its conditions, runs the commands of one branch, collects the result.
+//! Runs a transaction by checking its conditions, executing the commands of one branch, and
+//! collecting the result.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -15,23 +16,25 @@ const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
 );
 
-/// The result of a run.
+/// The result of running a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// The reply.
+    /// The reply for the client.
     pub reply: Reply,
-    /// The keys that were read for the reply.
+    /// The number of keys that were read for the reply.
     pub keys_read: u64,
-    /// Those of them that had an item.
+    /// The number of keys read that existed.
     pub hits: u64,
-    /// The commands took about as long as copying so many bytes.
+    /// The work done by the commands, as the number of bytes that could be copied in the same time.
     pub work_bytes: usize,
-    /// Whether it has exceeded its budget. The reply then says so, and it has no effects.
+    /// Whether the transaction exceeded its budget. If so, the reply is an error and there are no
+    /// effects.
     pub is_unfinished: bool,
-    /// Whether the memory limit may refuse its effects. As in Redis, it never refuses a command that
-    /// takes elements away, or a script whose first write is one.
+    /// Whether the memory limit may reject the effects. As in Redis, the limit never rejects a
+    /// command that removes elements, or a script whose first write is such a command.
     pub needs_room: bool,
-    /// Whether it has read the revision. Its entry must then be the next one.
+    /// Whether the transaction has observed the revision. If so, its entry must be the next one in
+    /// the log.
     pub knows_revision: bool,
     knows_time: bool,
     flushes: OwnedFlushes,
@@ -39,13 +42,13 @@ pub struct Done {
 }
 
 impl Done {
-    /// Drops the effects. The client gets this error instead.
+    /// Discards the effects, and replaces the reply with `error`.
     pub fn abort(&mut self, error: Reply) {
         (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
     }
 
-    /// Wraps the reply, unless that could exceed a limit. Nodes act on the errors of limits, so these
-    /// stay bare.
+    /// Wraps the reply with the script calls, unless that could exceed a limit. Limit errors are
+    /// left unwrapped because nodes act on them.
     #[cold]
     fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
         let bytes = self.reply.bytes() + ScriptCalls::MOST_BYTES;
@@ -56,26 +59,27 @@ impl Done {
         }
     }
 
-    /// Whether it has changed anything.
+    /// Returns whether the transaction has changed anything.
     pub fn has_effects(&self) -> bool {
         !self.flushes.view().is_empty() || !self.changes.is_empty()
     }
 
-    /// Whether it has run to its end, and the log need keep nothing of it. The log does keep a time
-    /// that `TIME` has told, so that no later transaction gets an earlier one.
+    /// Returns whether the transaction ran to completion and needs no record in the log. A time
+    /// returned by `TIME` does need a record, so that no later transaction sees an earlier time.
     #[inline]
     pub fn leaves_no_trace(&self) -> bool {
         !self.has_effects() && !self.is_unfinished && !self.knows_time
     }
 
-    /// The effects, with the reply in its binary form.
+    /// Returns the effects for the log. `reply` is the already encoded reply.
     pub fn effects<'a>(&'a self, guard: Option<u64>, reply: &'a [u8]) -> Effects<'a> {
         Effects { guard, flushes: self.flushes.view(), reply, changes: &self.changes }
     }
 }
 
 impl Transaction {
-    /// Runs it. Nothing changes in `source`. A transaction that exceeds a limit has no effects.
+    /// Runs the transaction without modifying `source`. A transaction that exceeds a limit has no
+    /// effects.
     #[inline]
     pub fn run(
         &self,
@@ -86,8 +90,9 @@ impl Transaction {
         self.run_with(source, interpreter, budget, false)
     }
 
-    /// Runs it again, after the memory limit has refused its effects. Now a script gets that error from
-    /// its call, and may catch it. If it does not, the whole transaction is refused.
+    /// Runs the transaction again after the memory limit has rejected its effects. This time a
+    /// script receives the out-of-memory error from its call, and may catch it. If it does not, the
+    /// entire transaction is rejected.
     #[cold]
     pub fn run_in_full_store(
         &self,
@@ -157,8 +162,8 @@ impl Transaction {
         done
     }
 
-    /// Charges the words and conditions in advance, so that no command has to stop among its
-    /// arguments.
+    /// Charges for all arguments and conditions up front, so that no command has to check the
+    /// budget while iterating over its arguments.
     #[cold]
     fn charge_request(&self, parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
         draft.charge(self.body.len());

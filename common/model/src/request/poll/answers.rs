@@ -1,5 +1,5 @@
-//! The answers to polls as packed replies, which is their form in all formats. A reader ignores further
-//! elements at the end.
+//! Encodes the answers to polls as packed replies, which is their representation in every format.
+//! Decoders ignore additional trailing elements.
 //!
 //! ```text
 //! events    [events, through, is_current, at_risk_before, cluster]
@@ -19,7 +19,7 @@ use crate::transaction::Reply::{self, Array, Boolean, Bulk, Integer};
 const MISSED: Reply = Reply::fixed_error("TOOOLD the messages after this place are gone");
 
 impl Answer {
-    /// Encodes the answer.
+    /// Converts the answer to a reply.
     pub fn into_reply(self) -> Reply {
         match self {
             Answer::Events(answer) => Array(vec![
@@ -54,7 +54,8 @@ impl Answer {
         }
     }
 
-    /// Decodes the reply to a poll of this kind. `None` if it is another error, or malformed.
+    /// Decodes the reply to a poll of the given kind. Returns `None` if the reply is malformed or
+    /// an unrelated error.
     pub fn of(kind: PollKind, reply: &Reply) -> Option<Answer> {
         match (kind, reply) {
             (PollKind::Events, Array(_)) => EventsAnswer::of(reply).map(Answer::Events),
@@ -69,7 +70,7 @@ impl Answer {
 }
 
 impl EventsAnswer {
-    /// Reads a reply. `None` if it is an error, such as [`TooOld`], or malformed.
+    /// Decodes a reply. Returns `None` if it is malformed or an error, such as [`TooOld`].
     pub fn of(reply: &Reply) -> Option<EventsAnswer> {
         let Array(parts) = reply else { return None };
         let [events, through, Boolean(is_current), at_risk, Bulk(cluster), ..] = &parts[..] else {
@@ -86,7 +87,7 @@ impl EventsAnswer {
 }
 
 impl TooOld {
-    /// Reads a reply. `None` if it is another one.
+    /// Decodes a `TOOOLD` error. Returns `None` for any other reply.
     pub fn of(reply: &Reply) -> Option<TooOld> {
         let Reply::Error(text) = reply else { return None };
         let oldest = text.strip_prefix(b"TOOOLD ")?.split(|byte| *byte == b' ').next()?;

@@ -1,4 +1,4 @@
-//! Polls in frames between nodes, since format 6.
+//! The encoding of polls in frames between nodes, used since format 6.
 //!
 //! ```text
 //! events    0  after:place  db:u8 format:u8  count:number  wait_ms:number  prefixes:list
@@ -19,7 +19,7 @@ use crate::limits::MAX_POLL_WAIT;
 use crate::operation::{EventFormat, EventId};
 
 impl Poll {
-    /// Appends its binary form.
+    /// Appends the encoded poll to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Poll::Events(EventsPoll { db, prefixes, after, count, wait, format }) => {
@@ -57,7 +57,8 @@ impl Poll {
         }
     }
 
-    /// Reads that form. Keys and prefixes are slices of `encoded`. `None` if it is malformed.
+    /// Decodes a poll. Keys and prefixes are slices of `encoded`. Returns `None` if the input is
+    /// malformed.
     pub fn decode(encoded: &Bytes) -> Option<Poll> {
         let input = &mut &encoded[..];
         let poll = match take_u8(input)? {

@@ -1,4 +1,4 @@
-//! Long polls: reads that wait at a server until it has something new, or their time is up.
+//! Long polls, which are reads that wait at a server until there is something new or they time out.
 //!
 //! | [`Poll`] | sent for | waits for | answered by |
 //! | --- | --- | --- | --- |
@@ -7,9 +7,9 @@
 //! | `Messages` | a port's [subscribers](super::channels) | a message on any channel | the leader |
 //! | `Changes` | a port's clients with caches | a change of any key | the leader |
 //!
-//! A poll changes no data, and says itself where to resume. So it can be lost, repeated, or sent to
-//! another server. `codec.rs` has its form between nodes, `released.rs` that of earlier releases, and
-//! `answers.rs` that of its [`Answer`].
+//! A poll changes no data and carries the position from which to resume, so it can safely be lost,
+//! repeated or sent to another server. `codec.rs` defines its encoding between nodes, `released.rs`
+//! the encoding used by earlier releases, and `answers.rs` the encoding of its [`Answer`].
 
 mod answers;
 mod codec;
@@ -29,7 +29,7 @@ use crate::operation::{Event, EventFormat, EventId, Events, FIRST_HIGH_DB};
 use crate::transaction::Reply;
 use crate::version::{HIGH_DATABASES, TRANSACTIONS};
 
-/// The leader keeps the poll of a port for this long if there is nothing new.
+/// How long the leader holds a client port's poll if there is nothing new.
 const PORT_WAIT: Duration = Duration::from_secs(1);
 
 /// A long poll.
@@ -39,19 +39,19 @@ pub enum Poll {
     Events(EventsPoll),
     /// The poll of a blocking command.
     Keys(KeysPoll),
-    /// The poll of a port that has subscribers.
+    /// The poll of a client port that has subscribers.
     Messages(MessagesPoll),
-    /// The poll of a port whose clients track keys.
+    /// The poll of a client port whose clients track keys.
     Changes(ChangesPoll),
 }
 
 impl Poll {
-    /// Whether only the leader answers it.
+    /// Returns whether only the leader can answer this poll.
     pub fn needs_leader(&self) -> bool {
         !matches!(self, Poll::Events(_))
     }
 
-    /// The oldest version whose servers can read it.
+    /// Returns the oldest format version whose servers can read this poll.
     pub fn least_version(&self) -> u32 {
         match self {
             Poll::Events(EventsPoll { db: FIRST_HIGH_DB.., .. })
@@ -60,7 +60,7 @@ impl Poll {
         }
     }
 
-    /// Its stage, if it is the poll of a waiter.
+    /// Returns the waiter's stage, or `None` if this is not the poll of a blocking command.
     pub fn waiter_stage(&self) -> Option<WaiterStage> {
         let Poll::Keys(poll) = self else { return None };
         Some(match poll.ticket {
@@ -70,7 +70,7 @@ impl Poll {
         })
     }
 
-    /// About the length of its binary form.
+    /// Returns the approximate length of the encoded poll.
     pub fn bytes(&self) -> usize {
         let list = match self {
             Poll::Events(poll) => &poll.prefixes[..],
@@ -81,7 +81,7 @@ impl Poll {
         32 + list.iter().map(|bytes| 4 + bytes.len()).sum::<usize>()
     }
 
-    /// How long a server may keep it.
+    /// Returns how long a server may hold the poll before answering.
     pub fn wait(&self) -> Duration {
         match self {
             Poll::Events(poll) => poll.wait,
@@ -94,23 +94,23 @@ impl Poll {
 /// A server's answer to a [`Poll`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// The next events of a watch, if there are any.
+    /// The next events of a watch, which may be none.
     Events(EventsAnswer),
-    /// The history no longer has all events that the watch needs.
+    /// The history no longer contains all the events that the watch needs.
     TooOld(TooOld),
-    /// Whether it is the waiter's turn.
+    /// Tells a waiter whether its turn has come.
     Keys(KeysAnswer),
     /// The waiter has left its queues.
     Left,
-    /// The next messages, if there are any.
+    /// The next Pub/Sub messages, which may be none.
     Messages(MessagesAnswer),
-    /// The ring no longer has all messages that the port needs.
+    /// The message ring no longer contains all the messages that the port needs.
     Missed,
-    /// The next changed keys, if there are any.
+    /// The next changed keys, which may be none.
     Changes(ChangesAnswer),
 }
 
-/// The variant of a [`Poll`]. It says how to read the answer.
+/// The kind of a [`Poll`], which determines how its answer is decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PollKind {
     /// [`Poll::Events`].
@@ -123,29 +123,30 @@ pub enum PollKind {
     Changes,
 }
 
-/// Asks for the events of some prefixes.
+/// A poll for the events of keys with certain prefixes.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EventsPoll {
-    /// The database.
+    /// The database to watch.
     pub db: u8,
-    /// The prefixes. Without any, the answer comes at once, and is through the newest revision.
+    /// The key prefixes to watch. If there are none, the server answers immediately with a position
+    /// that covers the newest revision.
     pub prefixes: Vec<Bytes>,
-    /// Only later events are wanted. This place may be in the future.
+    /// Only events after this position are returned. The position may be in the future.
     pub after: EventId,
-    /// The answer ends with the transaction in which it reaches so many events; 0 for no limit.
+    /// The answer ends with the transaction in which it reaches this many events. 0 means no limit.
     pub count: u32,
-    /// How long the server may wait for an event, up to
-    /// [`MAX_POLL_WAIT`]. It may answer earlier.
+    /// How long the server may wait for an event, up to [`MAX_POLL_WAIT`]. The server may answer
+    /// earlier.
     pub wait: Duration,
-    /// The events that the watcher can read.
+    /// The kinds of events that the watcher understands.
     pub format: EventFormat,
 }
 
 impl EventsPoll {
-    /// The same poll.
+    /// Returns the poll unchanged if it is within the limits on prefixes.
     ///
     /// # Errors
-    /// The reply if it has too many prefixes, or too long ones.
+    /// Returns an error reply if there are too many prefixes or their total size is too large.
     pub fn within_limits(self) -> Result<Self, Reply> {
         let limit = if self.prefixes.len() > MAX_WATCHED_PREFIXES {
             format!("{MAX_WATCHED_PREFIXES} prefixes")
@@ -157,7 +158,7 @@ impl EventsPoll {
         Err(Reply::error(format!("ERR a watch has at most {limit}")))
     }
 
-    /// Whether an event concerns one of its prefixes.
+    /// Returns whether `event` affects any of the watched prefixes.
     #[inline]
     pub fn matches(&self, event: Event<'_>) -> bool {
         self.prefixes.iter().any(|prefix| event.for_prefix(self.db, prefix).is_some())
@@ -167,54 +168,56 @@ impl EventsPoll {
 /// The answer to an [`EventsPoll`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EventsAnswer {
-    /// The encoded events: see [`EventsAnswer::events`].
+    /// The encoded events. Use [`EventsAnswer::events`] to iterate over them.
     pub encoded: Bytes,
-    /// The bookmark: the answer has all wanted events up to this place. The next poll begins there.
+    /// The position up to which the answer contains all matching events. The next poll starts here.
     ///
-    /// It is inside of a revision only after an expiry, before the first wanted event of a long
-    /// transaction, or if one revision exceeds a whole reply.
+    /// This position lies in the middle of a revision only after an expiry, before the first
+    /// matching event of a long transaction, or if a single revision does not fit in one reply.
     pub through: EventId,
-    /// Whether that includes all writes that were acknowledged before the poll was sent.
+    /// Whether the answer covers all writes that were acknowledged before the poll was sent.
     pub is_current: bool,
-    /// Places before this one are in the oldest quarter of a full history: too old soon.
+    /// Positions before this one are in the oldest quarter of a full history, and will soon be too
+    /// old to resume from.
     pub at_risk_before: EventId,
-    /// The id of the cluster. The revisions of two clusters have nothing to do with each other.
+    /// The cluster's ID. Revisions of different clusters are not comparable.
     pub cluster: Bytes,
 }
 
 impl EventsAnswer {
-    /// The events in their order. [`Event::for_prefix`] gives a watcher's view of each.
+    /// Returns the events in order. Use [`Event::for_prefix`] to get a watcher's view of each.
     pub fn events(&self) -> Events<'_> {
         Events(&self.encoded)
     }
 }
 
-/// The history no longer has all events after the place of an [`EventsPoll`].
+/// Reports that the history no longer contains all events after the position of an [`EventsPoll`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TooOld {
-    /// The oldest place after which it has them all.
+    /// The oldest position after which the history is complete.
     pub oldest: EventId,
 }
 
-/// Asks for a waiter's turn at one of its keys.
+/// A poll that waits until it is a blocking command's turn at one of its keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeysPoll {
-    /// `None` in its first poll.
+    /// The waiter's position in the queues, or `None` in its first poll.
     pub ticket: Option<QueueTicket>,
-    /// How long the leader may keep it.
+    /// How long the leader may hold the poll before answering.
     pub wait: Duration,
-    /// For a first poll: how long the leader may keep it after a [receipt](super::waiter).
+    /// For a first poll, how long the leader may keep holding it after sending a
+    /// [receipt](super::waiter).
     pub stay: Duration,
-    /// The delivery tag of the pop that will follow. 0 for none.
+    /// The delivery tag of the pop that will follow, or 0 if there is none.
     pub tag: u64,
-    /// The database.
+    /// The database of the awaited keys.
     pub db: u8,
-    /// Those of its blocking command. Empty if the waiter leaves.
+    /// The blocking command and its arguments. Empty if the waiter is leaving the queues.
     pub words: Vec<Bytes>,
 }
 
 impl KeysPoll {
-    /// Asks for the turn of `command`, and waits for up to `time`.
+    /// Creates a poll that waits up to `time` for the turn of `command`.
     pub fn waiting(command: &Blocking, ticket: Option<QueueTicket>, time: Duration) -> Self {
         let time = Duration::from_millis(time.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64);
         let wait = if ticket.is_some() { time } else { Duration::ZERO };
@@ -222,12 +225,13 @@ impl KeysPoll {
         KeysPoll { ticket, wait, stay: time - wait, tag: 0, db, words: command.words.clone() }
     }
 
-    /// Gives up a ticket.
+    /// Creates a poll that gives up `ticket`.
     pub fn leaving(command: &Blocking, ticket: QueueTicket) -> Self {
         KeysPoll { words: Vec::new(), ..KeysPoll::waiting(command, Some(ticket), Duration::ZERO) }
     }
 
-    /// The poll that repeats this one after its receipt. `None` if this is no first poll.
+    /// Returns the poll to use for repeating this one once `receipt` has arrived, or `None` if this
+    /// is not a first poll.
     pub fn after_receipt(&self, receipt: &KeysAnswer) -> Option<Self> {
         self.ticket.is_none().then(|| {
             let mut words = self.words.clone();
@@ -242,7 +246,7 @@ impl KeysPoll {
         })
     }
 
-    /// What its command waits for. `None` if the waiter leaves.
+    /// Returns what the command waits for, or `None` if the waiter is leaving.
     pub fn demand(&self) -> Option<Demand> {
         Spec::of(self.words.iter().map(|word| &word[..]))?.demand(&self.words)
     }
@@ -251,48 +255,52 @@ impl KeysPoll {
 /// What a [`KeysPoll`] does to the queues of its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaiterStage {
-    /// The first poll gets a ticket. It reads the keys, so it needs a read index.
+    /// The first poll, which obtains a ticket. It reads the keys, so it needs a read index.
     Joins,
-    /// A later poll waits with that ticket.
+    /// A later poll, which waits with the ticket.
     Waits,
-    /// This one gives the ticket up. It must not overtake the waiter's pop, or the leader would
+    /// A poll that gives up the ticket. It must not overtake the waiter's pop, or the leader would
     /// offer the element to the next waiter.
     Leaves,
 }
 
-/// A waiter's place in all queues: the lowest one is served first. It is unique, and stays valid
-/// under later leaders.
+/// A waiter's position in all of its queues. The lowest ticket is served first. Tickets are unique,
+/// and remain valid under later leaders.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct QueueTicket {
-    /// The term of the leader that has issued it.
+    /// The term of the leader that issued the ticket.
     pub term: u64,
-    /// Its number at that leader, from 1 on.
+    /// The ticket's sequence number at that leader, starting at 1.
     pub number: u64,
 }
 
 /// The answer to a [`KeysPoll`], or its receipt.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct KeysAnswer {
-    /// The ticket for its next polls.
+    /// The ticket to use in the waiter's later polls.
     pub ticket: QueueTicket,
-    /// Whether it is to run its command now.
+    /// Whether the waiter should run its command now.
     pub is_ready: bool,
-    /// Whether a linearizable read has found nothing for it. Only a first poll makes that read.
+    /// Whether a linearizable read found nothing for the waiter. Only a first poll performs that
+    /// read.
     pub was_empty: bool,
-    /// After the first poll of an `XREAD`: its ids, with a number in place of each `$`.
+    /// After the first poll of an `XREAD`, the command's IDs with each `$` resolved to an actual
+    /// ID.
     pub ids: Vec<Bytes>,
-    /// Whether the leader knows the waiter's pop by its tag, so that the ticket need not leave.
+    /// Whether the leader recognizes the waiter's pop by its delivery tag, so that the ticket need
+    /// not be given up separately.
     pub knows_pop: bool,
 }
 
-/// Asks for the messages of all channels after a place, as soon as there are any.
+/// A poll for the messages of all channels after a position. It is answered as soon as there are
+/// any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessagesPoll {
-    /// The port that asks.
+    /// The name of the polling port.
     pub port: Bytes,
-    /// The newest format of that port.
+    /// The newest format that the port supports.
     pub origin: u32,
-    /// The last message that it has.
+    /// The position of the last message that the port has received.
     pub after: EventId,
 }
 
@@ -301,21 +309,21 @@ pub struct MessagesPoll {
 pub struct MessagesAnswer {
     /// The next [`Messages`](crate::operation::Messages).
     pub encoded: Bytes,
-    /// The id of the cluster. The places of two clusters have nothing to do with each other.
+    /// The cluster's ID. Positions in different clusters are not comparable.
     pub cluster: Bytes,
 }
 
-// The poll by which a port follows all changed keys, for the caches of its clients. Its places count
-// entries of the log, as footprints do.
+// The poll with which a client port follows all changed keys in order to invalidate its clients'
+// caches. As in footprints, its positions are log indexes.
 //
 // ```text
 // change  index:number is_prefix:u8 key:bytes
 // ```
 
-/// Asks for the keys that have changed after a place, as soon as there are any.
+/// A poll for the keys that changed after a position. It is answered as soon as there are any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChangesPoll {
-    /// `None` asks only for the newest place.
+    /// The position to resume from, or `None` to request only the newest position.
     pub after: Option<EventId>,
 }
 
@@ -324,39 +332,40 @@ pub struct ChangesPoll {
 pub struct ChangesAnswer {
     /// The next [`Changed`] keys.
     pub encoded: Bytes,
-    /// The next poll begins at this place.
+    /// The position at which the next poll starts.
     pub through: EventId,
-    /// The name of the log. The places of two logs have nothing to do with each other.
+    /// Identifies the log. Positions in different logs are not comparable.
     pub log: Bytes,
-    /// No change is after this place. A leader of format 5 does not tell.
+    /// The newest position, after which there are no changes. A format 5 leader does not report it.
     pub newest: Option<EventId>,
 }
 
 /// A key that has changed, in any database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Changed<'a> {
-    /// The entry that has changed it.
+    /// The index of the log entry that changed the key.
     pub index: u64,
-    /// The key.
+    /// The changed key or prefix.
     pub key: &'a [u8],
-    /// Whether any key that begins so may have changed.
+    /// Whether `key` is a prefix, so that any key that starts with it may have changed.
     pub is_prefix: bool,
 }
 
 impl<'a> Changed<'a> {
-    /// A flush, or changes up to this entry that are no longer known.
+    /// Creates a change that covers all keys. It represents a flush, or changes up to entry `index`
+    /// that are no longer known.
     pub fn everything(index: u64) -> Self {
         Changed { index, key: b"", is_prefix: true }
     }
 
-    /// Appends the binary form.
+    /// Appends the encoded change to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_number(self.index, out);
         out.push(self.is_prefix.into());
         put_bytes(self.key, out);
     }
 
-    /// Takes one from the front of `encoded`.
+    /// Decodes a change from the front of `encoded`.
     pub fn take(encoded: &mut &'a [u8]) -> Option<Self> {
         let index = take_number(encoded)?;
         let is_prefix = take_u8(encoded)? != 0;

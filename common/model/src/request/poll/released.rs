@@ -1,5 +1,5 @@
-//! Polls and listings as internal commands. Nodes before format 6 send and expect these, and so does the
-//! client library. No byte may change.
+//! Encodes polls and listings as internal commands. Nodes older than format 6 and the client
+//! library send and expect this encoding, so it must not change in any way.
 //!
 //! ```text
 //! changes.poll AFTER COUNT WAIT_MS PREFIX*
@@ -10,8 +10,8 @@
 //! changes.keys [AFTER]
 //! ```
 //!
-//! A watcher tells the format of its events by the case of the name, which servers of any format accept:
-//! `changes` for 3, `CHANGES` for 4, `Changes` for 5.
+//! A watcher indicates its event format through the capitalization of the command name, which
+//! servers of every format accept: `changes` for format 3, `CHANGES` for 4, and `Changes` for 5.
 
 use std::time::Duration;
 
@@ -34,11 +34,12 @@ const CHANGES: &str = "changes.keys";
 
 const MALFORMED_WAITER: Reply = Reply::fixed_error("ERR the poll of a waiter is malformed");
 
-/// This spelling of the name asks to leave out the values.
+/// The spelling of the command name that requests a listing without values.
 const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
 
 impl Poll {
-    /// The poll that a transaction stands for, within its client's scope. `None` if it is an ordinary one.
+    /// Decodes the poll that a transaction represents, restricted to the client's scope. Returns
+    /// `None` for an ordinary transaction.
     #[inline]
     pub fn of(transaction: &Transaction) -> Option<Result<Poll, Reply>> {
         if !transaction.is_standalone() || transaction.form != ReplyForm::Packed {
@@ -55,10 +56,10 @@ impl Poll {
         }
     }
 
-    /// The transaction that stands for it.
+    /// Encodes the poll as a transaction.
     ///
     /// # Errors
-    /// The reply if it is far beyond its limits.
+    /// Returns an error reply if the poll is so large that it exceeds the limits of a transaction.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         match self {
             Poll::Events(poll) => poll.transaction(),
@@ -78,10 +79,11 @@ impl Poll {
 }
 
 impl EventsPoll {
-    /// The transaction that asks for it.
+    /// Encodes the poll as a transaction.
     ///
     /// # Errors
-    /// The reply if the prefixes are far beyond their limits.
+    /// Returns an error reply if the prefixes are so large that they exceed the limits of a
+    /// transaction.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let wait_ms = self.wait.min(MAX_POLL_WAIT).as_millis();
         let numbers = [self.after.to_string(), self.count.to_string(), wait_ms.to_string()];
@@ -148,11 +150,12 @@ impl KeysPoll {
 }
 
 impl MessagesPoll {
-    /// `None` if it is invalid. It then gets its error from the table of commands.
+    /// Returns `None` if the poll is invalid, in which case the command table supplies the error.
     fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
         let port = transaction.body().slice_ref(words.nth(1)?);
         let after = EventId::parse(words.next()?)?;
-        // A port of an earlier release lets anybody send this command.
+        // Check the scope here, because a port of an earlier release lets any user send this
+        // command.
         transaction.scope.prefix.is_empty().then_some(MessagesPoll {
             port,
             after,
@@ -162,7 +165,7 @@ impl MessagesPoll {
 }
 
 impl ChangesPoll {
-    /// As [`MessagesPoll::parse`].
+    /// Returns `None` if the poll is invalid, as [`MessagesPoll::parse`] does.
     fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
         let after = words.nth(1).map_or(Some(None), |word| EventId::parse(word).map(Some))?;
         transaction.scope.prefix.is_empty().then_some(ChangesPoll { after })
@@ -170,11 +173,12 @@ impl ChangesPoll {
 }
 
 impl ListItems {
-    /// The listing that a transaction asks for, within its scope. `None` if it is none.
+    /// Decodes the listing that a transaction requests, restricted to the client's scope. Returns
+    /// `None` for any other transaction.
     pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
         let words = transaction.standalone("changes.list")?;
         let skips_values = { words }.next() == Some(WITHOUT_VALUES);
-        // Without values, the pages of formats 4 and 5 are the same.
+        // Without values, pages are identical in formats 4 and 5.
         let format = if skips_values { EventFormat::V5 } else { format_of(words) };
         let mut words = words.skip(1);
         let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
@@ -189,10 +193,11 @@ impl ListItems {
         }))
     }
 
-    /// The transaction that asks for it.
+    /// Encodes the listing as a transaction.
     ///
     /// # Errors
-    /// The reply if the prefix is far beyond its limit.
+    /// Returns an error reply if the prefix is so large that it exceeds the limits of a
+    /// transaction.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let name = match self {
             ListItems { format: EventFormat::V3, .. } => b"changes.list",
@@ -206,7 +211,7 @@ impl ListItems {
     }
 }
 
-/// The format of the watcher that has sent these words.
+/// Returns the watcher's event format, as indicated by the capitalization of the command name.
 fn format_of(mut words: Words<'_>) -> EventFormat {
     match words.next() {
         Some([b'c', ..]) => EventFormat::V3,

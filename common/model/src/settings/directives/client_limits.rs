@@ -1,4 +1,4 @@
-//! The values of the directives that limit the memory of clients. The errors are those of Valkey.
+//! The values of the directives that limit client memory. The error messages match Valkey's.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ pub enum BytesOrPercent {
 }
 
 impl BytesOrPercent {
-    /// The size in bytes, if 100% are `total` bytes.
+    /// Returns the size in bytes, taking a percentage relative to `total`.
     pub fn of(self, total: u64) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -46,31 +46,31 @@ impl fmt::Display for BytesOrPercent {
     }
 }
 
-/// The limits for the unsent replies of one client. A size of 0 means no limit.
+/// The limits on one client's unsent replies. A size of 0 means no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct OutputLimit {
     /// A client is disconnected as soon as it reaches this size.
     pub hard_bytes: u64,
     /// A client is disconnected if it stays at or above this size for too long.
     pub soft_bytes: u64,
-    /// For how long a client may stay at or above `soft_bytes`.
+    /// How long a client may stay at or above `soft_bytes`, in seconds.
     pub soft_seconds: u64,
 }
 
 /// The value of `client-output-buffer-limit`: a limit for each class of clients that it names.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct OutputLimits {
-    /// For clients without subscriptions.
+    /// The limit for clients without subscriptions.
     pub normal: Option<OutputLimit>,
-    /// Only kept for `CONFIG GET`, because no client is a replica.
+    /// Kept only for `CONFIG GET`, because no client is a replica.
     replica: Option<OutputLimit>,
-    /// For clients with subscriptions.
+    /// The limit for clients with subscriptions.
     pub pubsub: Option<OutputLimit>,
 }
 
 impl OutputLimits {
-    /// Combines several values of the directive. For each class, the last value that names it
-    /// counts. Invalid values, which earlier releases may have stored, are skipped.
+    /// Merges several values of the directive. For each class, the last value that names it wins.
+    /// Invalid values, which earlier releases may have stored, are skipped.
     pub fn merged<'a>(values: impl IntoIterator<Item = &'a str>) -> Self {
         let valid = values.into_iter().filter_map(|value| value.parse::<Self>().ok());
         valid.fold(Self::default(), |earlier, later| OutputLimits {
@@ -80,7 +80,7 @@ impl OutputLimits {
         })
     }
 
-    /// Whether the two give different limits to a class that both name.
+    /// Returns whether `self` and `other` set different limits for a class that both name.
     pub fn contradicts(&self, other: &Self) -> bool {
         let mut pairs = self.classes().into_iter().zip(other.classes());
         pairs.any(|((_, one), (_, other))| one.is_some() && other.is_some() && one != other)

@@ -1,4 +1,4 @@
-//! The columns of the [table](super::ALL) of directives.
+//! The row type of the [table](super::ALL) of directives.
 
 use super::client_limits::OutputLimits;
 use super::syntax::{self, Syntax};
@@ -14,44 +14,45 @@ pub struct Directive {
     alias: Option<&'static str>,
     /// The type of its value.
     pub syntax: Syntax,
-    /// The value that `CONFIG GET` shows unless a file or a client gives another.
+    /// The value that `CONFIG GET` shows unless a file or a client sets another.
     pub default: &'static str,
     /// Where the directive can be set.
     pub scope: Scope,
     /// What the directive does in this store.
     pub effect: Effect,
-    /// Our option with the same meaning. At startup, that option gets the directive's value.
+    /// The store's equivalent option, which receives the directive's value at startup.
     pub option: Option<&'static str>,
-    /// Whether a wrong value is only a warning at startup, because some release accepts that value.
+    /// Whether an invalid value causes only a warning at startup, because some release accepts that
+    /// value.
     pub is_lenient: bool,
 }
 
 /// Where a directive can be set. Each scope includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Scope {
-    /// In a file or as a flag. `CONFIG` does not know the directive.
+    /// Only in a file or as a flag. `CONFIG` does not know the directive.
     File,
-    /// At the start of a host. `CONFIG GET` shows the value.
+    /// Only when a host starts. `CONFIG GET` shows the value.
     Start,
-    /// By `CONFIG SET`, for the whole cluster.
+    /// Also with `CONFIG SET`, for the entire cluster.
     Cluster,
-    /// By `CONFIG SET`, and each client port obeys the value.
+    /// Also with `CONFIG SET`, and every client port enforces the value.
     Port,
 }
 
 /// What a directive does.
 #[derive(Clone, Copy, Debug)]
 pub enum Effect {
-    /// The directive works as this text of the manual says.
+    /// The directive takes effect, as described by this text from the manual.
     Used(&'static str),
     /// The directive has no effect, for this reason.
     Ignored(&'static str),
-    /// The directive is refused: ignoring it silently would weaken access control, or change
-    /// results.
+    /// The directive is rejected, because silently ignoring it would weaken access control or
+    /// change results.
     Refused {
-        /// The values that ask for nothing, and are accepted.
+        /// The values that leave the feature disabled, and are therefore accepted.
         harmless: &'static [&'static str],
-        /// What the store has instead.
+        /// A description of what the store offers instead.
         instead: &'static str,
     },
 }
@@ -113,12 +114,12 @@ impl Directive {
         Directive { is_lenient: true, ..self }
     }
 
-    /// The directive's name, and its alias if it has one.
+    /// Returns the directive's name, followed by its alias if it has one.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         std::iter::once(self.name).chain(self.alias)
     }
 
-    /// A checked value in the form in which the cluster stores it.
+    /// Converts a validated value to the form in which the cluster stores it.
     pub fn stored(&self, value: &str) -> String {
         if self.syntax == Syntax::OutputLimits {
             return OutputLimits::merged([value]).to_string();
@@ -127,8 +128,8 @@ impl Directive {
             .map_or_else(|| value.to_owned(), |it| it.1.unwrap_or_default())
     }
 
-    /// The directive's value after `new` is set on top of `old`. Usually that is `new`, but a limit
-    /// for one class of clients leaves the other classes as they are.
+    /// Returns the directive's value after setting `new` on top of `old`. This is usually just
+    /// `new`, but a limit for one class of clients leaves the other classes unchanged.
     pub fn updated(&self, old: Option<&str>, new: &str) -> String {
         match self.syntax {
             Syntax::OutputLimits => OutputLimits::merged(old.into_iter().chain([new])).to_string(),
@@ -136,7 +137,7 @@ impl Directive {
         }
     }
 
-    /// Whether setting `new` would change something that `old` says.
+    /// Returns whether setting `new` would override anything that `old` specifies.
     pub fn contradicts(&self, old: &str, new: &str) -> bool {
         match self.syntax {
             Syntax::OutputLimits => {
@@ -146,19 +147,19 @@ impl Directive {
         }
     }
 
-    /// Whether the directive has an effect.
+    /// Returns whether the directive has an effect.
     pub fn is_used(&self) -> bool {
         matches!(self.effect, Effect::Used(_))
     }
 
-    /// Whether `CONFIG SET` can change the directive.
+    /// Returns whether `CONFIG SET` can change the directive.
     pub fn is_mutable(&self) -> bool {
         self.scope >= Scope::Cluster
     }
 }
 
-/// The cluster setting that the `CONFIG` parameter `name` stands for, if there is one, and `text`
-/// converted to that setting's stored form.
+/// Returns the cluster setting that corresponds to the `CONFIG` parameter `name`, if there is one,
+/// along with `text` converted to that setting's stored form.
 pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<String, &'static str>)> {
     Some(match name {
         "maxmemory" => (

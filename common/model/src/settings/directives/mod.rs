@@ -1,4 +1,4 @@
-//! Redis's directives: the lines of a redis.conf, which `CONFIG` calls parameters.
+//! Redis's directives, which are the lines of a redis.conf. `CONFIG` calls them parameters.
 
 mod client_limits;
 mod directive;
@@ -10,26 +10,27 @@ pub use directive::{Directive, Effect, Scope, setting_for};
 pub use syntax::Syntax;
 pub use table::{ALL, DURABLE};
 
-/// Stands for a password that is set, and is not known or not to be shown.
+/// The placeholder for a password that is set but is unknown or must not be shown.
 pub const REDACTED: &str = "(redacted)";
 
-/// The directive with this name or alias, in any letter case.
+/// Looks up a directive by name or alias, ignoring case.
 pub fn find(name: impl AsRef<[u8]>) -> Option<&'static Directive> {
     let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name.as_ref());
     ALL.iter().find(|it| it.names().any(is_named))
 }
 
-/// The directives that `CONFIG` knows.
+/// Returns the directives that `CONFIG` knows.
 pub fn parameters() -> impl Iterator<Item = &'static Directive> {
     ALL.iter().filter(|it| it.scope != Scope::File)
 }
 
-/// The directive that `CONFIG` knows by this name or alias.
+/// Looks up a directive that `CONFIG` knows by name or alias.
 pub fn parameter(name: &[u8]) -> Option<&'static Directive> {
     find(name).filter(|it| it.scope != Scope::File)
 }
 
-/// The directives with an effect whose values the cluster keeps, from files and from `CONFIG SET`.
+/// Returns the directives that have an effect and whose values the cluster stores, whether they
+/// come from files or from `CONFIG SET`.
 pub fn shared() -> impl Iterator<Item = &'static Directive> {
     ALL.iter().filter(|it| it.is_used() && it.is_mutable() && it.syntax != Syntax::Password)
 }

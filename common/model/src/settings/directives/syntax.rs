@@ -1,23 +1,24 @@
-//! The types of directives' values. No error repeats a value, as that may be a password.
+//! The value types of directives. Error messages never quote a value, because it could be a
+//! password.
 
 use super::{REDACTED, client_limits};
 
 /// The type of a directive's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {
-    /// Any one value.
+    /// Any single value.
     Text,
-    /// A text that is never shown.
+    /// A secret that is never displayed.
     Password,
     /// A path, which may be relative to `dir`.
     Path,
-    /// A name within `dir`.
+    /// The name of a file or directory inside `dir`.
     FileName,
     /// `yes` or `no`.
     YesNo,
     /// A number, with a unit if it is a size.
     Number,
-    /// A size: see [`bytes()`].
+    /// A size, as parsed by [`bytes()`].
     Bytes,
     /// A size of at least this many bytes.
     BytesFrom(u64),
@@ -25,25 +26,26 @@ pub enum Syntax {
     BytesOrPercent,
     /// See [`OutputLimits`](super::OutputLimits).
     OutputLimits,
-    /// Whole seconds.
+    /// A whole number of seconds.
     Seconds,
-    /// A whole number within these bounds.
+    /// An integer within these inclusive bounds.
     Between(i64, i64),
-    /// One of these words.
+    /// One of these space-separated keywords.
     OneOf(&'static str),
-    /// Groups of so many numbers.
+    /// Integers in groups of this size.
     Numbers(usize),
-    /// A list of numbers and of these words.
+    /// A list of numbers and of these space-separated keywords.
     ListOf(&'static str),
-    /// Any words.
+    /// Any number of arbitrary values.
     List,
 }
 
 impl Syntax {
-    /// Checks the values of a directive as Redis does. Returns them as `CONFIG GET` shows them.
+    /// Validates a directive's values as Redis does, and returns them in the form that `CONFIG GET`
+    /// shows.
     ///
     /// # Errors
-    /// Advice on what to write instead.
+    /// Returns advice on what to write instead.
     pub fn check(self, values: &[&str]) -> Result<String, String> {
         use Syntax::*;
         let words = Vec::from_iter(values.iter().flat_map(|value| value.split_whitespace()));
@@ -97,7 +99,7 @@ impl Syntax {
         })
     }
 
-    /// Whether redis.conf gives the value as several arguments.
+    /// Returns whether the value consists of several arguments in redis.conf.
     pub fn is_list(self) -> bool {
         matches!(self, Syntax::Numbers(_) | Syntax::ListOf(_) | Syntax::List | Syntax::OutputLimits)
     }

@@ -1,5 +1,6 @@
-//! One row for each directive. redis.conf, the flags of `redis-server`, `CONFIG` and the manual's
-//! table all come from here. `UPDATE_GOLDEN=1 cargo test --bin store reference` writes that table.
+//! The table of directives, with one row each. It drives redis.conf parsing, the flags of
+//! `redis-server`, `CONFIG`, and the table in the manual. Run `UPDATE_GOLDEN=1 cargo test --bin
+//! store reference` to regenerate the manual's table.
 //!
 //! The defaults are those of Redis 7.4, Redis 8 and Valkey 9.1. The exceptions are `appendonly`,
 //! `appendfsync` and `save`, whose defaults describe what this store does.
@@ -17,7 +18,7 @@ const ACLS: &str = "see [ACLs](acls.md#files)";
 const CLIENTS: &str = "see [limits for clients](client-memory.md)";
 const TLS: &str = "as in Redis, with `tls-port`";
 
-/// Why the directives about durability have no effect.
+/// The reason why durability directives have no effect.
 pub const DURABLE: &str = "a store with files syncs every write";
 const FORM: &str = "the store chooses the form of Redis's files";
 const RAFT: &str = "servers replicate by Raft";

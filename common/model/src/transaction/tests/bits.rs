@@ -1,4 +1,4 @@
-//! Bits, HyperLogLogs and `LCS`.
+//! Tests for bit operations, HyperLogLogs and `LCS`.
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
@@ -40,7 +40,7 @@ fn fields_saturate_at_the_nearer_end() {
     );
 }
 
-/// The lengths, the counts and the beginnings of the SHA-1 are those of Redis 7.2.
+/// The expected lengths, counts and SHA-1 prefixes come from Redis 7.2.
 #[test]
 fn a_hyperloglog_has_the_bytes_and_counts_of_redis() {
     let mut store = Store::new();
@@ -105,7 +105,7 @@ fn damaged_hyperloglogs_get_errors_and_stay_as_they_are() {
     assert!(errors > 300, "{errors}");
 }
 
-/// The subsequence by the textbook's table.
+/// Computes the longest common subsequence with the textbook algorithm.
 fn naive_lcs(first: &[u8], second: &[u8]) -> Vec<u8> {
     let mut table = vec![vec![0; second.len() + 1]; first.len() + 1];
     for (i, a) in first.iter().enumerate() {

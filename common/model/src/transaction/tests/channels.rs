@@ -1,4 +1,4 @@
-//! Messages, and the counts of subscribers.
+//! Tests for Pub/Sub messages and subscriber counts.
 
 use super::*;
 

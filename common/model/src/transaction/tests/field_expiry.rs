@@ -1,4 +1,4 @@
-//! Fields that expire while time flows.
+//! Tests for hash fields that expire as time advances.
 
 use collections::Collection;
 use collections::types::{Hash, Type};
@@ -82,7 +82,8 @@ fn many_expired_fields_are_removed_in_steps_of_a_turn() {
 #[test]
 fn fields_expire_as_in_a_naive_twin() {
     let mut store = Store::new();
-    // The value of each field, and the last millisecond in which it lives.
+    // The reference model holds each field's value and the last millisecond during which the field
+    // exists.
     let mut twin: BTreeMap<String, (u64, Option<u64>)> = BTreeMap::new();
     for _ in 0..4000 {
         store.now_ms += store.random() % 3;

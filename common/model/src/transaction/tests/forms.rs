@@ -1,4 +1,4 @@
-//! The binary forms: what is written is read again, and no bytes make a reader panic.
+//! Tests that the binary encodings round-trip, and that no input makes a decoder panic.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -1,4 +1,4 @@
-//! Sizes, work and scopes.
+//! Tests for size limits, work budgets and scopes.
 
 use super::*;
 use crate::commands::glob;
@@ -8,7 +8,7 @@ const TOO_MUCH_WORK: &str = "STORELIMIT the transaction or script reads or write
 
 #[test]
 fn nothing_grows_beyond_the_largest_value_or_key() {
-    // In this format, a whole hash is one value.
+    // In format 3, an entire hash counts as one value.
     let mut store =
         Store { version: crate::version::TRANSACTIONS, max_value_bytes: 8, ..Store::new() };
     let long = "k".repeat(4097);
@@ -73,7 +73,8 @@ fn a_limit_that_redis_has_fails_only_its_command() {
     );
 }
 
-/// A command with these arguments for each number below `count`.
+/// Builds a command from `beginning`, followed by the arguments that `each` returns for every
+/// number below `count`.
 fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> String {
     (0..count).fold(beginning.to_owned(), |line, number| line + " " + &each(number))
 }
@@ -140,7 +141,8 @@ fn no_pattern_takes_long() {
 fn a_scope_limits_keys_and_writes() {
     let mut store = Store::new();
     store.play("mset my/a 1 other 2 -> OK");
-    // Whether it is allowed with a prefix, and for a user who may only read.
+    // Each case lists whether the command is allowed for a user with a prefix and for a read-only
+    // user.
     for (line, allowed) in [
         ("get my/a", [true, true]),
         ("get other", [false, true]),

@@ -1,4 +1,5 @@
-//! Lists: a naive twin, the size of effects, limits, and the blocking commands.
+//! Tests for lists: comparison with a reference model, the size of effects, limits, and the
+//! blocking commands.
 
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -10,7 +11,8 @@ fn shown(elements: &[String]) -> String {
     format!("[{}]", elements.join(", "))
 }
 
-/// Changes the twin at random. Returns the command that does the same, and its reply.
+/// Applies a random change to the reference model `twin`, and returns the equivalent command and
+/// its expected reply.
 fn change(twin: &mut Vec<String>, grows: bool, rng: &mut TestRng) -> (String, String) {
     let mut below = |bound: usize| rng.next_u32() as usize % bound;
     let mut element = || format!("{:0>1$}", below(9), [1, 1, 30, 300][below(4)]);

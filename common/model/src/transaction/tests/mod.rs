@@ -1,5 +1,6 @@
-//! What the comparison with Redis (tests/shipping/redis_differential) cannot show: newer commands,
-//! the flow of time, limits, scopes, and what the table promises about each command.
+//! Tests for behavior that the differential tests against Redis (tests/shipping/redis_differential)
+//! cannot cover: newer commands, the passage of time, limits, scopes, and the properties that the
+//! command table declares.
 
 mod bits;
 mod channels;
@@ -35,7 +36,7 @@ use crate::transaction::{
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
-/// Quick to reach.
+/// A budget small enough for tests to exceed quickly.
 const BUDGET: Budget = Budget {
     work_bytes: 128 << 20,
     draft_bytes: 64 << 20,
@@ -43,7 +44,7 @@ const BUDGET: Budget = Budget {
     effects_bytes: 4 << 20,
 };
 
-/// A keystore, with the client that uses it.
+/// An in-memory keystore, together with the scope and limits of the client that uses it.
 #[derive(Clone)]
 struct Store {
     items: BTreeMap<(Db, Vec<u8>), Stored>,
@@ -52,7 +53,7 @@ struct Store {
     random: Cell<u64>,
     cas_counter: u64,
     facts: Facts,
-    /// How often the items were looked at.
+    /// The number of times that the items have been accessed.
     reads: Cell<usize>,
     scope: Scope,
     max_value_bytes: usize,
@@ -140,7 +141,8 @@ impl Store {
         self.run(&self.transaction(Shape::Single, &[words])).reply
     }
 
-    /// Runs one command, or several with `; ` between them as in a `MULTI`.
+    /// Runs one command, or several commands separated by `; ` as a `MULTI`, and returns the
+    /// formatted reply.
     fn ask(&mut self, line: &str) -> String {
         let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
         let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
@@ -148,7 +150,8 @@ impl Store {
         show(&self.run(&self.transaction(shape, &commands)).reply)
     }
 
-    /// Checks lines like `get a -> nil`. An expected reply that ends with `...` is a beginning.
+    /// Runs lines of the form `get a -> nil`, and checks each reply. An expected reply that ends in
+    /// `...` matches as a prefix.
     #[track_caller]
     fn play(&mut self, lines: &str) {
         for line in lines.lines().map(str::trim) {
@@ -172,7 +175,7 @@ impl Store {
     }
 }
 
-/// The tree that an item stands for as the base of splices.
+/// Returns the tree that an item provides as the base for splices.
 fn tree_of(item: &Stored) -> Tree {
     assert!(item.tree.is_some() || item.item_type == ItemType::String);
     item.tree.as_deref().cloned().unwrap_or_else(|| Chunks::tree_of(&item.value))
@@ -213,7 +216,7 @@ impl Source for Store {
         })
     }
 
-    /// A part has 500 items.
+    /// Visits 500 items per part.
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let part = self.live(db).skip(cursor as usize).take(500);
         let examined = part.map(|(key, item)| visit(key, item.item_type)).count();
@@ -224,7 +227,8 @@ impl Source for Store {
         cursor
     }
 
-    /// Cursors are ranks here, so new keys have no stable position. They come with the last part.
+    /// Cursors are ranks in this test store, so new keys have no stable position and are returned
+    /// with the last part.
     fn cursor_of(&self, _: &[u8]) -> u64 {
         u64::MAX
     }
@@ -234,7 +238,8 @@ impl Source for Store {
     }
 }
 
-/// A language in which each line is a command. A script returns all replies.
+/// An interpreter for a test language in which each line is a command. A script returns an array of
+/// all replies.
 struct Lines;
 
 impl Interpreter for Lines {
@@ -252,7 +257,7 @@ impl Interpreter for Lines {
     }
 }
 
-/// A reply in one line.
+/// Formats a reply on a single line.
 fn show(reply: &Reply) -> String {
     let list = |parts: Vec<String>| format!("[{}]", parts.join(", "));
     match reply {

@@ -1,4 +1,4 @@
-//! The marks of `store migrate --follow`.
+//! Tests for the hold marks of `store migrate --follow`.
 
 use super::*;
 use crate::commands::HOLD_LEASE;

@@ -1,4 +1,4 @@
-//! The syntax and the arithmetic of numbers. The sums are those of Redis on x86-64.
+//! Tests for number parsing and arithmetic. The expected sums come from Redis on x86-64.
 
 use super::*;
 use crate::commands::integer;

@@ -1,10 +1,10 @@
-//! The commands for items of any type, on trees and for users with a prefix.
+//! Tests for commands that work on items of any type, covering trees and users with a prefix.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
-/// A store with two large hashes, `a` and `b`.
+/// Returns a store with two large hashes, `a` and `b`.
 fn with_trees() -> Store {
     let mut store = Store::new();
     for (key, fields) in [("a", 700), ("b", 800)] {
@@ -14,7 +14,8 @@ fn with_trees() -> Store {
     store
 }
 
-/// Runs a `MULTI`. Returns the number of its holds, and the length of its changes.
+/// Runs a `MULTI`, and returns the number of holds in its effects and the encoded length of its
+/// changes.
 fn logged(store: &mut Store, line: &str) -> (usize, usize) {
     let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
     let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();

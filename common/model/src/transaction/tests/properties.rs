@@ -1,4 +1,5 @@
-//! Servers rely on what the table says about a command. Random commands check it for every line.
+//! Servers rely on the properties that the command table declares. These tests verify them for
+//! every command by running it with random arguments.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ const OTHERS: &[&str] = &[
     "a value that is too long",
 ];
 
-/// Commands whose words random ones would hardly ever fit.
+/// Valid examples of commands for which random arguments would almost never be valid.
 const EXAMPLES: &[&str] = &[
     "bitop xor missing string string",
     "blmove list missing left right 0",
@@ -101,7 +102,7 @@ const EXAMPLES: &[&str] = &[
     "zrevrangebylex zset + -",
 ];
 
-/// Random words, or an example of which some words are random.
+/// Returns random arguments, or the command's example with some arguments replaced at random.
 fn varied_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&'static str> {
     let random = random_words(spec, long_key, rng);
     let beginning = spec.name.replace('|', " ") + " ";
@@ -150,7 +151,8 @@ fn every_command_keeps_the_promises_of_its_line() {
             let (mut store, words) = (filled.clone(), varied_words(spec, long_key, &mut rng));
             let mut transaction = store.transaction(Shape::Single, &[&words]);
             let needs = transaction.needs();
-            // Without an entry, the changes of a command that should only read would not show.
+            // Force a log entry, because otherwise changes made by a supposedly read-only command
+            // would go unnoticed.
             transaction.log();
             store.reads.set(0);
             let done = store.run(&transaction);
@@ -175,17 +177,17 @@ fn every_command_keeps_the_promises_of_its_line() {
         }
     }
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
-    // A server answers these without their rules.
+    // The server answers these commands without running their rules.
     assert!(never_succeeded.remove("save") && never_succeeded.remove("changes.keys"));
-    // No random word has the checksum of a payload.
+    // No random argument is a payload with a valid checksum.
     assert!(never_succeeded.remove("restore"));
-    // No random word is a library, or the name of one.
+    // No random argument is a library or the name of one.
     let of_functions =
         "fcall fcall_ro function|delete function|kill function|load function|restore";
     assert!(of_functions.split(' ').all(|name| never_succeeded.remove(name)));
-    // No random word is the SHA-1 of a script, and no script runs.
+    // No random argument is the SHA-1 of a script, and no script is running.
     let of_scripts = ["evalsha", "evalsha_ro", "script|kill", "script|show"];
-    // Watches are no part of transactions.
+    // Watch commands cannot run as part of a transaction.
     let of_watches = ["changes.list", "changes.poll", "waiters.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
 }

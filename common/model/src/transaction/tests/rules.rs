@@ -1,4 +1,4 @@
-//! Single commands.
+//! Tests for individual commands.
 
 use super::*;
 use crate::commands::{check, glob};

@@ -1,4 +1,5 @@
-//! What scripts may call, and how they are stored. The language is that of [`Lines`].
+//! Tests for what scripts may call and how they are stored. The scripts use the test language of
+//! [`Lines`].
 
 use super::*;
 use crate::limits::MAX_SCRIPTS_BYTES;

@@ -1,4 +1,4 @@
-//! Sets: a naive twin, their order, randomness, work and limits.
+//! Tests for sets: comparison with a reference model, member order, randomness, work and limits.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 use super::*;
 use crate::limits::MAX_LONG_KEY_BYTES;
 
-/// The parts of a reply, which must be distinct.
+/// Parses the members of a formatted reply, and asserts that they are distinct.
 #[track_caller]
 fn members(reply: &str) -> BTreeSet<String> {
     let parts = reply.split(['[', ']', ',', ' ']).filter(|part| !part.is_empty());

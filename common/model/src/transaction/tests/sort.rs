@@ -1,4 +1,4 @@
-//! `SORT`: scopes, work and memory.
+//! Tests for the scopes, work and memory use of `SORT`.
 
 use super::*;
 

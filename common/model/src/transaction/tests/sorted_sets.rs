@@ -1,8 +1,9 @@
-//! Sorted sets and places: digits, limits, scopes, and what a large set costs.
+//! Tests for sorted sets and geospatial commands: score formatting, limits, scopes, and the cost of
+//! large sets.
 
 use super::*;
 
-/// A store with a sorted set `large`, whose members are places on a grid.
+/// Returns a store with a sorted set `large`, whose members are locations on a grid.
 fn with_large_set() -> Store {
     let mut store = Store::new();
     let places = (0..10_000).map(|n| format!("{} {} m{n}", n % 100, f64::from(n / 100) / 2.0));

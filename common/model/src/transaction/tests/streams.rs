@@ -1,8 +1,9 @@
-//! Streams: time, approximate trimming, rights, the names of changes, and the size of effects.
+//! Tests for streams: time, approximate trimming, permissions, reserved change stream names, and
+//! the size of effects.
 
 use super::*;
 
-/// A store with the entries `1-0` to `count-0` in the stream `s`.
+/// Returns a store whose stream `s` contains the entries `1-0` to `count-0`.
 fn filled(count: usize, value: &str) -> Store {
     let mut store = Store::new();
     let adds: Vec<_> = (1..=count).map(|ms| format!("xadd s {ms} name {value}")).collect();
@@ -127,7 +128,7 @@ fn rights_cover_each_stream_that_a_command_names() {
     ] {
         assert_eq!(single(&store, line).check(&store.scope).is_ok(), is_allowed, "{line}");
     }
-    // A load balancer of format 3 lets these pass.
+    // A format 3 load balancer lets these commands through, so the server must reject them.
     store.play(
         "xread streams s 0 -> NOPERM...
          xinfo stream s -> NOPERM...

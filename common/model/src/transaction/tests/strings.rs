@@ -1,4 +1,4 @@
-//! Strings in chunks, against those of format 4, which are plain vectors.
+//! Tests for chunked strings, which are compared with the unchunked strings of format 4.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,7 +8,8 @@ use crate::limits::MAX_STRING_BYTES;
 use crate::transaction::{Condition, Test};
 use crate::version::COLLECTIONS;
 
-/// `K` and `O` are the two keys, `AT` and `TO` bytes, `BIT` and `END` bits.
+/// Command templates. `K` and `O` stand for the two keys, `AT` and `TO` for byte offsets, and `BIT`
+/// and `END` for bit offsets.
 const TEMPLATES: &[&str] = &[
     "set K TEXT",
     "set K TEXT get",
