@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_powers_of_1024_however_they_are_spelled() {
+    fn size_units_are_powers_of_1024_in_every_spelling() {
         for text in [
             "2m",
             "2M",
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_misread_is_refused() {
+    fn size_rejects_ambiguous_and_oversized_input() {
         for bad in [
             "", "m", ".m", "-1", "1,5g", "1,024", "1.024", "1 024", "1e6", "0x10", "1.2.3m", "2mm",
             "2 megs", "2ib", "50%", "1g512m", "２m",
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_limit_without_a_unit_counts_mib() {
+    fn memory_limit_defaults_to_mib() {
         for (text, mib) in [("64", 64), ("64mb", 64), ("1G", 1024), ("0", 0), ("1048576", 1 << 20)]
         {
             assert_eq!(memory_limit(text), Ok(mib << 20), "{text}");
@@ -249,7 +249,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(number: u64, shift in 0..64) {
+        fn sizes_round_trip(number: u64, shift in 0..64) {
             let bytes = number << shift;
             prop_assert_eq!(size(&size_text(bytes)), Ok(bytes));
             let limit = bytes.max(MIB);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_units() {
+    fn duration_parses_all_unit_spellings() {
         for (text, ms) in [
             ("50ms", 50),
             ("50MS", 50),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn times_that_could_be_misread_are_refused() {
+    fn duration_rejects_ambiguous_and_oversized_input() {
         for bad in [
             "",
             "5",
@@ -319,7 +319,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn times_are_read_back(count in 0..u64::MAX, unit in 0..TIME_UNITS.len()) {
+        fn durations_round_trip(count in 0..u64::MAX, unit in 0..TIME_UNITS.len()) {
             let length = TIME_UNITS[unit].1 as u64;
             let time = Duration::from_nanos(count % (LONGEST.as_nanos() as u64 / length) * length);
             prop_assert_eq!(duration(&duration_text(time)), Ok(time));

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_programs_share_the_newest_version_that_both_speak() {
+    fn shared_returns_newest_common_version() {
         let speaks = |oldest, newest| Versions { oldest, newest };
         assert_eq!(speaks(1, 1).shared(speaks(1, 1)), Some(1));
         assert_eq!(speaks(1, 2).shared(speaks(1, 1)), Some(1));

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_a_line_that_fits_its_arity() {
+    fn documented_syntax_matches_arity_of_every_command() {
         let mut unfit = Vec::new();
         for spec in Spec::all().flat_map(|spec| spec.subcommands().chain([spec])) {
             let name = spec.name;

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_has_todays_commands() {
+    fn the_manual_lists_all_commands() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis.md");
         let written = std::fs::read_to_string(&path).unwrap();
         let (before, table) = written.split_once(HEAD).expect("the head of the table");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_can_name_any_format() {
+    fn since_flag_holds_any_format_version() {
         for version in [3, 4, 5, 6, 255] {
             let spec = Spec::family("new", &[]).with(FAST | since(version));
             assert_eq!(spec.with(FAST).since(), version);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn released_formats_get_no_further_commands() {
+    fn released_formats_gain_no_commands() {
         let all = || Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec]));
         let of_servers = || all().filter(|spec| !matches!(spec.rule, Rule::Connection));
         let counts = [3, 4].map(|version| of_servers().filter(|it| it.since() == version).count());

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_database_has_a_slot_and_those_of_format_5_stay() {
+    fn slots_round_trip_and_match_format_5() {
         let written = |db| {
             let mut out = Vec::new();
             put_slot(db, &mut out);

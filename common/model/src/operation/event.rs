@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_as_people_and_redis_clients_write_them() {
+    fn parse_accepts_valid_ids_and_rejects_malformed_ones() {
         let id = |revision, number| Some(EventId { revision, number });
         for (text, expected) in [
             ("7-2", id(7, 2)),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn events_survive_and_no_part_of_one_is_an_event() {
+    fn events_round_trip_and_truncated_ones_are_rejected() {
         for kind in EventKind::ALL {
             let event = Event {
                 id: EventId { revision: u64::MAX - 1, number: 3 },
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_sees_a_wider_removal_as_one_of_its_own_prefix() {
+    fn for_prefix_narrows_wider_removals_to_watched_prefix() {
         let seen = |kind, db, key: &'static str| {
             Event::new(kind, db, key.as_bytes()).for_prefix(0, b"app/").map(|event| event.key)
         };

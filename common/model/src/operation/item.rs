@@ -333,7 +333,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     #[test]
-    fn seconds_are_relative_up_to_30_days() {
+    fn exptime_is_relative_up_to_30_days() {
         for (exptime, deadline) in [
             (0, 0),
             (-1, 500),
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn format_2_counts_milliseconds_and_reads_unix_times_by_the_offset() {
+    fn format_2_deadlines_use_milliseconds_and_clock_offset() {
         let stamp = Stamp { clock_ms: NOW + 123, offset_ms: 77, version: 2 };
         for (exptime, deadline) in [
             (0, 0),
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_form_is_a_lock() {
+    fn is_lock_requires_matching_key_expiry_and_value() {
         let released = "web-1 (pid 7) #00000000000000af";
         assert_eq!(lock_value("web-1 (pid 7)", 0xaf), released);
         assert_eq!(lock_holder(released.as_bytes()), Some(&b"web-1 (pid 7)"[..]));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_migration_is_no_lock_but_is_not_evicted() {
+    fn migration_mark_is_neither_lock_nor_evictable() {
         let key = migration_mark("10.0.0.5:11211");
         assert_eq!(key, "migrated:10.0.0.5:11211.lock");
         assert!(!item(&key, 0, "").is_lock() && !item(&key, 0, "").is_evictable());

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn outcomes_round_trip() {
         for outcome in CODES.into_iter().chain([Outcome::Number(0), Outcome::Number(u64::MAX)]) {
             let mut bytes = Vec::new();
             outcome.encode(&mut bytes);

@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
     #[test]
-    fn what_is_written_is_read(operation in operation()) {
+    fn operations_round_trip(operation in operation()) {
         let mut bytes = BytesMut::new();
         operation.encode(&mut bytes);
         prop_assert_eq!(bytes.len(), operation.encoded_bytes());
@@ -35,13 +35,13 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0..20_u8], 0..60)) {
+    fn decode_never_panics(bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0..20_u8], 0..60)) {
         let _ = Operation::decode(&bytes[..]);
     }
 }
 
 #[test]
-fn what_is_no_operation_is_refused() {
+fn decode_rejects_malformed_operations() {
     let decode = |bytes: &'static [u8]| Operation::decode(bytes).unwrap_err();
     assert_eq!(decode(b""), OperationError::Short);
     assert_eq!(decode(b"\xff"), OperationError::Unknown(0xff));
@@ -69,7 +69,7 @@ fn store(verb: StoreVerb, old: Option<ItemView<'_>>) -> (Change<'static>, Outcom
 }
 
 #[test]
-fn a_store_looks_at_its_condition() {
+fn storage_commands_check_their_conditions() {
     let (old, deadline_ms) = (Some(item("old")), NOW + 5000);
     let value = NewValue::Whole(b"new");
     let (marks, cas) = (Marks::default(), None);
@@ -87,7 +87,7 @@ fn a_store_looks_at_its_condition() {
 }
 
 #[test]
-fn a_concatenation_keeps_flags_and_expiry() {
+fn append_and_prepend_keep_flags_and_expiry() {
     for (verb, value) in [
         (StoreVerb::Append(100), NewValue::Appended(b"new")),
         (StoreVerb::Prepend(100), NewValue::Prepended(b"new")),
@@ -106,7 +106,7 @@ fn a_concatenation_keeps_flags_and_expiry() {
 }
 
 #[test]
-fn numbers_wrap_around_and_stop_at_0() {
+fn incr_wraps_and_decr_stops_at_0() {
     let by = |delta| Arithmetic { key: &b"k"[..], delta, initial: None };
     let count = |value, delta| by(delta).apply(Some(item(value)), 0.into()).1;
     assert_eq!(count("18446744073709551615", Delta::Incr(2)), Outcome::Number(1));
@@ -129,7 +129,7 @@ fn numbers_wrap_around_and_stop_at_0() {
 }
 
 #[test]
-fn a_delete_removes_what_is_there() {
+fn delete_removes_only_existing_items() {
     let delete = Delete { key: &b"k"[..] };
     assert_eq!(delete.apply(Some(item("old"))), (Change::Remove, Outcome::Deleted));
     assert_eq!(delete.apply(None), (Change::Keep, Outcome::NotFound));
@@ -157,7 +157,7 @@ fn left(operation: Operation<&[u8]>, old: Option<ItemView<'_>>) -> (String, Outc
 }
 
 #[test]
-fn one_client_is_told_to_make_a_new_value() {
+fn refresh_lets_only_one_client_win() {
     let item = |deadline_s: u64, stale, claimed| {
         let (deadline_ms, marks) = (NOW + deadline_s * 1000, Marks { stale, claimed });
         Some(ItemView { deadline_ms, marks, ..item("old") })
@@ -188,7 +188,7 @@ fn one_client_is_told_to_make_a_new_value() {
 }
 
 #[test]
-fn a_write_looks_at_its_terms() {
+fn meta_writes_honor_their_terms() {
     let (key, value) = (&b"k"[..], &b"new"[..]);
     let store = |verb| Plain::Store(Store { verb, key, flags: 1, exptime: 5, value });
     let delete = Plain::Delete(Delete { key });

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn hot_keys_stand_out_among_many_and_fade() {
+    fn sampling_finds_hot_keys_and_counts_decay() {
         let mut hot = Sampler::default();
         for round in 0..200_000 {
             hot.tick(round / 1000);

@@ -18,7 +18,7 @@ fn user(name: &str, password: &str) -> String {
 }
 
 #[test]
-fn an_operator_comes_before_the_servers_options_and_those_before_a_nodes_own() {
+fn operator_overrides_adopted_options_which_override_node_options() {
     let (mut settings, own) = (ClusterSettings::default(), options(&[(KEEP, "3")]));
     let at = |settings: &ClusterSettings| settings.at::<u32>(&own, KEEP);
     assert_eq!((at(&settings), settings.adoptable(&own)), (Some(3), own.clone()));
@@ -34,7 +34,7 @@ fn an_operator_comes_before_the_servers_options_and_those_before_a_nodes_own() {
 }
 
 #[test]
-fn a_repeated_order_does_not_undo_a_later_one() {
+fn retried_order_does_not_undo_later_order() {
     let mut settings = ClusterSettings::default();
     for (order, value) in [(1, "3"), (2, "5"), (1, "3")] {
         set(&mut settings, operator(order), KEEP, value);
@@ -47,7 +47,7 @@ fn a_repeated_order_does_not_undo_a_later_one() {
 }
 
 #[test]
-fn a_default_is_no_conflict_and_a_stricter_port_only_until_it_is_allowed() {
+fn conflicts_ignore_defaults_and_permitted_stricter_options() {
     let mut settings = ClusterSettings::default();
     assert_eq!(settings.conflicts(&options(&[(EVICT, "none"), (AUTH_FILE, "")])), []);
     let own = options(&[(REQUIRE_TLS, "true")]);
@@ -57,7 +57,7 @@ fn a_default_is_no_conflict_and_a_stricter_port_only_until_it_is_allowed() {
 }
 
 #[test]
-fn added_users_replace_those_of_the_file_and_the_last_removal_opens_nothing() {
+fn added_users_override_file_and_removing_last_user_keeps_login() {
     let mut settings = ClusterSettings::default();
     assert!(!settings.needs_login());
     set(&mut settings, Source::Options, AUTH_FILE, &[user("a", "1"), user("b", "2")].join("\n"));
@@ -72,7 +72,7 @@ fn added_users_replace_those_of_the_file_and_the_last_removal_opens_nothing() {
 }
 
 #[test]
-fn nothing_that_is_shown_has_a_hash() {
+fn reports_never_contain_password_hashes() {
     let (mut settings, line) = (ClusterSettings::default(), user("a", "1"));
     let hash = line.rsplit(':').next().unwrap();
     let own = options(&[(AUTH_FILE, &line)]);
@@ -86,7 +86,7 @@ fn nothing_that_is_shown_has_a_hash() {
 }
 
 #[test]
-fn a_restored_cluster_keeps_its_users_but_not_its_place_for_backups() {
+fn for_restore_keeps_users_and_drops_backup_destination() {
     let mut settings = ClusterSettings::default();
     for (name, value) in [(AUTH_FILE, &*user("a", "1")), (BACKUP_TO, "/b"), (VOTERS, "5")] {
         set(&mut settings, Source::Options, name, value);

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_read_as_people_type_them() {
+    fn prefixes_ignore_whitespace_and_trailing_stars() {
         for (typed, kept, covered) in [
             ("", "", 0),
             ("queue:", "queue:", 1),

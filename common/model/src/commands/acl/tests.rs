@@ -14,7 +14,7 @@ fn scope(rules: &str) -> Scope {
 }
 
 #[test]
-fn users_and_rules_are_read_back_as_they_were() {
+fn users_and_rules_round_trip() {
     for rules in [
         "on,>a,>b,~a*,%R~b,%W~c,&x,+@read,-get,+select|0",
         "%R~*,%W~*,~a,+@all",
@@ -32,7 +32,7 @@ fn users_and_rules_are_read_back_as_they_were() {
 }
 
 #[test]
-fn the_stores_own_commands_need_the_rights_of_their_like() {
+fn internal_commands_require_permissions_of_redis_equivalents() {
     for (rules, line, is_allowed) in [
         ("~a*,+@read", "item.get a1", true),
         ("~a*,+@read", "item.get b", false),
@@ -67,7 +67,7 @@ fn the_stores_own_commands_need_the_rights_of_their_like() {
 }
 
 #[test]
-fn renames_apply_in_their_order() {
+fn renames_apply_in_order() {
     let renames = Renames::parse(["del ", "unlink del", "keys a", "a b"].into_iter());
     let found = ["DEL", "unlink", "keys", "a", "B", "get"].map(|it| renames.resolve(it.as_bytes()));
     let wanted = [Some("unlink"), None, None, None, Some("keys"), Some("get")];

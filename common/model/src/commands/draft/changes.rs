@@ -233,7 +233,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
                 .pieces()
                 .map(|inserted| Splice { at: usize::MAX, removed: 0, inserted })
                 .collect(),
-            Base::Own | Base::Held(_) => tree.splices().flat_map(shortened).collect(),
+            Base::Own | Base::Held(_) => tree.splices().flat_map(split_splice).collect(),
         };
         let (mut splices, mut encoded) = (splices.into_iter(), Vec::new());
         loop {
@@ -302,7 +302,7 @@ fn origin(tree: &Journaled) -> Option<&(Db, Bytes)> {
 
 /// Splits a splice into an equivalent sequence of splices that each insert about `CHANGE_BYTES` at
 /// most.
-fn shortened(splice: Splice<'_>) -> impl Iterator<Item = Splice<'_>> {
+fn split_splice(splice: Splice<'_>) -> impl Iterator<Item = Splice<'_>> {
     let mut left = Some(splice);
     std::iter::from_fn(move || {
         let splice = left.take()?;

@@ -197,8 +197,8 @@ impl Draft<'_> {
     }
 
     fn move_items(&mut self, [one, other]: [Db; 2]) -> Result<(), Reply> {
-        let of_one = self.within(one, |draft| draft.leaving(other))?;
-        let of_other = self.within(other, |draft| draft.leaving(one))?;
+        let of_one = self.within(one, |draft| draft.items_to_move(other))?;
+        let of_other = self.within(other, |draft| draft.items_to_move(one))?;
         for (db, items) in [(one, &of_one), (other, &of_other)] {
             if !items.is_empty() {
                 self.flush(db);
@@ -214,7 +214,7 @@ impl Draft<'_> {
     }
 
     /// Returns the items that move from the selected database to `to`.
-    fn leaving(&mut self, to: Db) -> Result<Vec<(Bytes, Item)>, Reply> {
+    fn items_to_move(&mut self, to: Db) -> Result<Vec<(Bytes, Item)>, Reply> {
         let mut items = Vec::new();
         let mut cursor = 0;
         loop {

@@ -110,14 +110,14 @@ mod tests {
     use crate::operation::SCRIPTS_DB;
 
     #[test]
-    fn the_databases_of_format_5_are_the_same_number_as_there() {
+    fn encoding_matches_format_5_for_its_databases() {
         let mut number = Vec::new();
         put_number(1 << 16 | 1 << 15 | 1, &mut number);
         assert_eq!(OwnedFlushes::from_iter([15, SCRIPTS_DB, 0]).0, number);
     }
 
     #[test]
-    fn only_slots_that_exist_are_taken() {
+    fn take_rejects_truncated_input_and_unknown_slots() {
         let mut bytes = OwnedFlushes::from_iter([255, 16]).0;
         assert!(Flushes::take(&mut &bytes[..]).unwrap().databases().eq([16, 255]));
         assert_eq!(Flushes::take(&mut &bytes[..9]), None);

@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn hunks_lead_to_the_new_value_and_have_little_more_than_the_edits(
+        fn hunks_reproduce_new_value_and_stay_small(
             is_repetitive: bool,
             edits in vec((0..8000_usize, 0..40_usize, vec(any::<u8>(), 0..40)), 0..5),
         ) {

@@ -242,7 +242,7 @@ impl<'a> Draft<'a> {
                 true => self.source.get(origin, key),
                 false => self.source.read(origin, key),
             };
-            let stored = stored.filter(|it| self.stays(self.db, key, it))?;
+            let stored = stored.filter(|it| self.survives_flush(self.db, key, it))?;
             let cas = stored.cas;
             return Some((self.item_of(key, stored), cas));
         };
@@ -442,10 +442,10 @@ impl<'a> Draft<'a> {
 
     /// Returns the item from the source, unless this transaction has flushed it.
     pub(super) fn stored(&self, db: Db, key: &[u8]) -> Option<Stored> {
-        self.in_source(db, key).filter(|stored| self.stays(db, key, stored))
+        self.in_source(db, key).filter(|stored| self.survives_flush(db, key, stored))
     }
 
-    fn stays(&self, db: Db, key: &[u8], it: &Stored) -> bool {
+    fn survives_flush(&self, db: Db, key: &[u8], it: &Stored) -> bool {
         let place = || (self.numbering.origin(db, key), key);
         !self.is_flushed(db) || is_lock(place(), it.item_type, it.string(), it.deadline_ms)
     }

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_calls_are_bounded_and_say_what_they_leave_out() {
+    fn calls_are_truncated_with_notes_on_omissions() {
         let mut calls = ScriptCalls::default();
         let words = vec![Bytes::from(vec![0; MOST_WORD_BYTES + 5]); 20];
         (0..4).for_each(|db| calls.add(db, &words));

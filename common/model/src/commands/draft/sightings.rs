@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_old_consumers_make_room_for_others() {
+    fn full_table_evicts_only_stale_consumers() {
         let sightings = Sightings::default();
         assert!((0..MOST_CONSUMERS as u64).all(|hash| sightings.note((0, hash), 1)));
         assert!(sightings.note((0, 7), 2));

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_finds_its_keys_at_any_size() {
+    fn get_finds_keys_at_any_size() {
         let mut map = SmallMap::new();
         for len in 0..2 * FEW {
             for key in 0..=len {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn it_equals_an_ordered_map_after_any_four_inserts() {
+    fn matches_btree_map_after_any_four_inserts() {
         for keys in 0..=u8::MAX {
             let (mut small, mut twin) = (SmallMap::new(), BTreeMap::new());
             assert!(small.is_empty());

@@ -652,7 +652,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_that_began_earlier_does_not_count() {
+    fn request_is_not_satisfied_by_checkpoint_already_running() {
         let saves = Saves::default();
         saves.begin(1);
         assert!(!saves.is_pending());

@@ -11,9 +11,9 @@ use crate::commands::errors::NOT_IN_A_TRANSACTION;
 use crate::commands::spec::{INTERNAL, NO_KEY, STANDALONE, Spec};
 
 pub(crate) const COMMANDS: &[Spec] =
-    &[Spec::read("waiters.poll", -4, NO_KEY, not_alone).with(STANDALONE | INTERNAL)];
+    &[Spec::read("waiters.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL)];
 
-fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_IN_A_TRANSACTION)
 }
 

@@ -13,9 +13,9 @@ use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY, STANDALONE,
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("changes.poll", -4, NO_KEY, not_alone).with(STANDALONE | INTERNAL | FORMAT_3),
-    Spec::read("changes.list", -2, NO_KEY, not_alone).with(STANDALONE | INTERNAL | FORMAT_3),
-    Spec::read("changes.keys", -1, NO_KEY, not_alone)
+    Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.list", -2, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.keys", -1, NO_KEY, reject_in_transaction)
         .with(STANDALONE | INTERNAL | FULL_RIGHTS | since(5)),
 ];
 
@@ -59,7 +59,7 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
 }
 
 /// Rejects a watch command that shares its transaction with other commands.
-fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_ALONE)
 }
 

@@ -142,24 +142,24 @@ fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(tell(draft, &words[1], Unit::Seconds))
+    Ok(report_expiry(draft, &words[1], Unit::Seconds))
 }
 
 fn pttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(tell(draft, &words[1], Unit::Milliseconds))
+    Ok(report_expiry(draft, &words[1], Unit::Milliseconds))
 }
 
 fn expiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(tell(draft, &words[1], Unit::UnixSeconds))
+    Ok(report_expiry(draft, &words[1], Unit::UnixSeconds))
 }
 
 fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(tell(draft, &words[1], Unit::UnixMilliseconds))
+    Ok(report_expiry(draft, &words[1], Unit::UnixMilliseconds))
 }
 
 /// Returns an item's expiry time, rounded to the nearest `unit`. Returns -1 if the item never
 /// expires, and -2 if it does not exist.
-fn tell(draft: &mut Draft<'_>, key: &Bytes, unit: Unit) -> Reply {
+fn report_expiry(draft: &mut Draft<'_>, key: &Bytes, unit: Unit) -> Reply {
     let (step_ms, zero_ms) = unit.scale(draft);
     Reply::Integer(match draft.peek(key).map(|item| item.expires_ms) {
         None => -2,

@@ -154,18 +154,18 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
         }
     })?;
     keep_pace(draft, (&words[1], &mut hash), fields.len())?;
-    if has(&reply, REMOVED) {
+    if contains_outcome(&reply, REMOVED) {
         return draft.save_as("hdel", hash).map(|()| reply);
     }
     draft.save(hash)?;
-    if has(&reply, CHANGED) {
+    if contains_outcome(&reply, CHANGED) {
         draft.notify(Class::Hash, "hexpire", &words[1]);
     }
     Ok(reply)
 }
 
 /// Returns whether any field in `reply` has the result code `outcome`.
-fn has(reply: &Reply, outcome: i64) -> bool {
+fn contains_outcome(reply: &Reply, outcome: i64) -> bool {
     matches!(reply, Reply::Array(numbers) if numbers.contains(&Reply::Integer(outcome)))
 }
 
@@ -178,30 +178,30 @@ fn hpersist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         hash.set_deadline(field, None);
         deadline_ms.map_or(NO_DEADLINE, |_| CHANGED)
     })?;
-    if has(&reply, CHANGED) {
+    if contains_outcome(&reply, CHANGED) {
         draft.save_as("hpersist", hash)?;
     }
     Ok(reply)
 }
 
 fn httl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    tell(draft, words, Unit::Seconds)
+    report_expiries(draft, words, Unit::Seconds)
 }
 
 fn hpttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    tell(draft, words, Unit::Milliseconds)
+    report_expiries(draft, words, Unit::Milliseconds)
 }
 
 fn hexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    tell(draft, words, Unit::UnixSeconds)
+    report_expiries(draft, words, Unit::UnixSeconds)
 }
 
 fn hpexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    tell(draft, words, Unit::UnixMilliseconds)
+    report_expiries(draft, words, Unit::UnixMilliseconds)
 }
 
 /// Returns the expiry times of fields. Unlike a key's time, a field's time is rounded up.
-fn tell(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit) -> Answer {
+fn report_expiries(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit) -> Answer {
     let mut hash = draft.open_to_read::<Hash>(&words[1])?;
     let (step_ms, zero_ms) = unit.scale(draft);
     for_each(draft, &mut hash, fields(&words[2..], NO_COUNT)?, |draft, _, _, deadline_ms| {

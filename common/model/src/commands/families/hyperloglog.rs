@@ -512,7 +512,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_dense_registers_at_once_are_as_each_by_itself() {
+    fn bulk_dense_operations_match_per_register_updates() {
         let registers: Registers = std::array::from_fn(|at| (at % 67 % 64) as u8);
         let mut sketch = Sketch::default();
         sketch.set_dense(&registers);
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn sketches_that_share_a_slot_keep_their_counts() {
+    fn count_cache_distinguishes_sketches_in_same_slot() {
         let mut bytes = [0; 400];
         for count in 0..400 {
             bytes[count as usize] = 1;

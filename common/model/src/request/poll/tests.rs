@@ -25,7 +25,7 @@ fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
 }
 
 #[test]
-fn polls_survive_their_binary_form_and_their_released_words() {
+fn polls_round_trip_in_binary_and_command_form() {
     use EventFormat::{V3, V4, V5};
 
     use WaiterStage::{Joins, Leaves, Waits};
@@ -69,7 +69,7 @@ fn polls_survive_their_binary_form_and_their_released_words() {
 }
 
 #[test]
-fn answers_have_their_released_replies() {
+fn answers_match_released_reply_format() {
     use Reply::{Array, Boolean, Integer};
     let check = |kind, answer: Answer, reply: Reply| {
         assert_eq!(Answer::of(kind, &reply).as_ref(), Some(&answer));
@@ -102,7 +102,7 @@ fn answers_have_their_released_replies() {
 }
 
 #[test]
-fn requests_and_answers_survive() {
+fn watch_requests_and_answers_round_trip() {
     for poll in [poll(&[]), poll(&["", "a/"])] {
         let transaction = poll.transaction().unwrap();
         assert_eq!(ListItems::of(&transaction), None);
@@ -133,7 +133,7 @@ fn requests_and_answers_survive() {
 }
 
 #[test]
-fn a_user_watches_only_its_own_prefix() {
+fn watch_is_narrowed_to_user_prefix() {
     let seen = |prefix| {
         let mut transaction = poll(&[prefix]).transaction().unwrap();
         transaction.scope.prefix = "app/".into();
@@ -146,7 +146,7 @@ fn a_user_watches_only_its_own_prefix() {
 }
 
 #[test]
-fn a_poll_has_limits() {
+fn parse_enforces_poll_limits() {
     let of = |words: &[&[u8]]| parse(&transaction(0, words).unwrap()).unwrap();
     assert_eq!(of(&[b"changes.poll", b"0", b"0", b"4000000000"]).unwrap().wait, MAX_POLL_WAIT);
     assert_eq!(of(&[b"changes.poll", b"0", b"-1", b"0"]), Err(MALFORMED));

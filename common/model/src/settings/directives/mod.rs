@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_has_one_row_whose_default_is_valid() {
+    fn directive_names_are_unique_and_defaults_are_valid() {
         for row in ALL {
             assert!(row.names().all(|name| std::ptr::eq(find(name).unwrap(), row)), "{}", row.name);
         }

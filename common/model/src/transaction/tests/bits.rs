@@ -5,7 +5,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::*;
 
 #[test]
-fn a_far_bit_is_refused_before_memory_is_taken() {
+fn setbit_rejects_large_offset_before_allocating() {
     let mut store = Store { max_value_bytes: 4, ..Store::new() };
     store.play(
         "setbit a 31 1 -> 0
@@ -20,7 +20,7 @@ fn a_far_bit_is_refused_before_memory_is_taken() {
 }
 
 #[test]
-fn the_log_gets_only_the_piece_around_a_changed_bit() {
+fn setbit_logs_only_the_changed_region() {
     let mut store = Store::new();
     store.play("setbit a 7999999 1; pexpire a 500 -> [0, 1]");
     let setbit = store.transaction(Shape::Single, &[&["setbit", "a", "4000000", "1"]]);
@@ -31,7 +31,7 @@ fn the_log_gets_only_the_piece_around_a_changed_bit() {
 }
 
 #[test]
-fn fields_saturate_at_the_nearer_end() {
+fn bitfield_handles_overflow_at_both_bounds() {
     Store::new().play(
         "bitfield a overflow sat set i8 0 -9223372036854775808 get i8 0 -> [0, -128]
          bitfield a overflow sat set u8 0 -1 get u8 0 -> [128, 255]
@@ -42,7 +42,7 @@ fn fields_saturate_at_the_nearer_end() {
 
 /// The expected lengths, counts and SHA-1 prefixes come from Redis 7.2.
 #[test]
-fn a_hyperloglog_has_the_bytes_and_counts_of_redis() {
+fn hyperloglog_bytes_and_counts_match_redis() {
     let mut store = Store::new();
     let mut added = 0;
     for (elements, bytes, count, sha) in [
@@ -65,7 +65,7 @@ fn a_hyperloglog_has_the_bytes_and_counts_of_redis() {
 }
 
 #[test]
-fn a_dense_sketch_changes_by_chunks_and_outdates_its_cached_count() {
+fn pfadd_edits_dense_sketch_by_chunk_and_invalidates_cached_count() {
     let mut store = Store::new();
     store.reply(&[&b"set"[..], b"h", &[&b"HYLL\0\0\0\0\x07"[..], &[0; 12295]].concat()]);
     store.play("pfadd h; pfcount h -> [0, 7]");
@@ -85,7 +85,7 @@ fn pfcount_trusts_a_cached_count_and_writes_none() {
 }
 
 #[test]
-fn damaged_hyperloglogs_get_errors_and_stay_as_they_are() {
+fn commands_that_fail_on_corrupt_hyperloglog_have_no_effect() {
     let mut whole = Store::new();
     whole.play("pfadd h a b c d e f g h i j k l -> 1");
     let value = whole.items[&(0, b"h".to_vec())].value.to_vec();
@@ -141,7 +141,7 @@ fn lcs_agrees_with_the_textbook() {
 }
 
 #[test]
-fn a_long_lcs_leaves_the_loop_and_a_huge_one_is_refused() {
+fn long_lcs_exceeds_turn_budget_and_huge_lcs_is_rejected() {
     let mut store = Store::new();
     store.play("setrange a 9999 x; setrange b 19999 x -> [10000, 20000]");
     let long = store.transaction(Shape::Single, &[&["lcs", "a", "a"]]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_counts_are_those_of_all_ports() {
+fn subscriber_counts_include_all_ports() {
     let mut store = Store::new();
     store.play(
         "channels.register p 1 all channels shop/a 2 channels b 1 shards b 7 patterns \0* 1 -> ...
@@ -29,7 +29,7 @@ fn a_late_registration_or_drop_changes_nothing() {
 }
 
 #[test]
-fn a_transaction_that_is_undone_publishes_nothing() {
+fn rolled_back_transaction_publishes_nothing() {
     let mut store = Store::new();
     for (shape, has_effects) in [(Shape::Exec, true), (Shape::Branch, false)] {
         let transaction =

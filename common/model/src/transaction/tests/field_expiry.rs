@@ -57,7 +57,7 @@ fn watch_notices_a_field_that_has_expired() {
 }
 
 #[test]
-fn many_expired_fields_are_removed_in_steps_of_a_turn() {
+fn prune_removes_expired_fields_within_turn_budget() {
     let mut store = Store::new();
     let fields = || (0..2000).map(|n| n.to_string());
     let begin = |line: &str| line.split(' ').map(String::from).collect::<Vec<_>>();
@@ -80,7 +80,7 @@ fn many_expired_fields_are_removed_in_steps_of_a_turn() {
 }
 
 #[test]
-fn fields_expire_as_in_a_naive_twin() {
+fn field_expiry_matches_reference_model() {
     let mut store = Store::new();
     // The reference model holds each field's value and the last millisecond during which the field
     // exists.
@@ -126,7 +126,7 @@ fn fields_expire_as_in_a_naive_twin() {
 }
 
 #[test]
-fn the_packed_form_of_a_hash_has_only_its_fields() {
+fn packed_hash_omits_field_deadlines() {
     let mut store = Store::new();
     store.play("hset h field value; hexpire h 10 fields 1 field -> [1, [1]]");
     let hash = Hash::of(Collection::of_item(b"", stored(&store, "h").tree.as_deref()));
@@ -135,7 +135,7 @@ fn the_packed_form_of_a_hash_has_only_its_fields() {
 }
 
 #[test]
-fn hsetex_and_hgetex_take_an_expired_field_for_a_missing_one() {
+fn hsetex_and_hgetex_treat_expired_fields_as_missing() {
     let mut store = Store::new();
     store.play(
         "hsetex h px 10 fields 3 a 1 b 2 c 3; hsetex h fields 1 d 4 px 50 fnx -> [1, 1]

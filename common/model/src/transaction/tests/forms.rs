@@ -37,7 +37,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(35), ..ProptestConfig::default() })]
 
     #[test]
-    fn replies_are_read_again(reply in reply()) {
+    fn replies_round_trip(reply in reply()) {
         let mut encoded = Vec::new();
         reply.encode(&mut encoded);
         prop_assert!(encoded.len() <= reply.bytes());
@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn effects_are_read_again(
+    fn effects_round_trip(
         (key, middle, guard) in (bytes(), bytes(), any::<Option<u64>>()),
         (deadline_ms, flags, token, front, back) in (any::<u64>(), any::<u32>(), 1_u32.., 0_usize.., 0_usize..),
     ) {
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn bodies_are_read_again(key in bytes(), since: u64, words in prop::collection::vec(bytes(), 1..4)) {
+    fn bodies_round_trip(key in bytes(), since: u64, words in prop::collection::vec(bytes(), 1..4)) {
         let unchanged = Test::Unchanged { since, existed: since % 2 == 0 };
         let tests = [Test::Exists, Test::Missing, Test::Token(since), Test::Value(&key), unchanged];
         let conditions = tests.map(|test| Condition { db: 15, key: &key, test });
@@ -81,7 +81,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in bytes()) {
+    fn decoders_never_panic(bytes in bytes()) {
         let _ = (Reply::decode(&bytes), Effects::decode(&bytes).map(|it| it.iter().count()));
         let _ = transaction(bytes.into()).map(|it| (it.keys().count(), it.check(&Scope { prefix: "k".into(), ..Scope::default() })));
     }

@@ -7,7 +7,7 @@ use crate::limits::MAX_LONG_KEY_BYTES;
 const TOO_MUCH_WORK: &str = "STORELIMIT the transaction or script reads or writes too much";
 
 #[test]
-fn nothing_grows_beyond_the_largest_value_or_key() {
+fn commands_enforce_key_and_value_size_limits() {
     // In format 3, an entire hash counts as one value.
     let mut store =
         Store { version: crate::version::TRANSACTIONS, max_value_bytes: 8, ..Store::new() };
@@ -31,7 +31,7 @@ fn nothing_grows_beyond_the_largest_value_or_key() {
 }
 
 #[test]
-fn a_limit_that_redis_lacks_drops_the_whole_transaction() {
+fn store_specific_limit_cancels_entire_transaction() {
     let long = "k".repeat(2 * MAX_LONG_KEY_BYTES);
     let large = "v".repeat(101);
     let newest = crate::version::NEWEST;
@@ -65,7 +65,7 @@ fn a_limit_that_redis_lacks_drops_the_whole_transaction() {
 }
 
 #[test]
-fn a_limit_that_redis_has_fails_only_its_command() {
+fn redis_limit_fails_only_its_command() {
     Store::new().play(
         "incr n; setrange a 536870912 x; incr n -> [1, ERR string exceeds maximum allowed size...
          incr n; setbit a 4294967296 1; incr n -> [3, ERR bit offset is not an integer...
@@ -91,7 +91,7 @@ fn many_fields_of_a_large_hash_take_little_work() {
 }
 
 #[test]
-fn too_much_work_or_reply_has_no_effect() {
+fn exceeding_work_or_reply_budget_has_no_effect() {
     let mut store = Store::new();
     store.play("setrange a 1000000 x -> 1000001");
     for costly in ["bitcount a", "bitop not b a", "incrbyfloat n 1e4900"] {
@@ -105,7 +105,7 @@ fn too_much_work_or_reply_has_no_effect() {
 }
 
 #[test]
-fn a_scan_ends_with_enough_keys_or_enough_work() {
+fn scan_stops_after_enough_keys_or_enough_work() {
     let mut store = Store::new();
     store.ask(&repeated("mset", 21_000, |n| format!("k{n:05} v")));
     store.play(
@@ -119,7 +119,7 @@ fn a_scan_ends_with_enough_keys_or_enough_work() {
 }
 
 #[test]
-fn no_pattern_takes_long() {
+fn pattern_matching_work_is_bounded() {
     let (text, mut work_bytes) = ("a".repeat(4096), 0);
     let stars = "*a".repeat(500) + "b";
     assert!(!glob::matches_counting(stars.as_bytes(), text.as_bytes(), &mut work_bytes));

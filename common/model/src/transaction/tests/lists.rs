@@ -62,7 +62,7 @@ fn change(twin: &mut Vec<String>, grows: bool, rng: &mut TestRng) -> (String, St
 }
 
 #[test]
-fn a_list_equals_its_twin_in_both_forms() {
+fn packed_and_tree_lists_match_reference_model() {
     for seed in 1..4 {
         let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[seed; 16]);
         let mut store = Store::new();
@@ -81,7 +81,7 @@ fn a_list_equals_its_twin_in_both_forms() {
 }
 
 #[test]
-fn a_change_of_a_long_list_takes_little_work_and_a_short_entry() {
+fn editing_long_list_needs_little_work_and_small_entry() {
     let mut store = Store::new();
     let elements: Vec<_> = (0..50_000).map(|number| number.to_string()).collect();
     store.play(&format!("rpush l {} -> 50000", elements.join(" ")));
@@ -105,7 +105,7 @@ fn a_change_of_a_long_list_takes_little_work_and_a_short_entry() {
 }
 
 #[test]
-fn a_refused_change_of_a_list_loses_no_element() {
+fn rejected_list_command_loses_no_element() {
     let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
     Store { max_value_bytes: 4, ..Store::new() }.play(&format!(
         "rpush l 1234 5678; set s 1; expire l 9 -> [2, OK, 1]
@@ -121,7 +121,7 @@ fn a_refused_change_of_a_list_loses_no_element() {
 }
 
 #[test]
-fn blocking_commands_for_lists_answer_at_once() {
+fn blocking_list_commands_reply_immediately_in_transactions() {
     Store::new().play(
         "blpop a b 0; blmpop 0 1 a left; brpoplpush a b 0.1 -> [NilArray, NilArray, nil]
          rpush b 1 2 3; brpop a b 0; blmove b a left left 0 -> [3, [b, 3], 1]

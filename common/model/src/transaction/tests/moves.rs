@@ -4,7 +4,7 @@ use super::*;
 use crate::commands::HOLD_LEASE;
 
 #[test]
-fn only_a_silent_holder_is_replaced_and_it_cannot_go_on() {
+fn hold_is_taken_over_only_after_lease_expires_and_old_holder_fails() {
     const BUSY: &str = "BUSY another `store migrate` has taken database 3";
     let mut store = Store::new();
     store.play("move.hold take 1 2 3; move.hold take 7 4; flushall -> [OK, OK, OK]");

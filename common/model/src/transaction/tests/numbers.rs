@@ -4,7 +4,7 @@ use super::*;
 use crate::commands::integer;
 
 #[test]
-fn an_integer_has_one_spelling() {
+fn integer_accepts_only_canonical_form() {
     for number in [0, 7, -10, i64::MAX, i64::MIN] {
         assert_eq!(integer(number.to_string().as_bytes()), Some(number));
     }
@@ -14,7 +14,7 @@ fn an_integer_has_one_spelling() {
 }
 
 #[test]
-fn floats_are_added_with_64_bits() {
+fn incrbyfloat_uses_64_bit_mantissa() {
     const INVALID: &str = "ERR value is not a valid float";
     const INFINITE: &str = "ERR increment would produce NaN or Infinity";
     for (old, step, sum) in [

@@ -25,7 +25,7 @@ fn logged(store: &mut Store, line: &str) -> (usize, usize) {
 }
 
 #[test]
-fn a_tree_changes_its_place_by_a_hold() {
+fn moving_a_tree_logs_a_hold_instead_of_its_contents() {
     for (line, holds, check) in [
         ("rename a c", 1, "exists a; hlen c -> [0, 700]"),
         ("rename a b", 1, "exists a; hlen b -> [0, 700]"),
@@ -70,7 +70,7 @@ fn randomkey_picks_among_the_keys_of_the_user() {
 }
 
 #[test]
-fn object_and_memory_describe_the_form_of_an_item() {
+fn object_and_memory_report_item_representation() {
     with_trees().play(
         "hset small f v; object encoding small; object encoding a -> [1, listpack, hashtable]
          set s 12; object encoding s; append s x; object encoding s -> [OK, int, 3, embstr]

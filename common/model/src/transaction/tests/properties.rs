@@ -130,7 +130,7 @@ fn random_words(spec: &Spec, long_key: &'static str, rng: &mut TestRng) -> Vec<&
 }
 
 #[test]
-fn every_command_keeps_the_promises_of_its_line() {
+fn every_command_behaves_as_its_spec_declares() {
     let mut filled = Store { max_value_bytes: 20, ..Store::new() };
     filled.play("set string 1 ex 9; hset hash 1 7 string value -> [OK, 2]");
     filled.play("rpush list 1 7 0; sadd set 1 7 -> [3, 2]");

@@ -49,7 +49,7 @@ fn an_item_lives_through_its_last_millisecond() {
 }
 
 #[test]
-fn a_change_keeps_flags_and_expiry_and_a_replacement_resets_them() {
+fn edits_keep_flags_and_expiry_and_replacements_reset_them() {
     for (command, key, flags, expires) in [
         ("append a 1", "a", 7, true),
         ("setrange a 1 1", "a", 7, true),
@@ -72,7 +72,7 @@ fn a_change_keeps_flags_and_expiry_and_a_replacement_resets_them() {
 }
 
 #[test]
-fn a_collection_shows_its_count_unless_it_is_a_plain_hash() {
+fn item_get_returns_count_for_collections_except_plain_hashes() {
     let mut store = Store { max_value_bytes: 5000, ..Store::new() };
     store.play(
         "rpush l a b; item.get l -> [2, [list, 2, 0, 1, -1]]
@@ -88,7 +88,7 @@ fn a_collection_shows_its_count_unless_it_is_a_plain_hash() {
 }
 
 #[test]
-fn internal_commands_move_whole_items() {
+fn item_commands_read_and_write_complete_items() {
     let mut store = Store::new();
     store.play(
         "item.get a -> nil
@@ -113,7 +113,7 @@ fn internal_commands_move_whole_items() {
 }
 
 #[test]
-fn the_server_commands_tell_the_facts() {
+fn server_commands_report_server_facts() {
     let mut store = Store::new();
     for (voters, copies) in [(1, 0), (2, 1), (3, 1), (5, 2)] {
         store.facts.voters = voters;
@@ -142,7 +142,7 @@ fn the_server_commands_tell_the_facts() {
 }
 
 #[test]
-fn the_memory_doctor_names_what_is_short_or_wasted() {
+fn memory_doctor_reports_shortage_and_waste() {
     let mut store = Store::new();
     store.facts.memory_limit_bytes = 1000 << 20;
     store.facts.usable_bytes = 1200 << 20;
@@ -160,7 +160,7 @@ fn the_memory_doctor_names_what_is_short_or_wasted() {
 }
 
 #[test]
-fn check_refuses_what_redis_does_not_queue() {
+fn check_rejects_commands_that_redis_does_not_queue() {
     let check =
         |line: &str| match check(Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter()) {
             Ok(spec) => spec.name.to_owned(),
@@ -185,14 +185,14 @@ fn check_refuses_what_redis_does_not_queue() {
 }
 
 #[test]
-fn a_server_refuses_what_only_a_connection_can_answer() {
+fn server_rejects_connection_level_commands() {
     for line in ["multi", "watch a", "hello 3", "client id", "command"] {
         assert_eq!(Store::new().ask(line), "ERR Command not allowed inside a transaction");
     }
 }
 
 #[test]
-fn patterns_are_those_of_redis() {
+fn glob_patterns_match_as_in_redis() {
     for (pattern, matching, others) in [
         ("*", &["", "a"][..], &[][..]),
         ("", &[""], &["a"]),

@@ -32,7 +32,7 @@ fn scripts_stay_until_they_are_flushed() {
 }
 
 #[test]
-fn eval_leaves_all_room_to_script_load() {
+fn scripts_cached_by_eval_do_not_limit_script_load() {
     let mut store = Store::new();
     let (filler, most) = ("-".repeat(1_000_000), MAX_SCRIPTS_BYTES / 1_000_000);
     for number in 0..=most / 2 {
@@ -47,7 +47,7 @@ fn eval_leaves_all_room_to_script_load() {
 }
 
 #[test]
-fn users_leave_room_for_the_scripts_of_those_with_more_rights() {
+fn restricted_users_get_lower_script_limits() {
     let (mut store, filler) = (Store::new(), "-".repeat(1_000_000));
     for (is_read_only, prefix, most) in [(true, "", 2), (false, "my/", 12), (false, "", 16)] {
         (store.scope.is_read_only, store.scope.prefix) = (is_read_only, prefix.into());
@@ -57,7 +57,7 @@ fn users_leave_room_for_the_scripts_of_those_with_more_rights() {
 }
 
 #[test]
-fn a_script_calls_only_what_it_may() {
+fn scripts_can_call_only_permitted_commands() {
     let mut store = Store::new();
     store.scope.prefix = "my/".into();
     for (script, beginning) in [
@@ -91,7 +91,7 @@ fn a_script_calls_only_what_it_may() {
 }
 
 #[test]
-fn select_ends_with_its_script() {
+fn select_in_script_does_not_affect_later_commands() {
     let mut store = Store::new();
     let commands: [&[&str]; 2] = [&["eval", "select 2\nset a 1", "0"], &["get", "a"]];
     let reply = store.run(&store.transaction(Shape::Exec, &commands)).reply;
@@ -108,7 +108,7 @@ fn a_script_that_reads_too_much_has_no_effect() {
 }
 
 #[test]
-fn functions_wait_for_the_end_of_an_upgrade() {
+fn function_commands_are_rejected_until_upgrade_finishes() {
     let mut store = Store { version: crate::version::FUNCTIONS - 1, ..Store::new() };
     for line in ["function load x", "function restore x", "function flush", "fcall_ro f 0"] {
         assert!(store.ask(line).ends_with("not executed: finish the upgrade"), "{line}");
@@ -117,7 +117,7 @@ fn functions_wait_for_the_end_of_an_upgrade() {
 }
 
 #[test]
-fn a_script_is_shown_and_gets_the_members_of_a_set_in_order() {
+fn script_show_returns_source_and_sort_orders_sets_in_scripts() {
     let mut store = Store::new();
     store.play("sadd set b c a -> 3");
     let sha = super::show(&store.reply(&["script", "load", "sort set by nothing"]));

@@ -22,7 +22,7 @@ fn numbers(numbers: impl Iterator<Item = usize>, separator: &str) -> String {
 }
 
 #[test]
-fn sets_equal_their_twins_in_both_forms() {
+fn packed_and_tree_sets_match_reference_model() {
     for (seed, prefix) in [(1, ""), (2, "m"), (3, &"long".repeat(20))] {
         let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[seed; 16]);
         let mut below = |bound: usize| rng.next_u32() as usize % bound;
@@ -60,7 +60,7 @@ fn sets_equal_their_twins_in_both_forms() {
 }
 
 #[test]
-fn a_small_set_has_the_order_that_it_has_in_redis() {
+fn small_set_order_matches_redis() {
     let mut store = Store::new();
     store.play(&format!(
         "sadd a 10 -3 9 x 1 07; smembers a -> [6, [-3, 9, 10, x, 1, 07]]
@@ -74,7 +74,7 @@ fn a_small_set_has_the_order_that_it_has_in_redis() {
 }
 
 #[test]
-fn a_scan_of_a_set_finds_each_member_that_stays() {
+fn sscan_returns_every_member_present_throughout() {
     let mut store = Store::new();
     store.ask(&format!("sadd s {}", numbers(0..2000, " ")));
     let mut found = BTreeSet::new();
@@ -112,7 +112,7 @@ fn each_member_is_equally_likely() {
 }
 
 #[test]
-fn a_huge_count_takes_no_memory() {
+fn huge_random_counts_do_not_allocate() {
     Store::new().play(
         "sadd s a; hset h f v -> [1, 1]
          srandmember s -9999999999 -> STORELIMIT the reply is too large...
@@ -125,7 +125,7 @@ fn a_huge_count_takes_no_memory() {
 }
 
 #[test]
-fn the_size_of_a_large_set_adds_neither_work_nor_effects() {
+fn large_set_commands_need_little_work_and_small_effects() {
     let mut store = Store::new();
     store.ask(&format!("sadd large {}; sadd small 1 2 x", numbers(0..20_000, " ")));
     for line in [
@@ -146,7 +146,7 @@ fn the_size_of_a_large_set_adds_neither_work_nor_effects() {
 }
 
 #[test]
-fn a_refused_change_of_a_set_loses_no_member() {
+fn rejected_set_command_loses_no_member() {
     let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
     Store { max_value_bytes: 4, ..Store::new() }.play(&format!(
         "sadd s 1234 5678; set t 1 ex 9 -> [2, OK]

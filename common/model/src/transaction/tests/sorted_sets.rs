@@ -12,7 +12,7 @@ fn with_large_set() -> Store {
 }
 
 #[test]
-fn scores_have_the_digits_of_redis() {
+fn scores_are_formatted_as_in_redis() {
     for (given, printed) in [
         ("7372800000004097", "7372800000004097"),
         ("1798504336.123456", "1798504336.123456"),
@@ -31,7 +31,7 @@ fn scores_have_the_digits_of_redis() {
 }
 
 #[test]
-fn a_printed_score_gives_the_same_number() {
+fn formatted_scores_round_trip() {
     let mut store = Store::new();
     for _ in 0..2000 {
         let score = f64::from_bits(store.random());
@@ -43,7 +43,7 @@ fn a_printed_score_gives_the_same_number() {
 }
 
 #[test]
-fn the_size_of_a_large_sorted_set_adds_neither_work_nor_effects() {
+fn large_sorted_set_commands_need_little_work_and_small_effects() {
     let mut store = with_large_set();
     store.play("zadd small 1 m1 2 x -> 2");
     for line in [
@@ -72,7 +72,7 @@ fn the_size_of_a_large_sorted_set_adds_neither_work_nor_effects() {
 }
 
 #[test]
-fn long_work_on_sorted_sets_ends_with_the_budget_of_a_turn() {
+fn expensive_sorted_set_commands_stop_at_turn_budget() {
     let store = with_large_set();
     for line in [
         "zunion 1 large",
@@ -90,7 +90,7 @@ fn long_work_on_sorted_sets_ends_with_the_budget_of_a_turn() {
 }
 
 #[test]
-fn huge_counts_for_sorted_sets_take_no_memory() {
+fn huge_sorted_set_counts_do_not_allocate() {
     const MAX: i64 = i64::MAX;
     Store::new().play(&format!(
         "zadd z 1 a 2 b -> 2
@@ -106,7 +106,7 @@ fn huge_counts_for_sorted_sets_take_no_memory() {
 }
 
 #[test]
-fn a_refused_change_of_a_sorted_set_changes_nothing() {
+fn rejected_sorted_set_command_changes_nothing() {
     Store { max_value_bytes: 4, ..Store::new() }.play(
         "zadd z inf a; expire z 9 -> [1, 1]
          zadd z 1 b 2 12345 -> STORELIMIT string exceeds...

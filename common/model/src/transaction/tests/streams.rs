@@ -16,7 +16,7 @@ fn single(store: &Store, line: &str) -> Transaction {
 }
 
 #[test]
-fn ids_follow_the_clock_and_never_fall() {
+fn generated_ids_follow_clock_and_never_decrease() {
     let mut store = Store::new();
     store.play("xadd s * a 1; xadd s * b 2 -> [1800000000000-0, 1800000000000-1]");
     store.now_ms -= 5;
@@ -88,7 +88,7 @@ fn effects_on_a_long_stream_are_a_few_short_splices() {
 }
 
 #[test]
-fn no_stored_stream_has_the_name_of_changes() {
+fn stored_streams_cannot_use_changes_prefix() {
     const RESERVED: &str = "STORELIMIT a stream named changes:PREFIX";
     let mut store = filled(1, "x");
     for line in [
@@ -114,7 +114,7 @@ fn no_stored_stream_has_the_name_of_changes() {
 }
 
 #[test]
-fn rights_cover_each_stream_that_a_command_names() {
+fn permissions_are_checked_for_every_named_stream() {
     let mut store = filled(1, "x");
     store.scope.prefix = "stream".into();
     for (line, is_allowed) in [
@@ -137,7 +137,7 @@ fn rights_cover_each_stream_that_a_command_names() {
 }
 
 #[test]
-fn limits_refuse_a_command_without_a_trace() {
+fn stream_command_over_limit_has_no_effect() {
     let mut store = Store { max_value_bytes: 4, ..filled(1, "x") };
     store.play(
         "xadd s * a 12345 -> STORELIMIT string exceeds maximum allowed size...
@@ -153,7 +153,7 @@ fn limits_refuse_a_command_without_a_trace() {
 }
 
 #[test]
-fn a_summary_counts_for_few_and_many_entries_and_skips_idle_consumers() {
+fn xpending_summary_counts_per_consumer_and_skips_idle_consumers() {
     let mut store = filled(400, "x");
     store.ask("xgroup create s g 0; xgroup create s later 0; xreadgroup group later c streams s >");
     for (name, count) in [("e", 1), ("d", 32), ("c", 33), ("b", 100), ("e", 1), ("a", 34)] {

@@ -69,7 +69,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn no_command_tells_chunks_from_one_piece(transactions in vec(vec(command(), 1..4), 20)) {
+    fn chunked_and_flat_strings_behave_identically(transactions in vec(vec(command(), 1..4), 20)) {
         let mut stores = [Store::new(), Store { version: COLLECTIONS, ..Store::new() }];
         for line in transactions.iter().flat_map(|it| [it.join("; "), "mget a b; pttl a".into()]) {
             let [new, old] = stores.each_mut().map(|store| store.run(&exec(store, &line)).reply);
@@ -106,7 +106,7 @@ fn a_small_change_or_read_costs_the_same_at_any_length() {
 }
 
 #[test]
-fn the_first_change_of_a_string_in_one_piece_is_a_small_entry() {
+fn first_edit_of_flat_string_logs_small_entry() {
     for line in ["setbit s 0 1", "append s x", "rename s t", "copy s t", "expire s 9; move s 1"] {
         let mut store = Store::new();
         store.reply(&["set", "s", &"v".repeat(500_000)]);
@@ -117,7 +117,7 @@ fn the_first_change_of_a_string_in_one_piece_is_a_small_entry() {
 }
 
 #[test]
-fn a_string_above_the_item_size_is_set_by_small_changes() {
+fn setting_string_above_item_size_logs_small_changes() {
     let mut store = with_large_values();
     let value = "0123456".repeat(300_000);
     let done = store.run(&exec(&store, &format!("set s {value} ex 100")));
@@ -129,7 +129,7 @@ fn a_string_above_the_item_size_is_set_by_small_changes() {
 }
 
 #[test]
-fn work_on_a_whole_long_string_leaves_the_loop() {
+fn work_on_entire_long_string_exceeds_turn_budget() {
     let mut store = with_large_values();
     store.ask("setrange s 3000000 x");
     store.ask("setrange s 5000000 x; sadd keys s");
@@ -154,7 +154,7 @@ fn work_on_a_whole_long_string_leaves_the_loop() {
 }
 
 #[test]
-fn numbers_and_sketches_in_chunks_are_read() {
+fn chunked_numbers_and_sketches_are_readable() {
     let mut store = Store::new();
     store.ask(&format!("append n {}1.5", "0".repeat(4500)));
     let elements: String = (0..3000).map(|number| format!(" {number}")).collect();

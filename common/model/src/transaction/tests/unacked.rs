@@ -23,7 +23,7 @@ impl Store {
 }
 
 #[test]
-fn each_kind_of_pop_is_undone_once() {
+fn requeue_undoes_each_kind_of_pop_once() {
     const STATE: &str = "lrange l 0 -1; zrange z 0 -1 withscores; pttl l; pttl z";
     for line in [
         "blpop none l 0",
@@ -48,7 +48,7 @@ fn each_kind_of_pop_is_undone_once() {
 }
 
 #[test]
-fn a_pop_that_its_requeue_has_overtaken_takes_nothing() {
+fn pop_arriving_after_its_requeue_takes_nothing() {
     let mut store = Store::new();
     store.ask("rpush l a b");
     assert_eq!(store.settle(&[], &[7]), "0");
@@ -61,7 +61,7 @@ fn a_pop_that_its_requeue_has_overtaken_takes_nothing() {
 }
 
 #[test]
-fn the_first_settlement_counts_and_a_list_gets_its_order_back() {
+fn first_settlement_wins_and_requeue_restores_list_order() {
     let mut store = Store::new();
     store.ask("rpush l a b c d");
     (1..=3).for_each(|tag| drop(store.pop(tag, "blpop l 0")));
@@ -70,7 +70,7 @@ fn the_first_settlement_counts_and_a_list_gets_its_order_back() {
 }
 
 #[test]
-fn nothing_is_kept_without_a_loss_or_before_the_upgrade() {
+fn pop_keeps_no_record_if_nothing_can_be_lost_or_format_is_old() {
     let mut store = Store::new();
     store.ask("rpush l a b; set s x");
     for line in ["blpop none 0", "blpop s 0", "blmove l m left left 0"] {
@@ -82,7 +82,7 @@ fn nothing_is_kept_without_a_loss_or_before_the_upgrade() {
 }
 
 #[test]
-fn a_requeue_overwrites_nothing() {
+fn requeue_does_not_overwrite_newer_data() {
     let mut store = Store::new();
     store.ask("rpush l a; zadd z 1 m; rpush short x; pexpire short 5");
     for (tag, line) in (1..).zip(["blpop l 0", "bzpopmin z 0", "blpop short 0"]) {
@@ -98,7 +98,7 @@ fn a_requeue_overwrites_nothing() {
 }
 
 #[test]
-fn pops_in_doubt_are_listed_returned_and_dropped_by_the_rights_of_a_user() {
+fn indoubt_lists_returns_and_drops_pops_within_user_prefix() {
     let mut store = Store::new();
     store.ask("rpush shop/a 1 2; rpush mail 3; zadd shop/z 1.5 m");
     for (tag, line) in (1..).zip(["blpop shop/a 0", "blpop mail 0", "bzpopmin shop/z 0"]) {
@@ -124,7 +124,7 @@ fn pops_in_doubt_are_listed_returned_and_dropped_by_the_rights_of_a_user() {
 }
 
 #[test]
-fn a_user_sees_the_pops_that_it_may_read_and_settles_those_that_it_may_write() {
+fn indoubt_needs_read_permission_to_list_and_write_permission_to_settle() {
     let mut store = Store::new();
     for (tag, key) in (1..).zip(["own", "shared", "secret"]) {
         store.ask(&format!("rpush {key} a"));
@@ -140,7 +140,7 @@ fn a_user_sees_the_pops_that_it_may_read_and_settles_those_that_it_may_write() {
 }
 
 #[test]
-fn an_element_returns_to_its_list_after_a_swap() {
+fn requeue_follows_list_across_swapdb() {
     let mut store = Store::new();
     store.ask("rpush l a b");
     store.pop(7, "blpop l 0");
