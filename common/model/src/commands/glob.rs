@@ -13,8 +13,7 @@
 
 use super::draft::reply::Reply;
 
-/// The maximum pattern length in bytes. Matching against the longest key then takes a few
-/// milliseconds at worst.
+/// The maximum pattern length in bytes, which bounds the time that matching against a key can take.
 pub const MAX_PATTERN_BYTES: usize = 1024;
 
 /// The cost of examining one byte of a pattern, as the number of bytes that could be copied in the

@@ -79,7 +79,8 @@ pub struct ItemView<'a> {
     pub flags: u32,
     /// The CAS token, which changes whenever the item gets a new value and is never 0.
     pub cas: u64,
-    /// The expiry time in Unix milliseconds, or 0 if the item never expires.
+    /// The expiry time in milliseconds, or 0 if the item never expires. Rules see it on the
+    /// replicated clock, and it is converted to Unix time for responses.
     pub deadline_ms: u64,
     /// The marks used by clients that refresh cached values.
     pub marks: Marks,
@@ -141,7 +142,7 @@ pub enum Change<'a> {
     Remove,
     /// The expiry time and the marks change, but the value and the CAS token do not.
     Mark {
-        /// The expiry time in Unix milliseconds, or 0 if the item never expires.
+        /// The expiry time on the replicated clock, or 0 if the item never expires.
         deadline_ms: u64,
         /// The new marks.
         marks: Marks,
@@ -150,7 +151,7 @@ pub enum Change<'a> {
     Put {
         /// The client's flags, which are opaque to the store.
         flags: u32,
-        /// The expiry time in Unix milliseconds, or 0 if the item never expires.
+        /// The expiry time on the replicated clock, or 0 if the item never expires.
         deadline_ms: u64,
         /// The new marks.
         marks: Marks,

@@ -19,7 +19,7 @@
 //! | `numbering` | database numbers after a swap |
 //! | `changes`, `small_map` | tracking changes and encoding them as effects |
 //! | `hunks` | diffs between old and new values |
-//! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results as stored in the log |
+//! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results stored in the log |
 
 mod budget;
 mod changes;
