@@ -1,9 +1,9 @@
-//! What operators do with a server's files.
+//! Operator tools for a server's files.
 //!
-//! | room | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`inspect`] | prints and verifies them |
-//! | [`backup`] | backups, their places, restores, and Redis's own files |
+//! | [`inspect`] | printing and verifying a server's files |
+//! | [`backup`] | backups, backup repositories, restores, and Redis's own files |
 
 pub mod backup;
 pub mod inspect;

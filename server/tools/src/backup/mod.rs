@@ -1,6 +1,6 @@
-//! Backups: serving them, the places of scheduled ones, and restores.
+//! Serves backups, stores scheduled backups in repositories, and restores from them.
 //!
-//! [`storage::backup_file`] has their format, and [`transport::backups`] fetches them.
+//! [`storage::backup_file`] defines their format, and [`transport::backups`] fetches them.
 
 pub mod rdb;
 pub mod redis_files;

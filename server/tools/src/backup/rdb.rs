@@ -34,11 +34,10 @@ pub enum Items<'a> {
 }
 
 impl Items<'_> {
-    /// The first of two passes over the items: measures them, and checks that `format` can hold
-    /// them.
+    /// Measures the items and checks that `format` can hold them. This is the first of two passes.
     ///
     /// # Errors
-    /// The format cannot hold an item, or the backup cannot be read.
+    /// Fails if the format cannot hold an item, or the backup cannot be read.
     pub fn outline(self, format: Format) -> io::Result<Outline> {
         self.complete(Outline::new(format))
     }
@@ -52,10 +51,10 @@ impl Items<'_> {
         Ok(outline)
     }
 
-    /// The second pass: writes the RDB file that `outline` describes.
+    /// Writes the RDB file that `outline` describes. This is the second of two passes.
     ///
     /// # Errors
-    /// Writing to `out` fails, or the backup cannot be read.
+    /// Fails if `out` cannot be written, or the backup cannot be read.
     pub fn write(self, outline: &Outline, out: &mut dyn Write) -> io::Result<()> {
         let mut writer = SnapshotWriter::new(outline, out)?;
         self.each(&mut |part| match part {
@@ -86,7 +85,7 @@ impl Items<'_> {
     }
 }
 
-/// What an operator is told about the file.
+/// Summarizes the RDB file for the operator who requested it.
 pub fn about(outline: &Outline) -> AboutRdb {
     AboutRdb { keys: outline.keys(), bytes: outline.bytes(), readers: outline.readers().to_owned() }
 }
@@ -140,8 +139,8 @@ pub(super) fn write_field_expiries(
     })
 }
 
-/// The cluster and the log index that an RDB file was written from. A store uses it to tell its own
-/// backups from foreign files.
+/// The cluster and the log index from which an RDB file was written. A store uses this to tell its
+/// own files from foreign ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// The cluster that wrote the file.

@@ -35,17 +35,17 @@ use storage::replay::{self, ReplayedState, Replaying, command};
 
 use super::repository::KeptLog;
 
-/// The end of a replay.
+/// The point at which a log replay stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// After this entry.
+    /// Stop after the entry at this index.
     Index(Index),
-    /// Before the first entry whose clock is later, in unix milliseconds.
+    /// Stop before the first entry whose time is later than this, in Unix milliseconds.
     ClockMs(u64),
 }
 
 impl Until {
-    /// Whether the backup contains nothing after this point.
+    /// Returns whether the backup contains nothing after this point.
     pub fn covers(self, about: &BackupMeta) -> bool {
         match self {
             Until::Index(index) => about.index <= index,
@@ -69,11 +69,10 @@ pub struct Founder {
 }
 
 /// Creates the directory `dir` for the first server of a new cluster that holds `state`. The
-/// directory must not exist. The identity is written last, so an unfinished directory is never
-/// taken for a server's.
+/// identity is written last, so an unfinished directory is never mistaken for a server's.
 ///
 /// # Errors
-/// When the directory exists, or the disk fails.
+/// Fails if the directory already exists, or the disk fails.
 pub fn found(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     ensure!(!dir.exists(), "{} exists already: choose another directory", dir.display());
     fill(dir, founder, state)
@@ -107,11 +106,11 @@ fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<
     Ok(cluster)
 }
 
-/// Applies the log's entries after `state`, up to `until` or else to the last committed one.
+/// Applies the log entries after `state`, up to `until` or else to the last committed entry.
 /// Returns the number of entries applied.
 ///
 /// # Errors
-/// When the log does not connect to the state, does not reach `until`, or is damaged.
+/// Fails if the log does not connect to the state, does not reach `until`, or is damaged.
 pub fn replay(
     state: &mut ReplayedState,
     log_file: &Path,
@@ -153,10 +152,10 @@ pub fn replay_archive(
     apply(state, entries, until)
 }
 
-/// Like [`replay()`], with the log that lies beside a scheduled backup.
+/// Like [`replay()`], but uses the log stored with a scheduled backup.
 ///
 /// # Errors
-/// When the log does not reach `until`, or cannot be read.
+/// Fails if the log does not reach `until`, or cannot be read.
 pub fn replay_kept(
     state: &mut ReplayedState,
     log: &KeptLog<'_>,
@@ -166,8 +165,8 @@ pub fn replay_kept(
     apply(state, log.entries(to), until)
 }
 
-/// The index of the last entry that a replay up to `until` may apply. `commit` is the log's last
-/// committed entry, and `log` names the log in errors.
+/// Returns the index of the last entry that a replay up to `until` may apply. `commit` is the log's
+/// last committed entry, and `log` names the log in errors.
 fn last_entry(
     state: &ReplayedState,
     until: Option<Until>,
@@ -239,7 +238,7 @@ pub struct Survivor {
     folder: Folder,
     identity: Identity,
     opener: LogOpener,
-    /// `None`: the checkpoint is lost.
+    /// `None` if the checkpoint is missing or damaged.
     state: Option<Replaying>,
     recovery: Box<Recovery<Payload>>,
     clock_ms: u64,
@@ -248,10 +247,10 @@ pub struct Survivor {
 
 impl Survivor {
     /// Opens the directory `dir` of a stopped server and reads its files, without changing them.
-    /// Damaged parts are left out; see [`Survivor::losses`].
+    /// Damaged parts are skipped; see [`Survivor::losses`].
     ///
     /// # Errors
-    /// When the directory is in use, does not belong to a member, or contains nothing usable.
+    /// Fails if the directory is in use, does not belong to a member, or contains nothing usable.
     pub fn open(dir: &Path) -> anyhow::Result<Survivor> {
         Self::open_with(dir, replay::NEWEST_BYTES)
     }
@@ -279,8 +278,8 @@ impl Survivor {
             "{} is missing: make a new cluster of a backup with `store restore`",
             log_file.display()
         );
-        // The server's votes bind it only in the old cluster, which it leaves. And no other server
-        // could supply what it lost.
+        // Treat the term and vote as certain. The server's votes only matter in the old cluster,
+        // which it is leaving, and no other server could supply what it lost.
         scan.hard_state_certain = true;
         if let FoundCheckpoint::Whole(meta) = &checkpoint {
             scan.hard_state.term = scan.hard_state.term.max(meta.term);
@@ -306,31 +305,31 @@ impl Survivor {
         Ok(Survivor { folder, identity, opener, state, recovery, clock_ms, items })
     }
 
-    /// The server's identity.
+    /// Returns the server's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The position of the last entry in the server's log.
+    /// Returns the position of the last entry in the server's log.
     pub fn last(&self) -> Position {
         let Restored { snapshot, entries, .. } = &self.recovery.restored;
         let behind = Position { index: snapshot.index, term: snapshot.term };
         entries.last().map_or(behind, |entry| Position { index: entry.index, term: entry.term })
     }
 
-    /// The highest index that the server knows to be committed.
+    /// Returns the highest index that the server knows to be committed.
     pub fn commit(&self) -> Index {
         let Restored { snapshot, commit, .. } = &self.recovery.restored;
         snapshot.index.max(*commit)
     }
 
-    /// The time at which the server's last command was proposed, in unix milliseconds. 0 if there
-    /// is none.
+    /// Returns the time at which the server's last command was proposed, in Unix milliseconds, or 0
+    /// if there is none.
     pub fn clock_ms(&self) -> u64 {
         self.clock_ms
     }
 
-    /// The number of items in the server's checkpoint.
+    /// Returns the number of items in the server's checkpoint.
     pub fn items(&self) -> u64 {
         self.items
     }
@@ -340,7 +339,7 @@ impl Survivor {
         let Recovery { restored, notes, .. } = &*self.recovery;
         let mut losses = notes.clone();
         if restored.floor.is_some() {
-            // The last note is about other servers that have the lost entries.
+            // Drop the last note, which is about fetching the lost entries from other servers.
             losses.pop();
         }
         if let Some(floor) = restored.floor {
@@ -351,24 +350,24 @@ impl Survivor {
         losses
     }
 
-    /// The members that the server knows, including itself.
+    /// Returns the members that the server knows, including itself.
     pub fn members(&self) -> Vec<MemberInfo> {
         let members = self.membership().members.values();
         members.filter_map(|member| serde_json::from_slice(&member.info).ok()).collect()
     }
 
-    /// Whether the server's log ever reached the entry that admitted it to the cluster, and so has
-    /// received all earlier writes.
+    /// Returns whether the server's log ever reached the entry that admitted it to the cluster, and
+    /// so has received all earlier writes.
     pub fn has_caught_up(&self) -> bool {
         let is_admitted = self.identity.server.is_some_and(|id| id.0 < self.membership().next_id);
         // The membership may have been lost with the checkpoint.
         self.last().index > 0 && (is_admitted || self.recovery.checkpoint_lost)
     }
 
-    /// The state that a recovery would serve. The files stay as they are.
+    /// Returns the state that a recovery would serve, without changing the files.
     ///
     /// # Errors
-    /// When an entry cannot be read.
+    /// Fails if an entry cannot be read.
     pub fn into_state(self) -> anyhow::Result<ReplayedState> {
         let Position { index, term } = self.last();
         let mut keystore = replay_all(self.state, &self.recovery.restored.entries)?;
@@ -388,7 +387,7 @@ impl Survivor {
     /// entries in its log are kept, committed or not, because they may have been acknowledged.
     ///
     /// # Errors
-    /// When the disk fails. The recovery can then be retried.
+    /// Fails if the disk fails. The recovery can then be retried.
     pub fn recover(self, lost: ClusterId, cluster: ClusterId) -> anyhow::Result<()> {
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
@@ -400,12 +399,12 @@ impl Survivor {
         let others = self.members().into_iter().filter(|it| it.folder != self.identity.folder);
         let peers = others.map(|it| it.peer).collect();
         let Survivor { mut folder, identity, opener, mut state, mut recovery, .. } = self;
-        // The identity comes first. With only the new membership, the server could continue alone
-        // in the old cluster, beside the other members.
+        // Write the identity first. If a crash left only the new membership, the server could
+        // continue alone under the old cluster id, alongside the other members.
         folder.save(Identity { cluster: Some(cluster), ..identity })?;
         let keystore_file = folder.dir().join("keystore-file");
-        // An entry with a term above all others also passes the floor, the position where the log
-        // ended before it lost entries.
+        // Use a term above all others, so that the new entry also passes the floor (the position at
+        // which the log ended before it lost entries).
         let Restored { hard_state, floor, .. } = &recovery.restored;
         let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
         let empty = ReplayedState::empty();
@@ -430,7 +429,7 @@ impl Survivor {
     }
 }
 
-/// The keystore after all `entries`, committed or not.
+/// Returns the keystore after applying all `entries`, committed or not.
 fn replay_all(state: Option<Replaying>, entries: &[Entry<Payload>]) -> anyhow::Result<Keystore> {
     let mut replayed = ReplayedState::empty();
     if let Some(state) = state {

@@ -20,17 +20,18 @@ use transport::{Lane, Link, Receive};
 
 use super::rdb::{self, Items, Origin};
 
-/// After this time without requests for more data, the backup ends, because the frozen keystore
-/// takes memory.
+/// How long the operator may go without requesting more data before the backup is aborted. The
+/// limit exists because the frozen keystore holds on to memory.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// While an RDB file is measured, the operator hears of that so often.
+/// The interval of the keep-alive messages sent to the operator while an RDB file is being
+/// measured.
 const MEASURING_EVERY: Duration = Duration::from_secs(5);
 
-/// Most chunks that wait between the encoding thread and the link.
+/// The maximum number of chunks queued between the encoding thread and the link.
 const CHUNKS_AHEAD: usize = 4;
 
-/// An operator that asked for a backup.
+/// An operator's request for a backup.
 #[derive(Clone)]
 pub struct BackupRequest {
     link: Link,
@@ -40,8 +41,8 @@ pub struct BackupRequest {
     began: Arc<AtomicBool>,
 }
 
-/// Handles the link of the operator `who`. Calls `asked` for its request of a backup. `other` gets
-/// each frame first, and returns whether it has taken it.
+/// Starts handling the link of the operator `who`, calling `asked` when it requests a backup.
+/// `other` sees each frame first, and returns whether it has handled the frame.
 pub fn listen(
     link: &Link,
     who: &str,
@@ -120,7 +121,7 @@ fn items_of(frozen: &Frozen, wanted: Wanted) -> Items<'_> {
 }
 
 impl BackupRequest {
-    /// Refuses the backup.
+    /// Refuses the backup for the reason `why`. `again` tells the operator whether to retry.
     pub fn refuse(&self, why: &str, again: bool) {
         self.began.store(false, Ordering::Relaxed);
         self.say(&ToOperator::Refused { why: why.to_owned(), again });
@@ -137,8 +138,8 @@ impl BackupRequest {
         }
     }
 
-    /// Sends a backup of `frozen`. A thread encodes it, only as fast as the operator reads it. The
-    /// store continues to work meanwhile.
+    /// Sends a backup of `frozen`. A background thread encodes it at the rate at which the operator
+    /// reads it, while the store keeps serving requests.
     pub async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
         let wanted = self.wanted;
         let (frozen, outline) = match wanted {
@@ -185,7 +186,7 @@ impl BackupRequest {
         }
     }
 
-    /// Makes the outline of an RDB file on a thread.
+    /// Computes the outline of an RDB file on a blocking thread.
     async fn measure(&self, frozen: Frozen) -> io::Result<(Frozen, Outline)> {
         let wanted = self.wanted;
         let format = if let Wanted::Rdb(format) = wanted { format } else { None };
@@ -218,7 +219,7 @@ impl BackupRequest {
     }
 }
 
-/// Splits the written data into chunks, and waits if they are not taken.
+/// A writer that splits its data into chunks, and blocks while the channel is full.
 struct Chunks {
     sender: mpsc::Sender<Bytes>,
     buffer: BytesMut,

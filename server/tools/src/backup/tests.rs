@@ -1,4 +1,4 @@
-//! Backups are written, read, damaged, and sent over a link.
+//! Tests of writing, reading, damaging and transferring backups.
 
 use std::fs;
 use std::io::{self, Write};
@@ -72,7 +72,7 @@ fn no_flipped_bit_and_no_lost_end_goes_unnoticed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let whole = bytes(&keystore(3, 20));
-    // One bit of each byte: the checksums are the same for all of them.
+    // One bit per byte is enough, because the checksums treat all bits alike.
     for bit in (0..whole.len()).map(|byte| byte * 8 + byte % 8) {
         let mut flipped = whole.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
@@ -120,8 +120,9 @@ struct Served {
 }
 
 impl Served {
-    /// Fetches a backup. A handshake has time limits of half a second and more, which a stall exceeds.
-    /// So it dials again if that much time has passed, and no request has reached the server.
+    /// Fetches a backup. A stalled test machine can exceed the handshake timeouts of half a second
+    /// and more, so this redials if that much time has passed without a request reaching the
+    /// server.
     fn fetch(
         &self,
         out: &mut dyn Write,
@@ -141,7 +142,7 @@ impl Served {
     }
 }
 
-/// A server on its own thread that answers operators with `answer`.
+/// Starts a server on its own thread that handles backup requests with `answer`.
 fn served(answer: impl Fn(serve::BackupRequest) + Clone + Send + Sync + 'static) -> Served {
     let key = ClusterKey::generate();
     let own_key = key.clone();
@@ -188,7 +189,7 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let meta_there = meta(&keystore);
     let server = served(move |asked| {
         let mut state = frozen.lock().unwrap();
-        // The first request is refused, as without a leader.
+        // The first three requests are refused, as they would be without a leader.
         if state.0 > 0 {
             state.0 -= 1;
             return asked.refuse("no leader", true);

@@ -1,4 +1,4 @@
-//! Reads a server's files for people: prints them, and checks every byte.
+//! Prints and verifies a server's files.
 
 pub mod print;
 pub mod tail;

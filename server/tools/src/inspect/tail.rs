@@ -14,12 +14,12 @@ use storage::keystore_file;
 use storage::log_file::{LogError, look};
 use storage::replay::each;
 
-/// The end of a log.
+/// Describes which of the last entries of a log are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogTail {
-    /// The entries up to this one are certain to stay in the cluster's history.
+    /// The index up to which entries are certain to stay in the cluster's history.
     pub committed: Index,
-    /// The last entry in the log.
+    /// The index of the last entry in the log.
     pub last: Index,
     /// Whether an entry after `committed` may change items or settings.
     pub has_uncommitted_writes: bool,
@@ -61,7 +61,8 @@ impl LogTail {
     }
 }
 
-/// Whether a client may have got a reply for this entry. One that cannot be decoded counts, too.
+/// Returns whether a client may have received a reply for this entry. An entry that cannot be
+/// decoded is assumed to be such a write.
 fn may_be_write(payload: &Payload) -> bool {
     Command::decode(&payload.0).ok().is_none_or(|command| {
         command.may_change_items() || matches!(command.action, Action::Configure { .. })

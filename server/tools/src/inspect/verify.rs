@@ -1,7 +1,7 @@
-//! Checks every byte of a server's files, without changing any.
+//! Verifies every byte of a server's files, without modifying them.
 //!
-//! This takes no lock, so the server may be running. Parts that it is just writing are left out,
-//! and damage only counts once it was seen twice.
+//! No lock is taken, so the server may be running. In that case, data that is still being written
+//! is skipped, and damage to the log is only reported if it is found twice.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -21,15 +21,15 @@ use storage::replay::{self, OfflineError};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// Every checksum holds.
+    /// All checksums are valid.
     Well,
-    /// Bytes have changed or are gone.
+    /// Some bytes are corrupt or missing.
     Damaged,
-    /// It does not exist, but should.
+    /// The file should exist, but does not.
     Missing,
-    /// It is a file of another kind.
+    /// The file is of a different kind than expected.
     Foreign,
-    /// A later version of this program wrote it.
+    /// The file was written by a newer version of this program.
     Newer,
     /// The operating system reported an error.
     Unreadable,
@@ -38,17 +38,17 @@ pub enum Health {
 /// The result of checking a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Finding {
-    /// The file or folder.
+    /// The file or directory that was checked.
     pub file: PathBuf,
-    /// Its condition.
+    /// The condition of the file.
     pub health: Health,
-    /// The offset at which the first bad byte may be, in a damaged file.
+    /// For a damaged file, the earliest offset that may be corrupt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
     /// The first and last index of the affected log entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entries: Option<(u64, u64)>,
-    /// The contents, or the damage and what to do.
+    /// A summary of the contents, or a description of the damage and what to do.
     pub what: String,
 }
 
@@ -58,16 +58,18 @@ impl Finding {
     }
 }
 
-/// Checks a server's identity, log-file and keystore-file. `running`: the server's process may be
-/// writing them.
+/// Checks a server's identity, log and checkpoint. `running` indicates that the server may be
+/// writing to them.
 pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) -> Vec<Finding> {
     let mut findings = identities(dir);
     let identity = Folder::look(dir).ok().flatten();
     let told = identity.as_ref().and_then(|identity| identity.log);
-    // The log comes first: a checkpoint that is written meanwhile is only newer.
+    // Check the log first. A checkpoint that is written in the meantime can only be newer, so no
+    // false gap appears.
     let (mut found, range) = log(log_file, told, running);
     if identity.is_some_and(|identity| identity.is_from_format0()) {
-        // That format has no high-water files. The identity names a real position once there are.
+        // Format 0 has no high-water files. They are only required once the identity records a real
+        // log position.
         let is_due = told.is_some_and(LogEnd::is_behind_records);
         found.retain(|finding| is_due || !is_missing_mark(finding));
     }
@@ -81,7 +83,8 @@ fn identities(dir: &Path) -> Vec<Finding> {
     let [(first_file, first), (second_file, second)] = Folder::look_at_copies(dir);
     let intact = [&second, &first].into_iter().flatten().flatten();
     let newer = intact.max_by_key(|(writes, _)| writes).map(|(_, identity)| identity.clone());
-    // A crash between the two writes leaves these states, and a running server passes through them.
+    // These states are not damage: a crash between the writes of the two copies leaves them, and a
+    // running server passes through them.
     let second = match (&first, second) {
         (Ok(Some((ahead, _))), Ok(Some((behind, _)))) if behind < *ahead => {
             unfinished(&second_file)
@@ -142,8 +145,8 @@ struct Range {
     last: u64,
 }
 
-/// Reads the log twice if the server is `running`, because it may write between two reads. Real
-/// damage is still there the second time.
+/// Checks the log. If the server is `running`, a concurrent write can look like damage, so only
+/// problems that a second pass finds again are reported.
 fn log(path: &Path, told: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
     if !path.exists() {
         return (vec![Finding::new(path, Health::Missing, "it is not there")], None);
@@ -206,7 +209,8 @@ fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) 
     (findings, Some(Range { first, last }))
 }
 
-/// Checks that the entries of a log contain commands, after all its checksums were right.
+/// Checks that every command in the log can be decoded. Called after all checksums have been
+/// verified.
 fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Finding {
     if first > last {
         return Finding::new(path, Health::Well, format!("no entries behind {last}"));
@@ -262,7 +266,8 @@ fn archive(log_file: &Path) -> Vec<Finding> {
     findings
 }
 
-/// The result for one of the two files that record the end of the log.
+/// Builds the finding for a stale high-water file, one of the two files that record the end of the
+/// log.
 fn mark_finding(damage: &Damage) -> Finding {
     let finding = damage_finding(damage);
     let what = format!("{}; the next start writes it anew", finding.what);
@@ -335,7 +340,7 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
     }]
 }
 
-/// All damage in a checkpoint, after reading it has ended at the `first`.
+/// Scans a checkpoint for all its damage, after reading it failed with the error `first`.
 fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
     let opened = File::open(path).and_then(|file| Ok((file.len()?, file)));
     let flaws = opened.map(|(size, file)| keystore_file::examine(path, file, size).flaws);
@@ -343,7 +348,8 @@ fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
     flaws.iter().map(|flaw| keystore_finding(path, flaw)).collect()
 }
 
-/// Checks the list of members for a server that lost its checkpoint. It is only a copy.
+/// Checks the members file, if it exists. It is only a copy of the membership, for a server that
+/// loses its checkpoint.
 fn members(path: &Path) -> Vec<Finding> {
     match path.exists() {
         true => checkpoint(path, None),
@@ -373,7 +379,7 @@ pub fn backup_file(path: &Path) -> Vec<Finding> {
     opened_backup(path, Opened::open(path))
 }
 
-/// Checks a backup, or says why it cannot be opened. `path` is only for messages.
+/// Checks an opened backup, or reports why it could not be opened. `path` is only used in messages.
 pub(crate) fn opened_backup<R: Read>(
     path: &Path,
     opened: Result<Opened<R>, KeystoreFileError>,
@@ -429,7 +435,7 @@ mod tests {
         (keystore, meta)
     }
 
-    /// Offsets of the findings, all of which must be damage.
+    /// Returns the offsets of `findings`, asserting that all of them report damage.
     fn offsets(findings: &[Finding]) -> Vec<u64> {
         let damaged = |finding: &Finding| {
             assert_eq!(finding.health, Health::Damaged, "{finding:?}");
@@ -493,7 +499,7 @@ mod tests {
         assert!(well[0].what.contains("2000 items as of entry 2000 of term 3"), "{well:?}");
         assert_eq!(backup_file(&backup)[0].health, Health::Well);
 
-        // Inside of items: what is wrong with a block's length hides what follows.
+        // Flip bits inside items, because a corrupt block length would hide the following blocks.
         let bytes = fs::read(&checkpoint_file).unwrap();
         let places = [10_000, 20_000, 60_000].map(|from| {
             from + bytes[from..].windows(5).position(|bytes| bytes == b"value").unwrap()
@@ -502,7 +508,7 @@ mod tests {
         flip(&backup, &places.map(|place| place + head as usize));
         let bad = offsets(&checkpoint(&checkpoint_file, None));
         assert_eq!(bad.len(), 3, "{bad:?}");
-        // A block holds a group, a few items each.
+        // Each block holds a group of a few items, so it starts shortly before the flipped bit.
         for (offset, place) in bad.iter().zip(places) {
             assert!((place as u64 - 1000..=place as u64).contains(offset), "{offset} for {place}");
         }

@@ -1,4 +1,4 @@
-//! The manifest and the commands of an append-only file.
+//! Parses and writes the manifest and the commands of a Redis append-only file (AOF).
 //!
 //! ```text
 //! manifest  a line for each file: file NAME seq NUMBER type (b: base | i: increment | h: outdated)
@@ -19,13 +19,14 @@ use protocol::resp::split_words;
 
 const REMEDY: &str = "the-data-are-in-store-data--run-store-down-to-write-this-AOF";
 
-/// No count or annotation has a longer line.
+/// The maximum length of a line that holds a count or an annotation.
 const MAX_LINE_BYTES: u64 = 1024;
 
-/// A longer word gets its memory as it is read, because its length may be damaged.
+/// The maximum capacity reserved up front for an argument. A longer argument's buffer grows as it
+/// is read, because its declared length may be corrupt.
 const RESERVED_BYTES: usize = 1024 * 1024;
 
-/// The files of a manifest, in the order in which they are loaded.
+/// Returns the files listed in a manifest, in load order.
 pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = text_file::read_decoded(manifest).map_err(|error| anyhow::anyhow!("{error}"))?;
     let mut base = None;
@@ -65,8 +66,8 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(base.into_iter().chain(increments).collect())
 }
 
-/// A manifest for the AOF `name`, with its base and its increment. Redis would append to a file that
-/// is left in `folder`, so they get unused names.
+/// Builds a manifest for the AOF `name`, and returns it with the paths of its base and incremental
+/// files. These get unused names, because Redis would append to a leftover file in `folder`.
 pub(super) fn new_manifest(folder: &Path, name: &str) -> (String, [PathBuf; 2]) {
     let names =
         |number: u64| ["base.rdb", "incr.aof"].map(|kind| format!("{name}.{number}.{kind}"));
@@ -83,7 +84,9 @@ pub(super) fn new_manifest(folder: &Path, name: &str) -> (String, [PathBuf; 2]) 
     )
 }
 
-/// A manifest with a missing file, or an AOF with an unknown command. Redis's error shows its name.
+/// Returns the contents of a *guard*, which makes Redis refuse to start: a manifest that lists a
+/// missing file, or an AOF with an unknown command. Redis's error message shows the name of that
+/// file or command, which tells the operator what to do.
 pub(super) fn guard(is_manifest: bool) -> String {
     match is_manifest {
         true => format!("file {REMEDY} seq 1 type b\n"),
@@ -91,7 +94,7 @@ pub(super) fn guard(is_manifest: bool) -> String {
     }
 }
 
-/// Whether this part of an AOF belongs to a [`guard`].
+/// Returns whether this part of an AOF belongs to a [`guard`].
 pub(super) fn is_guard(part: &Path) -> bool {
     let text = guard(false);
     let has_length = part.metadata().is_ok_and(|it| it.len() == text.len() as u64);
@@ -99,10 +102,11 @@ pub(super) fn is_guard(part: &Path) -> bool {
         || has_length && storage::files::read(part).is_ok_and(|it| it == text.as_bytes())
 }
 
-/// The next command, which has at least one word. `None` at the end of the file.
+/// Reads the next command, which is never empty. Returns `None` at the end of the file.
 ///
 /// # Errors
-/// `UnexpectedEof` if the file ends within the command, and `InvalidData` if there is something else.
+/// Returns `UnexpectedEof` if the file ends within a command, and `InvalidData` if the input is not
+/// a command.
 pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>> {
     let mut line = Vec::with_capacity(16);
     loop {

@@ -1,35 +1,38 @@
-//! Whether a single host serves its own data, or the file that Redis would load.
+//! Decides whether a single-host store starts with its own data, or with the file that Redis would
+//! load.
 //!
-//! Invariant: the file is chosen only if the store has had no write since its last clean stop.
-//! Times and inodes of files decide nothing, as volumes are copied.
+//! Invariant: the file is chosen only if the store has had no write since its last clean shutdown.
+//! File times and inodes are ignored, because volumes may be copied.
 
 use super::ledger::Progress;
 use super::{Ledger, Source};
 use crate::backup::rdb::Origin;
 
-/// Which data a start serves.
+/// The data with which the store starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Choice {
-    /// The store's. The file has the same data.
+    /// Use the store's data. The file has the same data.
     Same,
-    /// The store's. The file has an earlier state of them.
+    /// Use the store's data. The file holds an earlier state of it.
     Older,
-    /// The store's, beside a foreign file that is tolerated.
+    /// Use the store's data, and tolerate a foreign file next to it.
     Beside,
-    /// The file's: an operator has restored it, or a Redis has run.
+    /// Load the file, because an operator has restored it or a Redis has run.
     File,
-    /// None. The file and the store each have data that the other lacks, so the operator must choose.
+    /// Do not start. The file and the store each have data that the other lacks, so the operator
+    /// must choose.
     Conflict,
-    /// None. The store wrote the file, but its own files have since gone back to an earlier state.
-    /// That may be a loss or a restore, so the operator must choose.
+    /// Do not start. The store wrote the file, but its own files have since been rolled back. That
+    /// may be a data loss or a deliberate restore, so the operator must choose.
     Ahead,
 }
 
-/// Compares `source` with a store. Reading its `progress` takes long, so a usual start does without.
-/// `log_end` is the store's cluster and the index of its last log entry, if the log is readable.
+/// Compares `source` with the store's data. `progress` is expensive, so it is not called on a
+/// normal start. `log_end` is the store's cluster and the index of its last log entry, if the log
+/// is readable.
 ///
 /// # Errors
-/// `progress` fails.
+/// Returns the error of `progress`.
 pub fn choose<E>(
     ledger: &Ledger,
     source: &Source,
@@ -50,7 +53,7 @@ pub fn choose<E>(
     let is_loaded = is_among(&ledger.loaded);
     let is_own =
         source.origin().is_some_and(|it| it.cluster == store.cluster && it.index <= store.index);
-    // Redis would start empty beside it.
+    // With `appendonly`, Redis would ignore a snapshot and start empty.
     let is_ignored = ledger.layout.appendonly && matches!(source, Source::Snapshot(_));
     Ok(match () {
         () if is_restore || store.cas == 0 && !is_loaded => Choice::File,

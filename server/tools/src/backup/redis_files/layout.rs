@@ -8,7 +8,7 @@ use storage::files;
 
 use super::Source;
 
-/// Redis's directives about its files, under their own names.
+/// The Redis directives that concern its files. The fields are named after the directives.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
     /// The directory that holds all these files.
@@ -39,9 +39,9 @@ pub struct Layout {
 /// One rule of `save`: a snapshot is due once both `seconds` and `writes` are reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SavePoint {
-    /// The least time since the last snapshot.
+    /// The minimum time since the last snapshot.
     pub seconds: u64,
-    /// The least number of writes since the last snapshot.
+    /// The minimum number of writes since the last snapshot.
     pub writes: u64,
 }
 
@@ -59,17 +59,17 @@ impl SavePoint {
 }
 
 impl Layout {
-    /// The path of the snapshot.
+    /// Returns the path of the snapshot.
     pub fn snapshot(&self) -> PathBuf {
         self.dir.join(&self.dbfilename)
     }
 
-    /// The renamed commands.
+    /// Parses the `rename-command` directives.
     pub(super) fn renames(&self) -> Renames {
         Renames::parse(self.rename_command.iter().map(String::as_str))
     }
 
-    /// The paths at which Redis looks for a manifest, a single-file AOF, and a snapshot.
+    /// Returns the paths at which Redis looks for a manifest, a single-file AOF, and a snapshot.
     pub(super) fn places(&self) -> [Source; 3] {
         let manifest =
             self.dir.join(&self.appenddirname).join(format!("{}.manifest", self.appendfilename));
@@ -80,7 +80,7 @@ impl Layout {
         ]
     }
 
-    /// Whether Redis would use the same files with both layouts.
+    /// Returns whether Redis would use the same files with both layouts.
     pub(super) fn names_same_files(&self, other: &Layout) -> bool {
         self.appendonly == other.appendonly && self.places() == other.places()
     }
@@ -89,8 +89,8 @@ impl Layout {
         source.path().strip_prefix(&self.dir).unwrap_or(source.path())
     }
 
-    /// The AOF that Redis would load with `appendonly yes`. It may be a guard: an AOF without data
-    /// that keeps Redis from starting.
+    /// Returns the AOF that Redis would load with `appendonly yes`. It may be a guard: an AOF
+    /// without data that keeps Redis from starting.
     pub fn aof(&self) -> Option<Source> {
         let [manifest, single, _] = self.places();
         let moved = self.dir.join(&self.appenddirname).join(&self.appendfilename);
@@ -103,21 +103,21 @@ impl Layout {
             .or(Some(single).filter(exists))
     }
 
-    /// The files that may have data.
+    /// Returns the existing files that may contain data.
     pub fn present(&self) -> Vec<Source> {
         let snapshot = Some(Source::Snapshot(self.snapshot())).filter(exists);
         self.aof().filter(|it| !it.is_guard()).into_iter().chain(snapshot).collect()
     }
 
-    /// The file to load at startup. With `appendonly` but no AOF, that is the snapshot, although
-    /// Redis would ignore it.
+    /// Returns the file to load at startup. With `appendonly` but no AOF, this is the snapshot,
+    /// although Redis would ignore it.
     pub fn source(&self) -> Option<Source> {
         self.aof()
             .filter(|_| self.appendonly)
             .or(Some(Source::Snapshot(self.snapshot())).filter(exists))
     }
 
-    /// A file of a multi-part AOF whose manifest is missing, if there is one.
+    /// Returns a file of a multi-part AOF whose manifest is missing, if there is one.
     pub fn orphan(&self) -> Option<PathBuf> {
         let parts = files::list(&self.dir.join(&self.appenddirname))
             .ok()
@@ -129,7 +129,8 @@ impl Layout {
     }
 }
 
-/// A path that cannot be checked counts as existing: it may have data, so the load must fail.
+/// Returns whether `source` exists. A path that cannot be checked counts as existing, because it
+/// may hold data and so the load must fail.
 fn exists(source: &Source) -> bool {
     !matches!(source.path().try_exists(), Ok(false))
 }

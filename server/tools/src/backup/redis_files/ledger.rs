@@ -1,4 +1,5 @@
-//! Which of Redis's files the store has loaded or written, and how the store last stopped.
+//! The *ledger*, which records which of Redis's files the store has loaded or written, and how the
+//! store last stopped.
 //!
 //! A file is identified by its fingerprint, which is recorded durably before the file is renamed
 //! into place.
@@ -53,7 +54,8 @@ pub struct Ledger {
     pub replacing: Option<String>,
 }
 
-/// The last clean stop. It has saved all data, unless Redis's directives ask for no file.
+/// The state at the last clean shutdown. That shutdown saved all data, unless Redis's directives
+/// ask for no file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) progress: Progress,
@@ -73,7 +75,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress of this state.
+    /// Returns the progress of `state`.
     pub fn of(cluster: ClusterId, state: &Frozen) -> Self {
         let at = state.position();
         Progress { cluster, index: at.applied, writes: at.writes, cas: at.cas_counter }
@@ -85,10 +87,11 @@ impl Progress {
 }
 
 impl Ledger {
-    /// Reads the ledger of a data directory. `None` if the store has never run in Redis's place.
+    /// Reads the ledger of a data directory. Returns `None` if the store has never replaced a
+    /// Redis.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// Fails if the ledger cannot be read.
     pub fn read(data_dir: &Path) -> anyhow::Result<Option<Ledger>> {
         let path = data_dir.join(FILE_NAME);
         let text = match files::read(&path) {
@@ -161,13 +164,14 @@ impl Ledger {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// The server's cluster and the index of its last log entry at the last clean stop.
+    /// Returns the server's cluster and the index of its last log entry at the last clean shutdown.
     pub fn stopped_at(&self) -> Option<Origin> {
         match &self.stop {
             Some(Stop { progress, .. }) => {
                 Some(Origin { cluster: progress.cluster, index: progress.index })
             }
-            // A ledger of format 6 has no record of the stop, but the file of that stop has one.
+            // A format 6 ledger does not record the shutdown, but the file written at that time
+            // does.
             None => self.layout.source().filter(|it| self.knows(it))?.origin(),
         }
     }
@@ -179,7 +183,8 @@ impl Ledger {
         self.is_final = self.is_final && self.stopped_at().is_none_or(is_unchanged);
     }
 
-    /// Whether the store wrote `source` at a clean stop, and no server has started since.
+    /// Returns whether the store wrote `source` at a clean shutdown, and no server has started
+    /// since.
     pub fn is_final_file(&self, source: &Source) -> bool {
         let is_written = source.fingerprint().is_some_and(|it| self.written.contains(&it));
         // A stop may write only one of the two files.
@@ -190,18 +195,19 @@ impl Ledger {
         self.is_final && is_written && is_last
     }
 
-    /// Whether the store has ever loaded or written Redis's files. If so, somebody relies on them.
+    /// Returns whether the store has ever loaded or written Redis's files, which indicates that
+    /// someone relies on them.
     pub fn is_in_use(&self) -> bool {
         self.predecessor.is_some() || self.writer.is_some()
     }
 
-    /// Whether a server has ever written one of Redis's files, or stopped cleanly.
+    /// Returns whether a server has ever written one of Redis's files, or shut down cleanly.
     pub fn has_saved(&self) -> bool {
         self.writer.is_some() || self.stop.is_some()
     }
 
-    /// The save points that trigger automatic snapshots. `by_client` is the value of `save` if a
-    /// client has set it, which overrides the configuration.
+    /// Returns the save points that trigger automatic snapshots. `by_client` is the value of `save`
+    /// if a client has set it, which overrides the configuration.
     pub fn save_points(&self, by_client: Option<&str>) -> Vec<SavePoint> {
         let default = if self.is_single || self.is_in_use() { SAVE_POINTS } else { "" };
         let given = by_client.map(SavePoint::all_of).or_else(|| self.layout.save.clone());
@@ -212,14 +218,14 @@ impl Ledger {
         self.layout.present().iter().filter_map(Source::fingerprint).collect()
     }
 
-    /// Whether the store has loaded or written this file.
+    /// Returns whether the store has loaded or written this file.
     pub fn knows(&self, source: &Source) -> bool {
         source
             .fingerprint()
             .is_some_and(|it| self.loaded.contains(&it) || self.written.contains(&it))
     }
 
-    /// The files that `cluster` has neither written nor loaded.
+    /// Returns the files that `cluster` has neither written nor loaded.
     pub fn foreign(&self, cluster: Option<ClusterId>) -> Vec<Source> {
         let is_own = |it: &Source| it.origin().is_some_and(|it| Some(it.cluster) == cluster);
         Vec::from_iter(
@@ -265,8 +271,8 @@ impl Ledger {
         self.record()
     }
 
-    /// Why the Redis that this store replaced could not load data with these features. `None` if it
-    /// could.
+    /// Returns why the Redis that this store replaced could not load data with these features, or
+    /// `None` if it could.
     pub fn obstacle(&self, features: Features) -> Option<String> {
         self.predecessor.as_ref()?.obstacle(features, &self.layout)
     }

@@ -1,7 +1,7 @@
-//! Builds a keystore from Redis's files. It loads everything, or fails.
+//! Builds a keystore from Redis's files. A load either succeeds completely or fails.
 //!
-//! The commands of an AOF originally ran before their keys expired. So no key expires until the
-//! last command has been replayed.
+//! The commands of an AOF originally ran before their keys expired, so expiry is suspended until
+//! the last command has been replayed.
 
 use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::path::Path;
@@ -32,17 +32,18 @@ use super::{Layout, Source, aof};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// An AOF is read in parts. A part ends with the first complete command or transaction after this
-/// many bytes.
+/// The target size of the parts in which an AOF is read. A part ends with the first complete
+/// command or transaction after this many bytes.
 const PART_BYTES: usize = 64 * 1024;
 
-/// The most parts that are queued between the thread that reads and the thread that stores.
+/// The maximum number of parts queued between the reading thread and the storing thread.
 const WAITING_PARTS: usize = 16;
 
 /// Garbage is freed each time this many entries have been applied.
 const STEP: u64 = 1024;
 
-/// The prefixes of the errors that Redis would also return for the same command and data.
+/// The prefixes of the errors that Redis would also return for the same command and data. Commands
+/// that fail with these errors are skipped.
 const MISFITS: &[&str] = &[
     "WRONGTYPE",
     "NOGROUP",
@@ -67,10 +68,11 @@ pub struct Loaded {
     pub is_truncated: bool,
 }
 
-/// Loads the files as Redis would with the directives in `layout`. `progress` receives the number of bytes read so far, and the total size.
+/// Loads the files as Redis would with the directives in `layout`. `progress` receives the number
+/// of bytes read so far, and the total size.
 ///
 /// # Errors
-/// A file is missing or damaged, or has something that this store cannot hold.
+/// Fails if a file is missing or damaged, or contains data that this store cannot hold.
 pub fn load(
     source: &Source,
     layout: &Layout,
@@ -102,7 +104,7 @@ pub fn load(
             _ => format!("{first}. In all, {count} such commands are skipped, as Redis skips them"),
         });
     }
-    // Even a state without items gets its time and its format.
+    // Apply a clock entry, so that even an empty state gets a time and a format version.
     loader.apply(Action::Clock);
     loader.loaded.state.keystore.settle();
     Ok(loader.loaded)
@@ -162,7 +164,7 @@ struct Loader {
     skips_checksum: bool,
     renames: Renames,
     scripts: Scripts,
-    /// The error of the first command that did not fit the data, and the number of such commands.
+    /// The error of the first skipped command (see `MISFITS`), and the number of skipped commands.
     misfits: Option<(String, u64)>,
 }
 
@@ -268,7 +270,8 @@ impl Loader {
                 match aof::next_command(input) {
                     Ok(Some(mut words)) => {
                         renames.restore(&mut words[0]);
-                        // The client's scripts use the new names, unlike those of the translator.
+                        // Scripts from clients call commands by their new names, unlike the
+                        // translator's own scripts.
                         let is_script = [&b"eval"[..], b"evalsha"]
                             .iter()
                             .any(|name| words[0].eq_ignore_ascii_case(name));
@@ -320,8 +323,9 @@ impl Loader {
         self.execute(&transaction_of(db, words)?)
     }
 
-    /// Runs one command of the files. Like Redis, it skips a command that does not fit the data.
-    /// Any other error fails the load, because the data would differ from Redis's.
+    /// Runs one command from the files. Like Redis, this skips a command that does not apply to the
+    /// existing data, such as one for the wrong type. Any other error fails the load, because the
+    /// data would differ from Redis's.
     fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
         let keystore = &self.loaded.state.keystore;
         let view = View { keystore, lookahead: None, now: self.now, facts: &Facts::default };

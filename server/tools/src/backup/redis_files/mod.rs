@@ -1,14 +1,15 @@
-//! Redis's own files, for a store that takes its place. docs/reference/redis-files.md has the rules.
+//! Loads and writes Redis's own files, for a store that replaces a Redis. See
+//! docs/reference/redis-files.md for the rules.
 //!
-//! | file | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `choice` | whether a start serves the file or the store |
-//! | `save` | writes the snapshot and the AOF, and keeps what gives way |
-//! | `load` | makes a state of such files |
-//! | `ledger` | what the store remembers of them |
-//! | `predecessor` | what the Redis before this store can read |
-//! | `layout`, `source` | where Redis's directives put the files, and what is there |
-//! | `aof` | the manifest and the commands of an append-only file |
+//! | `choice` | decides whether to start with the file or with the store's data |
+//! | `save` | writes the snapshot and the AOF, and keeps copies of replaced files |
+//! | `load` | builds a keystore from these files |
+//! | `ledger` | records which files the store has loaded or written |
+//! | `predecessor` | describes what the replaced Redis can read |
+//! | `layout`, `source` | locate the files according to Redis's directives, and identify them |
+//! | `aof` | parses the manifest and the commands of an append-only file |
 
 mod aof;
 mod choice;

@@ -1,4 +1,5 @@
-//! The Redis that this store replaced. It must be able to read the files that the store writes.
+//! Describes the *predecessor*, the Redis that this store replaced. The store must write files that
+//! the predecessor can read.
 
 use model::commands::draft::Features;
 use model::rdb::{Format, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9};
@@ -61,7 +62,7 @@ impl Predecessor {
         Ownership { mode: self.mode, uid: self.uid, gid: self.gid }
     }
 
-    /// Why the predecessor could not load data with these features. `None` if it could.
+    /// Returns why the predecessor could not load data with these features, or `None` if it could.
     pub(super) fn obstacle(&self, features: Features, layout: &Layout) -> Option<String> {
         let lacks = |version: u16| self.version.is_some_and(|it| it < version);
         let db = features.last_database;
@@ -79,9 +80,9 @@ impl Predecessor {
     }
 }
 
-/// The newest RDB version that the predecessor reads, according to this file. Redis and Valkey
-/// write the newest version that they read. A store writes the oldest that it can, so for its files
-/// the answer is in `FIELD`.
+/// Returns the newest RDB version that the predecessor reads, according to `source`. Redis and
+/// Valkey write the newest version that they can read. A store writes the oldest version possible,
+/// so its own files record the answer in `FIELD`.
 fn version_of(source: &Source) -> Option<u16> {
     let (version, fields) = source.header()?;
     fields.iter().find_map(|[name, value]| match &**name {

@@ -20,7 +20,7 @@ use super::source::{FOREIGN, KEPT};
 use super::{Ledger, Source, aof};
 use crate::backup::rdb::{Items, Origin, write_field_expiries};
 
-/// The suffix of the snapshot at a server that no longer leads.
+/// The suffix given to the snapshot of a server that is no longer the leader.
 const OUTDATED: &str = ".outdated";
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -35,7 +35,7 @@ pub struct Saver<'a> {
     pub cluster: ClusterId,
     /// The data to write.
     pub state: &'a Frozen,
-    /// The space that the server needs for its own files, to go on taking writes.
+    /// The disk space that the server needs for its own files to keep accepting writes.
     pub needed_bytes: u64,
     /// Set when the server stops, which aborts the write.
     pub stops: &'a AtomicBool,
@@ -45,7 +45,7 @@ impl Saver<'_> {
     /// Writes the snapshot, and returns its path.
     ///
     /// # Errors
-    /// The snapshot does not fit, or the disk fails. The old snapshot stays then.
+    /// Fails if the snapshot does not fit or the disk fails. The old snapshot is then kept.
     pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
         let path = self.ledger.layout.snapshot();
         let room = self.room_for(&path);
@@ -94,11 +94,11 @@ impl Saver<'_> {
         Ok(path.to_owned())
     }
 
-    /// Notes that the server has stopped, and which of Redis's files exist. A file that appears
-    /// later is a restore.
+    /// Records that the server has stopped, and which of Redis's files exist. A file that appears
+    /// later is treated as a restore.
     ///
     /// # Errors
-    /// A file cannot be written or renamed.
+    /// Fails if the ledger cannot be written.
     pub fn note_stop(&mut self) -> anyhow::Result<()> {
         let layout = &self.ledger.layout;
         let files =
@@ -108,8 +108,8 @@ impl Saver<'_> {
         self.ledger.record()
     }
 
-    /// The size of the largest snapshot that leaves enough disk space for client writes, both while
-    /// the snapshot is written and afterwards.
+    /// Returns the size of the largest snapshot that leaves enough disk space for client writes,
+    /// both while the snapshot is written and afterwards.
     fn room_for(&self, path: &Path) -> u64 {
         let own = self.ledger.data_dir.join(self.server);
         let Some(free) = free_bytes(&own).filter(|_| files::is_same_disk(folder_of(path), &own))
@@ -142,8 +142,8 @@ impl Saver<'_> {
         }
     }
 
-    /// Lets `fill` write a temporary file beside `path`, and renames it to `path`. If somebody else
-    /// has put a file there, a copy of it is kept.
+    /// Calls `fill` to write a temporary file next to `path`, and renames it to `path`. If the
+    /// existing file is unknown to the ledger, a copy of it is kept.
     fn replace(
         &mut self,
         kind: fn(PathBuf) -> Source,
@@ -190,10 +190,11 @@ impl Saver<'_> {
 }
 
 /// Replaces the AOF with a guard, because the AOF would go stale while the store runs. A foreign
-/// AOF stays, unless `appendonly` was turned on only by a client: then Redis would replace it, too.
+/// AOF is left in place, unless `appendonly` was enabled only by a client, in which case Redis
+/// would replace it too.
 ///
 /// # Errors
-/// A file cannot be written or renamed.
+/// Fails if a file cannot be written or renamed.
 pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
     let place = aof_place(ledger);
     let is_foreign = ledger.foreign(Some(cluster)).contains(&place);
@@ -212,11 +213,11 @@ pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> 
     take_place(ledger, &place, &side)
 }
 
-/// Renames the snapshot that `server` wrote to mark it as outdated, because another server saves
-/// from now on.
+/// Renames the snapshot that `server` wrote to mark it as outdated, because another server now
+/// writes the snapshots.
 ///
 /// # Errors
-/// A file cannot be written or renamed.
+/// Fails if the file cannot be renamed.
 pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
     let path = ledger.layout.snapshot();
     if ledger.writer.as_deref().is_none_or(|it| it == server)
@@ -256,15 +257,15 @@ fn make_folder(ledger: &Ledger, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a new file or directory the owner and the permissions of Redis's files. A network share
-/// may refuse that.
+/// Gives a new file or directory the owner and permissions of Redis's files. A failure is only
+/// logged, because a network share may not allow this.
 fn hand_over(ledger: &Ledger, path: &Path) {
     if let Some(Err(error)) = ledger.predecessor.as_ref().map(|it| it.ownership().give_to(path)) {
         tracing::debug!(%error, path = %path.display(), "it keeps its permissions");
     }
 }
 
-/// A file that refuses writes beyond `room` bytes, or once the server stops.
+/// A writer that fails after `room` bytes, or once the server is stopping.
 struct Limited<'a> {
     file: File,
     room: u64,

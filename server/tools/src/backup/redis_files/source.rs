@@ -1,4 +1,4 @@
-//! A snapshot or an AOF on the disk.
+//! Identifies and copies a Redis snapshot or AOF on disk.
 
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,8 @@ pub const KEPT: &str = ".kept";
 /// The suffix of the copy of the last foreign file that the store has replaced.
 pub(super) const FOREIGN: &str = ".foreign";
 
-/// A fingerprint covers this many bytes at each end of a file. A snapshot ends with its checksum.
+/// The number of bytes at each end of a file that its fingerprint covers. The end of a snapshot
+/// includes its checksum.
 const END_BYTES: u64 = 4096;
 
 /// A file from which Redis loads its data.
@@ -30,17 +31,17 @@ const END_BYTES: u64 = 4096;
 pub enum Source {
     /// An RDB file.
     Snapshot(PathBuf),
-    /// An AOF in one file, as up to Redis 6.
+    /// A single-file AOF, as used up to Redis 6.
     Aof(PathBuf),
     /// The manifest of an AOF in several files.
     Manifest(PathBuf),
 }
 
 impl Source {
-    /// Determines what kind of source a user's path to a file or directory names.
+    /// Determines the kind of source at a user-supplied file or directory path.
     ///
     /// # Errors
-    /// The path cannot be read, or names only a part of an AOF.
+    /// Fails if the path cannot be read, or names only one part of a multi-part AOF.
     pub fn at(path: &Path) -> anyhow::Result<Source> {
         let name = path.display();
         let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
@@ -71,13 +72,13 @@ impl Source {
         Ok(Source::Aof(path.to_owned()))
     }
 
-    /// The file that Redis opens first.
+    /// Returns the file that Redis opens first.
     pub fn path(&self) -> &Path {
         let (Source::Snapshot(path) | Source::Aof(path) | Source::Manifest(path)) = self;
         path
     }
 
-    /// The files that hold the data, in load order.
+    /// Returns the files that hold the data, in load order.
     pub(super) fn parts(&self) -> anyhow::Result<Vec<PathBuf>> {
         match self {
             Source::Snapshot(path) | Source::Aof(path) => Ok(vec![path.clone()]),
@@ -85,7 +86,7 @@ impl Source {
         }
     }
 
-    /// The data files that exist, followed by the file that Redis opens first.
+    /// Returns the existing data files, followed by the file that Redis opens first.
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let mut files = self.parts().unwrap_or_default();
         files.retain(|it| it.exists() && it != self.path());
@@ -93,13 +94,14 @@ impl Source {
         files
     }
 
-    /// Whether this AOF is a guard: it has no data, and only keeps Redis from starting.
+    /// Returns whether this is a guard: an AOF without data that only keeps Redis from starting.
     pub fn is_guard(&self) -> bool {
         !matches!(self, Source::Snapshot(_))
             && self.parts().is_ok_and(|it| it.iter().any(|it| aof::is_guard(it)))
     }
 
-    /// A hash of the length and both ends of each file. It stays the same in a copy of the volume.
+    /// Hashes the length and both ends of each file. The result is the same for a copy of the
+    /// volume.
     pub(super) fn fingerprint(&self) -> Option<u64> {
         let of_file = |path: &Path| {
             let bytes = path.metadata().ok().filter(|it| it.is_file())?.len();
@@ -113,7 +115,8 @@ impl Source {
         self.files().iter().try_fold(start, |sum, it| Some(sum.wrapping_add(of_file(it)?)))
     }
 
-    /// The RDB version and the leading auxiliary fields of the snapshot that the data begin with.
+    /// Reads the RDB version and the leading auxiliary fields of the snapshot with which the data
+    /// begins.
     pub(super) fn header(&self) -> Option<(u16, Vec<[String; 2]>)> {
         let path = self.parts().ok()?.into_iter().next().filter(|it| it.is_file())?;
         let mut snapshot =
@@ -125,8 +128,8 @@ impl Source {
         Some((snapshot.version(), fields))
     }
 
-    /// The cluster and the index that a store wrote this source from. `None` if no store wrote it,
-    /// or if Redis may have appended to it.
+    /// Returns the cluster and log index from which a store wrote this source. Returns `None` if no
+    /// store wrote it, or if Redis may have appended to it.
     pub fn origin(&self) -> Option<Origin> {
         let is_empty = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() == 0);
         let is_whole =
@@ -134,13 +137,13 @@ impl Source {
         Origin::among(&self.header().filter(|_| is_whole)?.1)
     }
 
-    /// Whether a server wrote this source from entries that its log, which ends at `log_end`, no
-    /// longer has.
+    /// Returns whether this source was written from entries after `log_end`, which the server's log
+    /// therefore no longer has.
     pub fn is_ahead_of(&self, log_end: Origin) -> bool {
         self.origin().is_some_and(|it| it.cluster == log_end.cluster && it.index > log_end.index)
     }
 
-    /// The location of this source's copy with `suffix`. Nothing is copied.
+    /// Returns the location for a copy of this source with `suffix`, without copying anything.
     pub fn copy(&self, suffix: &str) -> Source {
         match self {
             Source::Snapshot(path) => Source::Snapshot(beside(path, suffix)),

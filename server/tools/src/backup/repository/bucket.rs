@@ -1,7 +1,7 @@
-//! A bucket of Amazon S3, or of a service with its protocol.
+//! A backup repository in a bucket of Amazon S3 or a compatible service.
 //!
-//! The library for that is asynchronous, but repositories are used on threads that may wait. So each
-//! open bucket has a runtime of its own, and the server's main loop has no part in it.
+//! The `object_store` library is asynchronous, but repositories are used on threads that may block.
+//! Each open bucket therefore has its own runtime, separate from the server's event loop.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -26,39 +26,42 @@ use tokio::runtime::{Builder, Runtime};
 use super::Names;
 use super::location::{AWAY, Files, is_away};
 
-/// Larger files are uploaded in parts, and read in ranges, of this size.
+/// The size of the parts in which large files are uploaded, and of the ranges in which they are
+/// read.
 const PART_BYTES: u64 = 8 * 1024 * 1024;
 
-/// A file has at most this many parts.
+/// The maximum number of parts in one upload.
 const MOST_PARTS: u64 = 10_000;
 
-/// The first range is small, as some readers only want the head of a backup.
+/// The size of the first range that is read. It is small because some readers only need a backup's
+/// header.
 const FIRST_BYTES: u64 = 64 * 1024;
 
-/// A request is repeated so many times, in some seconds. The leader repeats whole backups.
+/// The number of times that the library retries a request, over a few seconds. Beyond that, the
+/// leader retries the whole backup.
 const RETRIES: usize = 5;
 
-/// The pause before all of these are tried again, while the timeout lasts.
+/// The delay before another series of retries, as long as the timeout has not expired.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// The answer of a service is cut to so many characters.
+/// The maximum number of characters of a service's error message that are shown.
 const SHOWN_CHARACTERS: usize = 300;
 
-/// What the library's messages have before the status of an answer.
+/// The text that precedes the HTTP status in the library's error messages.
 const STATUS: &str = "status code: ";
 
-/// The kind of error when a service does not send the range of a file that it was asked for.
+/// The error kind for a service that does not return the requested range of a file.
 const NO_RANGE: io::ErrorKind = io::ErrorKind::InvalidInput;
 
-/// What operators can do something about, by a part of the library's message. The rest of that is
-/// long, with the answer of the service as XML.
+/// Short explanations for the errors that an operator can fix, keyed by a fragment of the library's
+/// message. The full message is long, and includes the service's XML response.
 const EXPLAINED: &[(&str, &str)] = &[
     ("NoSuchBucket", "there is no such bucket"),
     ("InvalidAccessKeyId", "the service does not know this AWS_ACCESS_KEY_ID"),
     ("SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY is wrong"),
     ("AccessDenied", "this user may not do that, or AWS_ACCESS_KEY_ID is wrong"),
     ("redirect without LOCATION", "the bucket is in another region: set AWS_REGION"),
-    // Machines of Amazon have credentials there.
+    // Without credentials, the library falls back to the EC2 instance metadata address.
     ("http://169.254.", "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set"),
 ];
 
@@ -72,9 +75,9 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Opens a bucket. All settings but its name come from the environment.
+    /// Opens a bucket. All settings other than its name and prefix come from the environment.
     pub(super) fn open(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Bucket> {
-        // If there is a provider already, it is the same.
+        // Ignore the error if a provider is already installed, since it is the same one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let settings = AmazonS3Builder::from_env();
         let is_plain = check(&settings)?;
@@ -99,7 +102,7 @@ impl Bucket {
         Key::from(format!("{}/{name}", self.prefix))
     }
 
-    /// Waits for the answer to a request, which may be sent several times.
+    /// Blocks on `request`, retrying until the timeout while the service is unavailable.
     fn wait<T>(&self, request: impl AsyncFn() -> object_store::Result<T>) -> io::Result<T> {
         let mut failing_since = None;
         loop {
@@ -142,7 +145,7 @@ impl Bucket {
             let mut upload = store.put_multipart(key).await.map_err(explained)?;
             let sent = send(&mut file, bytes, upload.as_mut()).await;
             if sent.is_err() {
-                // Otherwise the bucket keeps the parts unseen.
+                // Abort the upload, or the bucket would keep its parts without listing them.
                 let _ = upload.abort().await;
             }
             sent
@@ -150,8 +153,8 @@ impl Bucket {
     }
 }
 
-/// Refuses settings with which the library would panic. They may be secret, so they are not repeated.
-/// Returns whether the service is reached without TLS.
+/// Rejects settings that would make the library panic. The values may be secret, so the errors do
+/// not include them. Returns whether the service is reached without TLS.
 fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
     use AmazonS3ConfigKey::{AccessKeyId, Endpoint, Region, S3Endpoint, Token};
     let value = |key| settings.get_config_value(&key);
@@ -175,7 +178,8 @@ fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
     Ok(url.scheme() == "http")
 }
 
-/// Shortens an error, and finds its kind. Only an answer of the service says something about a file.
+/// Converts an error of the library to a short `io::Error` with a meaningful kind. An error without
+/// a response from the service says nothing about the file, and counts as an outage.
 fn explained(error: object_store::Error) -> io::Error {
     let text = error.to_string();
     let known = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
@@ -217,7 +221,7 @@ impl Files for Bucket {
         let key = self.key(name);
         let (read, version) = match self.range(&key, 0, FIRST_BYTES) {
             Ok(first) => first,
-            // An empty file has no range.
+            // A range request fails on an empty file.
             Err(error)
                 if error.kind() == NO_RANGE
                     && self.wait(async || self.store.head(&key).await)?.size == 0 =>
@@ -231,7 +235,8 @@ impl Files for Bucket {
     }
 
     fn side(&self, name: &str, scratch: &Path) -> PathBuf {
-        // There is one of each kind at a time. What a killed process leaves is written over.
+        // Only one file of each kind is written at a time, so a fixed name is enough. A leftover
+        // from a killed process is overwritten.
         let kind = name.rsplit_once('.').map_or(name, |(_, kind)| kind);
         scratch.join(format!("outgoing.{kind}"))
     }
@@ -239,7 +244,8 @@ impl Files for Bucket {
     fn take(&self, side: &Path, name: &str) -> anyhow::Result<()> {
         let key = self.key(name);
         match self.upload(&self.store, side, &key) {
-            // Some services know no checksums. The signature of a request covers its contents, too.
+            // Retry without a checksum, which some services do not support. The request signature
+            // also covers the contents.
             Err(first) if first.kind() == io::ErrorKind::Unsupported => {
                 let again = self.upload(&self.settings.clone().build()?, side, &key);
                 again.map_err(|error| anyhow::anyhow!("{first}; without a checksum: {error}"))?;
@@ -257,7 +263,7 @@ impl Files for Bucket {
     }
 }
 
-/// Reads the next `bytes` of a file, or what is left.
+/// Reads the next `bytes` of `file`, or fewer at its end.
 fn part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
     let mut part = Vec::new();
     file.take(bytes).read_to_end(&mut part)?;
@@ -273,21 +279,21 @@ async fn send(file: &mut File, bytes: u64, upload: &mut dyn MultipartUpload) -> 
     Ok(())
 }
 
-/// What changes when a file is replaced.
+/// Identifies the contents of an object, to detect that it was replaced.
 #[derive(PartialEq, Eq)]
 struct Version {
     size: u64,
     tag: Option<String>,
 }
 
-/// A file in a bucket, for reading from its beginning to its end.
+/// A sequential reader for an object in a bucket.
 struct Object {
     bucket: Bucket,
     key: Key,
     version: Version,
-    /// The end of the ranges that were requested.
+    /// The offset up to which ranges have been fetched.
     at: u64,
-    /// The rest of the last one.
+    /// The unread remainder of the last range.
     read: Bytes,
 }
 
@@ -295,7 +301,7 @@ impl Read for Object {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.read.is_empty() && self.at < self.version.size {
             let (read, version) = self.bucket.range(&self.key, self.at, PART_BYTES)?;
-            // Parts of two versions would look like damage.
+            // A mix of two versions would be mistaken for a damaged file.
             if version != self.version {
                 return Err(io::Error::other("it was replaced while it was read"));
             }
@@ -308,13 +314,14 @@ impl Read for Object {
     }
 }
 
-// Looks at the listings of a bucket before the library reads them.
+// Sanitizes bucket listings before the library parses them.
 //
-// The library refuses a whole listing for one key that is not a clean path, such as
-// `store//notes.txt`. And it takes any page without keys for an empty bucket, even a proxy's page of
-// HTML. So keys that cannot be ours are dropped here, and what is no whole listing is an error.
+// The library rejects a whole listing if one key is not a clean path, such as `store//notes.txt`.
+// It also treats any page without keys as an empty bucket, even a proxy's HTML page. This code
+// therefore drops keys that cannot belong to the repository, and rejects responses that are not
+// complete listings.
 
-/// Makes the library's usual client, with the check of listings.
+/// Creates the library's default HTTP client, wrapped to sanitize listings.
 #[derive(Debug)]
 pub(super) struct Connector;
 
@@ -349,7 +356,8 @@ impl HttpService for Checked {
     }
 }
 
-/// A page without folders and stray objects. No key can look like a tag, as XML escapes `<` in text.
+/// Validates a page of a listing, and removes its directories and unrelated objects. Searching for
+/// tags is safe, because XML escapes `<` in keys.
 fn cleaned(page: &str) -> Result<String, &'static str> {
     if !page.contains("<ListBucketResult") {
         return Err("the answer is no listing of a bucket: check AWS_ENDPOINT_URL");
@@ -367,19 +375,20 @@ fn cleaned(page: &str) -> Result<String, &'static str> {
     Ok(retain(&retain(page, "CommonPrefixes", |_| false), "Contents", is_ours))
 }
 
-/// The text of the first element `name`.
+/// Returns the text of the first element called `name`.
 fn text_of<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
-/// The code and the message of an error that a service has sent. The rest may repeat credentials.
+/// Extracts the code and message from a service's XML error. The rest is dropped, because it may
+/// echo credentials.
 fn error_in_listing(xml: &str) -> Option<String> {
     let code = text_of(xml, "Code")?;
     Some(text_of(xml, "Message").map_or(code.to_owned(), |message| format!("{code}: {message}")))
 }
 
-/// Keeps only those elements `name` whose contents are `wanted`.
+/// Removes the elements called `name` whose contents are not `wanted`.
 fn retain(mut xml: &str, name: &str, wanted: impl Fn(&str) -> bool) -> String {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut kept = String::with_capacity(xml.len());

@@ -1,4 +1,4 @@
-//! Checks every byte in a repository, and that its log has no gap.
+//! Verifies every byte in a repository, and checks that its log has no gaps.
 
 use raft::Index;
 use storage::keystore_file::KeystoreFileError;
@@ -9,11 +9,11 @@ use super::{Generation, Repository, backups_in, is_away};
 use crate::inspect::verify::{self, Finding, Health};
 
 impl Repository {
-    /// Checks all backups, and the log beside them. If the place stops answering, that is the last
-    /// finding.
+    /// Verifies all backups and the log stored with them. If the repository becomes unreachable,
+    /// the check stops and reports that as its last finding.
     ///
     /// # Errors
-    /// When the place cannot be listed.
+    /// Fails if the repository cannot be listed.
     pub fn verify(&self) -> anyhow::Result<Vec<Finding>> {
         let names = self.names()?;
         let mut findings = Vec::new();
@@ -29,7 +29,7 @@ impl Repository {
         Ok(findings)
     }
 
-    /// Fails if the place does not answer.
+    /// Verifies the backups of `generation`. Fails only if the repository is unreachable.
     fn verify_backups(
         &self,
         generation: &Generation,
@@ -44,7 +44,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Leaves out files that servers have removed since they were listed.
+    /// Drops the findings for files that a server has removed since they were listed.
     fn without_removed(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
         let is_unread = |finding: &Finding| finding.health == Health::Unreadable;
         if findings.iter().any(is_unread)
@@ -58,7 +58,8 @@ impl Repository {
         findings
     }
 
-    /// Excerpts that are well become one finding. Fails if the place does not answer.
+    /// Verifies the log of `generation`, summarizing all intact excerpts in one finding. Fails only
+    /// if the repository is unreachable.
     fn verify_log(
         &self,
         generation: &Generation,
@@ -105,7 +106,7 @@ impl Repository {
     }
 }
 
-/// `the log has entries 1 to 10, then 21 to 30`.
+/// Describes the entries in `excerpts`, for example `the log has entries 1 to 10, then 21 to 30`.
 fn ranges(excerpts: &[&Excerpt]) -> String {
     let (mut what, mut last) = ("the log has entries".to_owned(), None::<Index>);
     for excerpt in excerpts {
@@ -119,10 +120,10 @@ fn ranges(excerpts: &[&Excerpt]) -> String {
     format!("{what} to {}", last.unwrap_or(0))
 }
 
-/// The first and last entries of the gaps between the oldest backup and the end of the log.
+/// Returns the first and last index of each gap between the oldest backup and the end of the log.
 fn gaps(generation: &Generation) -> Vec<(Index, Index)> {
     let mut backups = generation.by_index();
-    // It is kept for longer than its log.
+    // Skip the backup that marks the start of the generation, which is kept longer than its log.
     if backups.len() > 1 {
         backups.retain(|(kept, _)| Some(*kept) != generation.proof());
     }

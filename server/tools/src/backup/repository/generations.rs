@@ -1,7 +1,8 @@
-//! Tells apart the clusters that have written to one place.
+//! Distinguishes the clusters that have written to one repository.
 //!
-//! Their ids do that, with one exception. The id of a fixed cluster follows from its list of servers,
-//! so it is the same after a wipe. Each such start is a *generation*:
+//! Cluster ids normally suffice. However, the id of a fixed cluster is derived from its list of
+//! servers, so it stays the same after the cluster is wiped. Each such fresh start is a new
+//! *generation*:
 //!
 //! ```text
 //! 12:00  entry 5000, clock 11:59   generation 1
@@ -10,8 +11,9 @@
 //! 14:20  entry 9000, clock 14:19
 //! ```
 //!
-//! A date alone proves nothing, as the clock of the server that wrote a backup may have been wrong.
-//! The first backup of a generation is the proof, so a new cluster writes one at once, and keeps it.
+//! A backup's date alone proves nothing, because the clock of the server that wrote it may have
+//! been wrong. The first backup of a generation is the evidence of the new start, so a new cluster
+//! writes one immediately and never removes it.
 
 use std::collections::BTreeSet;
 
@@ -23,12 +25,12 @@ use storage::keystore_file::KeystoreFileError;
 use super::log::{Excerpt, excerpts_in};
 use super::{Kept, Names, Repository, backups_in, is_away};
 
-/// A backup with its head.
+/// A backup together with its header.
 #[derive(Debug)]
 pub struct Listed {
-    /// What its name says.
+    /// The information in the backup's file name.
     pub kept: Kept,
-    /// What its head says.
+    /// The backup's header, or the error from reading it.
     pub about: Result<BackupMeta, KeystoreFileError>,
 }
 
@@ -37,16 +39,17 @@ pub struct Listed {
 pub struct Generation {
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// Counts from 1. `None`: the place has no other generation of this cluster.
+    /// The number of the generation, starting at 1. `None` if it is the cluster's only generation
+    /// in the repository.
     pub number: Option<usize>,
-    /// The backups, by their dates.
+    /// The backups, sorted by date.
     pub backups: Vec<Listed>,
-    /// The log, by first entries.
+    /// The excerpts of the log, sorted by their first entry.
     pub(super) excerpts: Vec<Excerpt>,
 }
 
 impl Generation {
-    /// The cluster's id, with `.2` for the second of several generations.
+    /// Returns the cluster's id, with a suffix such as `.2` if there are several generations.
     pub fn name(&self) -> String {
         match self.number {
             None => self.cluster.to_string(),
@@ -54,7 +57,7 @@ impl Generation {
         }
     }
 
-    /// The backups whose heads were read, by their last entries.
+    /// Returns the backups with a readable header, sorted by their last entry.
     pub fn by_index(&self) -> Vec<(&Kept, &BackupMeta)> {
         let known =
             self.backups.iter().filter_map(|one| Some((&one.kept, one.about.as_ref().ok()?)));
@@ -63,20 +66,21 @@ impl Generation {
         known
     }
 
-    /// The last entry that a backup or the log has.
+    /// Returns the highest index in any backup or in the log.
     pub fn last(&self) -> Index {
         let backups = self.by_index().into_iter().map(|(_, about)| about.index);
         backups.chain(self.excerpts.iter().map(|excerpt| excerpt.last)).max().unwrap_or(0)
     }
 
-    /// The latest time at which the cluster is known to have had no entry behind `index`, in unix
-    /// milliseconds. It is the date of a backup, or that of the end of the log.
+    /// Returns the latest time, in Unix milliseconds, at which the cluster is known to have had no
+    /// entry after `index`. This is the date of a backup or of a log excerpt.
     pub fn unchanged_until_ms(&self, index: Index) -> u64 {
         let backups = self.by_index().into_iter().map(|(_, about)| (about.index, about.taken_ms));
         let excerpts = self.excerpts.iter().map(|excerpt| (excerpt.last, excerpt.written_ms));
         let (later, earlier): (Vec<_>, Vec<_>) =
             backups.chain(excerpts).partition(|(last, _)| *last > index);
-        // A date from then on is that of a wrong clock, or of one of several excerpts written together.
+        // Ignore dates at or after the first later change. They come from a wrong clock, or from
+        // several excerpts that were written together.
         let changed_ms = later.into_iter().map(|(_, date)| date).min().unwrap_or(u64::MAX);
         earlier
             .into_iter()
@@ -86,21 +90,23 @@ impl Generation {
             .unwrap_or(0)
     }
 
-    /// The backup that tells this generation from the one before it.
+    /// Returns the backup that distinguishes this generation from the previous one.
     pub(super) fn proof(&self) -> Option<&Kept> {
         self.backups.first().filter(|_| self.number > Some(1)).map(|first| &first.kept)
     }
 
-    /// Whether the generation had begun at that time. The first one always had.
+    /// Returns whether the generation had begun at `unix_ms`. This is always true for the first
+    /// generation.
     pub(super) fn had_begun(&self, unix_ms: u64) -> bool {
         self.proof().is_none_or(|first| first.taken_ms <= unix_ms)
     }
 }
 
-/// Whether a backup and one with an `earlier` date cannot be states of the same log.
+/// Returns whether the backups `later` and `earlier`, ordered by date, cannot be states of the same
+/// log.
 fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
     match later.index.cmp(&earlier.index) {
-        // A cluster without any write has no clock yet.
+        // A cluster's clock is 0 until its first write.
         std::cmp::Ordering::Less => {
             later.clock_ms > earlier.clock_ms || later.clock_ms == 0 || later.term > earlier.term
         }
@@ -111,7 +117,7 @@ fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
     }
 }
 
-/// Sorts the files of a cluster into generations, oldest first. There is at least one.
+/// Splits the files of a cluster into generations, oldest first. The result is never empty.
 fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Vec<Generation> {
     let empty = || Generation { cluster, number: None, backups: Vec::new(), excerpts: Vec::new() };
     let (mut all, mut current) = (Vec::new(), empty());
@@ -134,17 +140,17 @@ fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Ve
     all
 }
 
-/// The clusters that have files among `names`.
+/// Returns the clusters that have files among `names`.
 pub(super) fn clusters_in(names: &Names) -> BTreeSet<ClusterId> {
     let backups = backups_in(names).into_iter().map(|kept| kept.cluster);
     backups.chain(excerpts_in(names).into_iter().map(|excerpt| excerpt.cluster)).collect()
 }
 
 impl Repository {
-    /// The generations of all clusters that are `wanted`. This reads the heads of their backups.
+    /// Returns the generations of all `wanted` clusters. This reads the headers of their backups.
     ///
     /// # Errors
-    /// When the place cannot be listed, or does not answer.
+    /// Fails if the repository cannot be listed or is unreachable.
     pub fn generations(
         &self,
         wanted: impl Fn(ClusterId) -> bool,

@@ -1,4 +1,4 @@
-//! Where a repository lies: in a folder, or in a bucket of a service with the protocol of Amazon S3.
+//! The location of a repository: a directory, or a bucket of an S3-compatible service.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -12,26 +12,26 @@ use storage::files::{self, Disk, File};
 
 use super::Names;
 
-/// How the address of a bucket begins.
+/// The prefix of a bucket's address.
 const S3: &str = "s3://";
 
-/// The place of a repository.
+/// The location of a backup repository.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
-    /// A folder.
+    /// A directory in the local file system.
     Folder(PathBuf),
-    /// `s3://bucket/prefix`: the objects of a bucket whose names begin with `prefix/`. Without a
-    /// prefix, those without a `/`.
+    /// `s3://bucket/prefix`: the objects of a bucket whose names begin with `prefix/`. With an
+    /// empty prefix, the objects whose names contain no `/`.
     Bucket {
         /// The name of the bucket.
         bucket: String,
-        /// May be empty.
+        /// The prefix without surrounding slashes. It may be empty.
         prefix: String,
     },
 }
 
 impl Location {
-    /// The path of a file, for messages.
+    /// Returns the path of the file `name`, for use in messages.
     pub fn path(&self, name: &str) -> PathBuf {
         match self {
             Location::Folder(dir) => dir.join(name),
@@ -39,7 +39,7 @@ impl Location {
         }
     }
 
-    /// Requests to a bucket that fails are repeated for at least `timeout`.
+    /// Opens the location. Failing requests to a bucket are retried for at least `timeout`.
     pub(super) fn open(&self, timeout: Duration) -> anyhow::Result<Box<dyn Files>> {
         match self {
             Location::Folder(dir) => Ok(Box::new(Folder(dir.clone()))),
@@ -58,14 +58,15 @@ fn open_bucket(_: &str, _: &str, _: Duration) -> anyhow::Result<Box<dyn Files>> 
     anyhow::bail!(WITHOUT_S3)
 }
 
-/// The answer of a program that cannot use buckets.
+/// The error message of a build without S3 support.
 const WITHOUT_S3: &str = "this program was built without s3://: take one from a package, or build it \
                           with `cargo build --release --features s3`";
 
-/// The kind of error of a place that does not answer, or says that it fails.
+/// The error kind for a repository that is unreachable or reports an internal failure.
 pub(super) const AWAY: io::ErrorKind = io::ErrorKind::HostUnreachable;
 
-/// Whether an error concerns the whole place and may pass. It says nothing about a file.
+/// Returns whether `error` is a possibly temporary outage of the whole repository, which says
+/// nothing about any particular file.
 pub(super) fn is_away(error: &io::Error) -> bool {
     use io::ErrorKind::{NetworkDown, NetworkUnreachable, NotConnected, TimedOut};
     matches!(error.kind(), AWAY | NetworkDown | NetworkUnreachable | NotConnected | TimedOut)
@@ -81,21 +82,22 @@ impl fmt::Display for Location {
     }
 }
 
-/// The files of a repository. A file is there as a whole or not at all.
+/// The storage backend of a repository. Files appear atomically.
 pub(super) trait Files {
-    /// The names and lengths of all files. A place that does not exist yet has none.
+    /// Returns the name and size of every file. A location that does not exist yet has no files.
     fn list(&self) -> anyhow::Result<Names>;
 
-    /// Opens a file for reading. Returns its length, too.
+    /// Opens a file for reading, and returns it with its size.
     fn open(&self, name: &str) -> io::Result<(Box<dyn Read>, u64)>;
 
-    /// Where a file is written before [`Files::take`]. `scratch` is a folder on this machine.
+    /// Returns the temporary path at which to write `name` before calling [`Files::take`].
+    /// `scratch` is a local directory.
     fn side(&self, name: &str, scratch: &Path) -> PathBuf;
 
-    /// Moves the complete and synced file `side` to the place, under `name`.
+    /// Moves the complete and synced file `side` into the repository as `name`.
     fn take(&self, side: &Path, name: &str) -> anyhow::Result<()>;
 
-    /// Removes a file, if it is there.
+    /// Removes a file if it exists.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
@@ -111,11 +113,12 @@ impl Files for Folder {
             let bytes = match path.metadata() {
                 Ok(found) if found.is_file() => found.len(),
                 Ok(_) => return None,
-                // Another server has removed it meanwhile.
+                // Another server has removed the file since it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
                     return None;
                 }
-                // Whoever needs it gets the error. Left out, it would make an older one the newest.
+                // List the file anyway, so that its reader gets the error. Omitting it would make
+                // an older backup look like the newest.
                 Err(_) => 0,
             };
             Some((path.file_name()?.to_str()?.to_owned(), bytes))
@@ -142,15 +145,16 @@ impl Files for Folder {
     }
 }
 
-// Reads the address of a place. Anything that looks like a URL is understood or refused. It never
-// becomes a local folder of that name, where backups would be lost with their server.
+// Parsing of locations. Anything that looks like a URL is either understood or rejected. It is
+// never treated as the name of a local directory, where the backups would be lost together with
+// their server.
 
-/// These are meant as schemes even without a slash, as in `s3:bucket`.
+/// Prefixes that count as URL schemes even without a following slash, as in `s3:bucket`.
 const SCHEMES: &[&str] = &["s3", "file", "gs", "gcs", "az", "azure", "b2", "sftp", "http", "https"];
 
 const FORMS: &str = "give a directory, file:///DIR or s3://BUCKET/PREFIX";
 
-/// Errors repeat no part of the text that may be a password.
+/// Error messages never include any part of the input that could be a password.
 impl FromStr for Location {
     type Err = String;
 
@@ -171,7 +175,8 @@ impl FromStr for Location {
     }
 }
 
-/// Splits a URL, or a remote path such as `host:/backups`, at its colon.
+/// Splits a URL, or a remote path such as `host:/backups`, at its colon. Returns `None` for a local
+/// path.
 fn scheme_of(text: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = text.split_once(':')?;
     let is_known = SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme));
@@ -179,7 +184,7 @@ fn scheme_of(text: &str) -> Option<(&str, &str)> {
     is_url.then_some((scheme, rest))
 }
 
-/// Reads what follows `s3:`.
+/// Parses the part of a URL after `s3:`.
 fn bucket(rest: &str) -> Result<Location, String> {
     let name = rest.strip_prefix("//").unwrap_or_default();
     let (bucket, prefix) = name.split_once('/').unwrap_or((name, ""));
@@ -199,7 +204,7 @@ fn bucket(rest: &str) -> Result<Location, String> {
                     in AWS_ENDPOINT_URL"
             .to_owned());
     }
-    // Ceph has `tenant:bucket`.
+    // Allow colons, because Ceph uses `tenant:bucket`.
     let is_name =
         bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:".contains(&byte));
     if !is_name || bucket.trim_matches('.').is_empty() {
@@ -208,7 +213,7 @@ fn bucket(rest: &str) -> Result<Location, String> {
     Ok(Location::Bucket { bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned() })
 }
 
-/// Reads what follows `file:`, as in RFC 8089.
+/// Parses the part of a URL after `file:`, following RFC 8089.
 fn folder(rest: &str) -> Result<PathBuf, String> {
     let path =
         rest.strip_prefix("//").map_or(rest, |rest| rest.strip_prefix("localhost").unwrap_or(rest));

@@ -1,8 +1,8 @@
-//! The log beside the backups, in excerpts. With it, a restore reaches any moment since the oldest
-//! backup.
+//! Stores the log alongside the backups, in files called *excerpts*. This lets a restore reach any
+//! point in time since the oldest backup.
 //!
-//! The leader adds what is new, and so does each server that stops. Nothing is agreed on for that:
-//! committed entries are the same on every server, so excerpts may overlap.
+//! The leader adds new entries, and so does every server when it stops. The servers need not
+//! coordinate, because committed entries are identical on all of them and excerpts may overlap.
 
 use std::io::{Read as _, Write as _};
 use std::ops::RangeInclusive;
@@ -21,20 +21,21 @@ use super::{Generation, Names, Repository, begin_of, is_damage, name_of};
 
 pub(super) const SUFFIX: &str = ".entries";
 
-/// An excerpt ends once its entries exceed this. It is read and written as a whole.
+/// The approximate maximum size of an excerpt. An excerpt is read and written in one piece.
 const EXCERPT_BYTES: usize = 16 * 1024 * 1024;
 
-/// What [`read_excerpt`] says of a later format.
+/// The error that [`read_excerpt`] returns for a newer format.
 const NEWER: &str = "a newer program wrote it";
 
 type Entries = Vec<Entry<Payload>>;
 
-/// A part of a cluster's log.
+/// A file that holds a contiguous range of a cluster's log.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Excerpt {
     pub(super) first: Index,
     pub(super) last: Index,
-    /// When it was written, in unix milliseconds. See also [`Repository::ship_rest`].
+    /// The time at which the excerpt was written, in Unix milliseconds. See also
+    /// [`Repository::ship_rest`].
     pub(super) written_ms: u64,
     pub(super) cluster: ClusterId,
 }
@@ -55,7 +56,7 @@ impl Excerpt {
     }
 }
 
-/// The excerpts among files, by their first entry.
+/// Returns the excerpts among `names`, sorted by their first entry.
 pub(super) fn excerpts_in(names: &Names) -> Vec<Excerpt> {
     let mut excerpts: Vec<_> = names.iter().filter_map(|(name, _)| Excerpt::of(name)).collect();
     excerpts.sort_unstable();
@@ -63,11 +64,11 @@ pub(super) fn excerpts_in(names: &Names) -> Vec<Excerpt> {
 }
 
 impl Repository {
-    /// Adds the entries of `log` up to `commit` that the repository lacks. `shipped` is its last
-    /// entry, if that is known. `scratch` is this server's folder.
+    /// Adds the entries of `log` up to `commit` that the repository lacks. `shipped` is the last
+    /// entry already in the repository, if known. `scratch` is this server's directory.
     ///
     /// # Errors
-    /// When the place cannot be written, or the log cannot be read.
+    /// Fails if the repository cannot be written, or the log cannot be read.
     pub fn ship(
         &self,
         scratch: &Path,
@@ -100,13 +101,15 @@ impl Repository {
         Ok(Shipped { last: next - 1, has_gap })
     }
 
-    /// Like [`Repository::ship`], for a server that stops. Calls `progress` after each excerpt.
+    /// Like [`Repository::ship`], but for a server that is stopping. Calls `progress` after each
+    /// excerpt.
     ///
-    /// Such a server may lag, and others may go on. So it dates excerpts by `clock_ms`, the time of
-    /// its last entry: a later date would tell a restore that nothing was written until then.
+    /// This server may be lagging while others keep running. The excerpts are therefore dated
+    /// `clock_ms`, the time of its last entry, because a later date would tell a restore that
+    /// nothing was written until then.
     ///
     /// # Errors
-    /// Also when it would leave a gap, which the next leader would not notice.
+    /// Fails like `ship`, and also if it would leave a gap, which the next leader would not notice.
     pub fn ship_rest(
         &self,
         scratch: &Path,
@@ -116,7 +119,7 @@ impl Repository {
         progress: impl Fn(),
     ) -> anyhow::Result<()> {
         let generations = self.generations_of(cluster, &self.names()?)?;
-        // Without a clock, there was no write.
+        // A clock of 0 means that the cluster has had no write.
         let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
         let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
         let (begin, end) = log.range();
@@ -129,7 +132,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Adds as many of the `wanted` entries as fit into one excerpt. Returns the last of them.
+    /// Adds as many of the `wanted` entries as fit into one excerpt, and returns the index of the
+    /// last one added.
     fn add_excerpt(
         &self,
         scratch: &Path,
@@ -142,7 +146,7 @@ impl Repository {
         let entries = log.read(first, *wanted.end(), EXCERPT_BYTES)?;
         let last = first + entries.len() as u64 - 1;
         let name = Excerpt { first, last, written_ms, cluster }.name();
-        // Servers that stop together write the same excerpt.
+        // Use a unique temporary name, because servers that stop together write the same excerpt.
         let own_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
         self.put(&name, &self.files.side(&own_name, scratch), |side| {
             let mut file = File::create(side)?;
@@ -178,7 +182,7 @@ impl Repository {
         Err(KeystoreFileError::Damaged { file, offset: 0, what, way_out: "use another copy of it" })
     }
 
-    /// The log of a generation behind the entry `index`, up to its first gap.
+    /// Returns the log of `generation` after the entry `index`, up to its first gap.
     pub fn log_behind<'a>(&'a self, generation: &'a Generation, index: Index) -> KeptLog<'a> {
         let mut log = KeptLog {
             repository: self,
@@ -199,7 +203,7 @@ impl Repository {
     }
 }
 
-/// Entries without a gap, in excerpts.
+/// A contiguous range of log entries stored in a repository.
 pub struct KeptLog<'a> {
     repository: &'a Repository,
     excerpts: Vec<&'a Excerpt>,
@@ -209,18 +213,19 @@ pub struct KeptLog<'a> {
 }
 
 impl KeptLog<'_> {
-    /// The last entry.
+    /// Returns the index of the last entry.
     pub fn last(&self) -> Index {
         self.last
     }
 
-    /// The first entry behind the gap, if a gap ends this part of the log.
+    /// Returns the index of the first entry after the gap, if this range ends at a gap.
     pub fn resumes(&self) -> Option<Index> {
         self.resumes
     }
 
-    /// The entries up to `to`, in order. One excerpt is in memory at a time. A damaged one is no error
-    /// if others have its entries. An error is a [`KeystoreFileError`], and the last item.
+    /// Returns the entries up to `to`, in order, keeping one excerpt in memory at a time. A damaged
+    /// excerpt is skipped if others contain its entries. An error is a [`KeystoreFileError`], and
+    /// ends the iteration.
     pub fn entries(&self, to: Index) -> impl Iterator<Item = anyhow::Result<Entry<Payload>>> + '_ {
         let (mut next, to) = (self.behind + 1, to.min(self.last));
         let (mut excerpts, mut read) = (self.excerpts.iter(), Entries::new().into_iter());

@@ -1,4 +1,4 @@
-//! The place where servers keep backups by themselves: a folder, or a bucket.
+//! The *repository* in which servers store their scheduled backups: a directory or a bucket.
 //!
 //! ```text
 //! 20260301T120000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup          when it was taken, and its cluster
@@ -6,20 +6,20 @@
 //! 20260301T130000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup.tmp      unfinished
 //! ```
 //!
-//! The names sort by time. A backup gets its name once it is synced and all its checksums were read
-//! back, and only then are older ones removed. Files of other clusters in the same place are left
-//! alone. `control/backups/` decides when a server writes one.
+//! File names sort by time. A backup gets its final name only after it has been synced and read
+//! back with valid checksums, and only then are older backups removed. The files of other clusters
+//! in the same repository are left alone. `control/backups/` decides when a server writes a backup.
 //!
-//! A bucket has no unfinished files: a server writes them in its own folder, and uploads them when
-//! they are complete.
+//! A bucket never contains unfinished files, because a server writes each file in its own directory
+//! and uploads it once it is complete.
 //!
-//! | module | contents |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `location` | how a place is written; what is done with its files, and folders |
-//! | `bucket` | buckets |
-//! | `log` | the log beside the backups |
+//! | `location` | the syntax of locations, the storage interface, and its directory backend |
+//! | `bucket` | the S3 backend |
+//! | `log` | the log stored with the backups |
 //! | `generations` | which files belong to the same cluster |
-//! | `check` | which files are removed; what `store verify` finds |
+//! | `check` | the checks of `store verify` |
 
 #[cfg(feature = "s3")]
 mod bucket;
@@ -54,10 +54,12 @@ pub use log::KeptLog;
 const SUFFIX: &str = ".backup";
 const UNFINISHED: &str = ".tmp";
 
-/// A command waits for this long for a bucket that fails. Servers do not: they repeat whole backups.
+/// How long a command retries a failing bucket. Servers do not wait, because they retry the whole
+/// backup later.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the bytes of a file were read, and are wrong. After any other error it may be intact.
+/// Returns whether `error` means that a file was read and its contents are invalid. After any other
+/// error, the file may be intact.
 pub fn is_damage(error: &KeystoreFileError) -> bool {
     match error {
         KeystoreFileError::Damaged { .. }
@@ -67,48 +69,50 @@ pub fn is_damage(error: &KeystoreFileError) -> bool {
     }
 }
 
-/// Whether the place does not answer, so that there is no use in trying other files.
+/// Returns whether `error` means that the repository is unreachable, so that trying other files is
+/// pointless.
 fn is_away(error: &KeystoreFileError) -> bool {
     matches!(error, KeystoreFileError::Io { source, .. } if location::is_away(source))
 }
 
-/// A scheduled backup.
+/// A scheduled backup in a repository.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Kept {
-    /// When it was taken, unix milliseconds. The precision is a second.
+    /// The time at which the backup was taken, in Unix milliseconds. File names record it to the
+    /// second.
     pub taken_ms: u64,
-    /// Its cluster.
+    /// The cluster that was backed up.
     pub cluster: ClusterId,
-    /// Its length.
+    /// The size of the backup in bytes.
     pub bytes: u64,
 }
 
 impl Kept {
-    /// Reads a name. `None`: it is not that of a complete backup.
+    /// Parses a file name. Returns `None` if it is not the name of a complete backup.
     fn of(name: &str, bytes: u64) -> Option<Kept> {
         let (taken_ms, cluster, _) = begin_of(name)?;
         Some(Kept { taken_ms, cluster, bytes }).filter(|kept| kept.name() == name)
     }
 
-    /// What a server reports of it.
+    /// Returns the summary of this backup that a server reports.
     pub fn written(&self) -> WrittenBackup {
         WrittenBackup { taken_ms: self.taken_ms, bytes: self.bytes }
     }
 
-    /// The name of its file.
+    /// Returns the file name of the backup.
     pub fn name(&self) -> String {
         name_of(self.taken_ms, self.cluster, SUFFIX)
     }
 }
 
-/// The name of a file: a time, a cluster, and the rest.
+/// Formats a file name from a time, a cluster id and the suffix `rest`.
 fn name_of(unix_ms: u64, cluster: ClusterId, rest: &str) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     let time = Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
     format!("{}-{cluster}{rest}", time.strftime("%Y%m%dT%H%M%SZ"))
 }
 
-/// Reads a name of [`name_of`].
+/// Splits a name produced by [`name_of`] into its time, cluster id and suffix.
 fn begin_of(name: &str) -> Option<(u64, ClusterId, &str)> {
     let (time, rest) = name.split_once('-')?;
     let (cluster, rest) = rest.split_at(rest.find(['-', '.'])?);
@@ -116,10 +120,10 @@ fn begin_of(name: &str) -> Option<(u64, ClusterId, &str)> {
     Some((unix_ms, cluster.parse().ok()?, rest))
 }
 
-/// The names and lengths of files.
+/// A list of file names with their sizes.
 type Names = Vec<(String, u64)>;
 
-/// The backups among files, oldest first.
+/// Returns the backups among `names`, oldest first.
 fn backups_in(names: &Names) -> Vec<Kept> {
     let mut kept: Vec<_> =
         names.iter().filter_map(|(name, bytes)| Kept::of(name, *bytes)).collect();
@@ -134,16 +138,16 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Opens a repository. A folder need not exist.
+    /// Opens a repository. A directory does not have to exist yet.
     ///
     /// # Errors
-    /// When the settings for a bucket are not complete.
+    /// Fails if the settings for a bucket are incomplete or invalid.
     pub fn open(location: &Location) -> anyhow::Result<Repository> {
         Self::open_with(location, Duration::ZERO)
     }
 
-    /// Like [`Repository::open`], for a command that somebody waits for. It outlasts a short failure
-    /// of a bucket.
+    /// Like [`Repository::open`], but retries requests through a short outage of a bucket. Intended
+    /// for interactive commands.
     ///
     /// # Errors
     /// As [`Repository::open`].
@@ -156,10 +160,10 @@ impl Repository {
         Ok(Repository { location: location.clone(), files })
     }
 
-    /// The complete backups, oldest first.
+    /// Returns the complete backups, oldest first.
     ///
     /// # Errors
-    /// When the place cannot be read.
+    /// Fails if the repository cannot be listed.
     pub fn list(&self) -> anyhow::Result<Vec<Kept>> {
         Ok(backups_in(&self.names()?))
     }
@@ -168,7 +172,7 @@ impl Repository {
         self.files.list().with_context(|| format!("cannot read {}", self.location))
     }
 
-    /// The path of a backup, for messages.
+    /// Returns the path of a backup, for use in messages.
     pub fn path(&self, kept: &Kept) -> PathBuf {
         self.location.path(&kept.name())
     }
@@ -182,7 +186,7 @@ impl Repository {
         Opened::new(&path, file, bytes)
     }
 
-    /// The origin of a backup. Does not read its contents.
+    /// Reads the header of a backup, but not its contents.
     ///
     /// # Errors
     /// As [`backup_file::about`].
@@ -198,12 +202,12 @@ impl Repository {
         self.opened(kept)?.read(&self.path(kept))
     }
 
-    /// Writes a backup and reads it back. Then removes all but the newest `keep` backups of its
-    /// cluster. This takes long, so call it on a thread of its own. `scratch` is this server's
-    /// folder.
+    /// Writes a backup, verifies it, and then removes all but the newest `keep` backups of its
+    /// cluster. This blocks for a long time, so call it on a separate thread. `scratch` is this
+    /// server's directory.
     ///
     /// # Errors
-    /// When there is no new backup. All old ones are there then.
+    /// Fails if the new backup cannot be written. No old backup is removed in that case.
     pub fn add(
         &self,
         keep: usize,
@@ -225,7 +229,7 @@ impl Repository {
         Ok(kept)
     }
 
-    /// Adds a file that `fill` writes and syncs at `side`.
+    /// Adds the file `name`, which `fill` must write and sync at the temporary path `side`.
     fn put(
         &self,
         name: &str,
@@ -237,7 +241,7 @@ impl Repository {
             .and_then(|()| fill(side))
             .and_then(|()| self.files.take(side, name));
         if written.is_err() {
-            // A full disk must not also keep a part of a backup.
+            // Remove the partial file, so that it does not occupy a disk that may be full.
             let _ = files::remove_all(side);
         }
         written.with_context(|| format!("cannot write {}", self.location.path(name).display()))
@@ -260,18 +264,18 @@ fn fill(
     Ok(file.len()?)
 }
 
-// Removes old backups, and the log that only they need.
+// Removal of old backups, and of the log that only they need.
 //
-// Only files that are known to be old are removed. Entries decide which backups are the newest, as
-// dates may be wrong. A damaged backup does not count among those that are kept. Files of other
-// clusters and generations stay, and so does a backup that cannot be read.
+// Only files that are known to be old are removed. Backups are ordered by their last entry, because
+// dates may be wrong. A damaged backup does not count towards the number kept. Files of other
+// clusters and generations are never removed, and neither are backups that cannot be read.
 
 impl Repository {
-    /// Removes all but `keep` backups of the generation of the `newest` one, the part of its log that
-    /// leads to no other, and unfinished files of servers that died.
+    /// Removes all but `keep` backups from the generation of `newest`, the log entries that precede
+    /// the remaining backups, and unfinished files left by crashed servers.
     ///
     /// # Errors
-    /// The first file that should perhaps be gone, but stays.
+    /// Reports the first file that may be obsolete but could not be read or removed.
     fn prune(&self, newest: &Kept, keep: usize) -> anyhow::Result<()> {
         let names = self.names()?;
         self.remove_all(unfinished(&names, newest))?;
@@ -288,7 +292,8 @@ impl Repository {
     fn prune_generation(&self, own: &Generation, newest: &Kept, keep: usize) -> anyhow::Result<()> {
         let newest_second = newest.taken_ms / 1000;
         let mut old = own.by_index();
-        // At the same entry, a later date than the newest one's is that of a wrong clock.
+        // Among backups of the same entry, one dated after `newest` has a wrong clock, so rank it
+        // as older.
         old.sort_by_key(|(kept, about)| (about.index, kept.taken_ms / 1000 <= newest_second));
         let rest = old.split_off(old.len().saturating_sub(keep));
         let mut old: Vec<_> = old.into_iter().map(|(kept, _)| kept).collect();
@@ -307,13 +312,14 @@ impl Repository {
         if let Some(error) = unread {
             anyhow::bail!("{error}; it stays, and so does the log, until you remove it");
         }
-        // Without an old backup, there is no log that only it needs.
+        // If no backup was removed, all of the log is still needed.
         let Some((_, oldest)) = rest.first().filter(|_| !old.is_empty()) else { return Ok(()) };
         let needless = own.excerpts.iter().filter(|excerpt| excerpt.last <= oldest.index);
         self.remove_all(needless.map(|excerpt| excerpt.name()))
     }
 
-    /// One file that cannot be removed does not protect the others.
+    /// Removes the files in `names`, and returns the first error. A failure does not stop the
+    /// removal of the others, unless the repository is unreachable.
     fn remove_all(&self, names: impl Iterator<Item = String>) -> anyhow::Result<()> {
         let mut result = Ok(());
         for name in names {
@@ -328,7 +334,7 @@ impl Repository {
     }
 }
 
-/// The files of its cluster that were begun before the `newest` backup, and never finished.
+/// Returns the unfinished files of the cluster of `newest` that were begun before that backup.
 fn unfinished(names: &Names, newest: &Kept) -> impl Iterator<Item = String> {
     names.iter().filter_map(|(name, _)| {
         let (begun_ms, cluster, rest) = begin_of(name)?;

@@ -1,4 +1,4 @@
-//! Backups and the log beside them, in a folder.
+//! Tests of backups and log shipping in a directory repository.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn open(dir: &Path) -> Repository {
     Repository::open(&Location::Folder(dir.to_owned())).unwrap()
 }
 
-/// Adds a backup that was taken so many seconds after noon, and at the entry with that index.
+/// Adds a backup taken `seconds` after noon, using the same number as its index.
 fn add_at(dir: &Path, seconds: u64) -> anyhow::Result<Kept> {
     add(dir, seconds, NOON_MS + seconds * 1000 + 250)
 }
@@ -84,7 +84,7 @@ fn a_backup_that_is_dated_tomorrow_is_the_first_to_go() {
     assert_eq!(kept.into_iter().map(seconds).collect::<Vec<_>>(), [1, 2]);
 }
 
-/// The dates of the backups, in seconds after noon.
+/// Returns the dates of the backups, in seconds after noon.
 fn seconds(dir: &Path) -> Vec<u64> {
     open(dir).list().unwrap().iter().map(|kept| (kept.taken_ms - NOON_MS) / 1000).collect()
 }
@@ -191,7 +191,7 @@ fn stray_files_are_no_backups() {
 fn without_a_new_backup_the_old_ones_stay() {
     let dir = tempfile::tempdir().unwrap();
     add_at(dir.path(), 1).unwrap();
-    // A folder is in the way.
+    // Block the backup's name with a directory.
     let next = Kept { taken_ms: NOON_MS + 2000, cluster: CLUSTER, bytes: 0 }.name();
     fs::create_dir_all(dir.path().join(&next).join("x")).unwrap();
     let error = add_at(dir.path(), 2).unwrap_err();
@@ -201,7 +201,7 @@ fn without_a_new_backup_the_old_ones_stay() {
     assert!(dir.path().join(format!("20260301T120001Z-{CLUSTER}.backup")).exists());
 }
 
-/// A server's log whose entries follow `base`.
+/// Creates a server's log with ten entries after `base`.
 fn log(dir: &Path, base: Index) -> LogFile {
     let (mut log, _) = LogFile::open(dir, LogOptions::default(), 0).unwrap();
     if base > 0 {
@@ -247,9 +247,9 @@ fn the_log_beside_the_backups_has_each_committed_entry() {
     let first = log(&dir.path().join("first"), 0);
     assert_eq!(ship(&first, None, 4), Shipped { last: 4, has_gap: false });
     assert_eq!(ship(&first, Some(4), 4), Shipped { last: 4, has_gap: false });
-    // Another leader knows of less.
+    // A new leader believes that less has been shipped.
     ship(&first, Some(2), 6);
-    // And one looks.
+    // Another leader has to look up what has been shipped.
     assert_eq!(ship(&first, None, 99), Shipped { last: 10, has_gap: false });
     assert_eq!(behind(0, 99), (10, (1..=10).collect()));
     assert_eq!(behind(5, 8), (10, vec![6, 7, 8]));
@@ -274,7 +274,7 @@ fn the_log_beside_the_backups_has_each_committed_entry() {
     assert_eq!(behind(0, 99).0, 0);
     assert_eq!(behind(6, 99).0, 10);
 
-    // The clock of the next writer begins in 1970. The seventh entry still has a backup.
+    // The next writer's clock is in 1970. The backup at entry 7 must still be kept.
     add(&place, 9, 1000).unwrap();
     assert_eq!(behind(7, 99).0, 10);
 }

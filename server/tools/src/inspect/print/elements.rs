@@ -1,7 +1,8 @@
-//! The entries of collections, as the elements that clients know.
+//! Converts the stored entries of collections to the elements that clients see.
 //!
-//! Elements are visited one by one, because a collection may have millions. An entry of the log is
-//! read by itself, so it lacks what only the rest of a tree tells, such as a consumer's group.
+//! Elements are visited one at a time, because a collection may have millions. A log entry is read
+//! in isolation, so its elements lack information stored elsewhere in the collection's tree, such
+//! as a consumer's group.
 
 use model::collections::types::{
     Consumer, Element, FieldDeadlines, Group, Hash, Pending, Set, SortedSet, Stream, StreamId,
@@ -11,19 +12,19 @@ use model::collections::{Collection, Entries, Entry, Splice};
 use model::operation::{Db, ItemType, PageCursor, Stamp, read_page};
 use model::transaction::{Base, Spliced};
 
-/// Something that a collection has. Deadlines are Unix milliseconds.
+/// A printable part of a collection. Deadlines are in Unix milliseconds.
 #[derive(Clone, Copy)]
 pub(super) enum Printed<'a> {
-    /// An element of a collection of this type. The log does not tell the group of a consumer, or whose a
-    /// pending entry is.
+    /// An element of a collection of type `item_type`. `has_owners` is false for elements from the
+    /// log, which does not record a consumer's group or the owner of a pending entry.
     Element { element: Element<'a>, item_type: ItemType, has_owners: bool },
-    /// The log has a field's deadline apart from the field.
+    /// The deadline of a hash field, which the log stores separately from the field.
     Deadline { name: &'a [u8], deadline_ms: u64 },
-    /// The values of a stream's entry whose names are elsewhere in its tree.
+    /// The values of a stream entry whose field names are stored elsewhere in the tree.
     PackedEntry { id: StreamId, values: &'a [u8] },
 }
 
-/// Some elements of one type.
+/// The elements of a whole collection, or of the entries that one splice inserts.
 pub(super) struct Elements<'a> {
     item_type: ItemType,
     stamp: Stamp,
@@ -32,7 +33,7 @@ pub(super) struct Elements<'a> {
 
 enum Source<'a> {
     Whole(Collection),
-    /// Some entries of a tree.
+    /// The entries that a splice inserts into a tree.
     Inserted {
         entries: Entries<'a>,
         common_names: &'a [u8],
@@ -40,7 +41,7 @@ enum Source<'a> {
 }
 
 impl Elements<'_> {
-    /// All that a collection has at the time of `stamp`.
+    /// Returns all elements of `collection` as of the time of `stamp`.
     pub(super) fn of(item_type: ItemType, collection: Collection, stamp: Stamp) -> Self {
         Elements { item_type, stamp, source: Source::Whole(collection) }
     }
@@ -87,7 +88,7 @@ impl Elements<'_> {
             .map(drop)
     }
 
-    /// Visits what one entry of a tree stands for. `None` for an entry of an index.
+    /// Visits the element that a tree entry represents. Returns `None` for an internal index entry.
     fn in_tree<T>(
         &self,
         entry: Entry<'_>,
@@ -136,29 +137,31 @@ impl Elements<'_> {
     }
 }
 
-/// A change of a large collection.
+/// A change to a large collection, which is stored as a tree.
 pub(super) struct TreeEdit<'a> {
-    /// Whether it begins without entries.
+    /// Whether the change starts from an empty collection.
     pub(super) is_new: bool,
-    /// The database and the key of another item, if it begins with the entries of that.
+    /// The database and key of the item whose entries the change starts from, if that is another
+    /// item.
     pub(super) from: Option<(Db, &'a [u8])>,
     pub(super) splices: Vec<ShownSplice<'a>>,
 }
 
-/// A splice. Its numbers count entries, also those of indexes.
+/// A splice prepared for printing. Positions and counts refer to tree entries, including internal
+/// index entries.
 pub(super) struct ShownSplice<'a> {
-    /// `None` for the end.
+    /// The position of the splice, or `None` for the end of the collection.
     pub(super) at: Option<usize>,
     pub(super) removed: usize,
     pub(super) inserted: usize,
     pub(super) elements: Elements<'a>,
 }
 
-/// Reads the changes of trees in one transaction, in their order.
+/// Decodes the tree changes of one transaction, which must be passed in order.
 #[derive(Default)]
 pub(super) struct TreeEdits<'a> {
     held: Vec<(Db, &'a [u8])>,
-    /// Those of the stream that is being changed, if its changes have had them.
+    /// The shared field names of the stream being changed, if one of its splices has included them.
     common_names: &'a [u8],
 }
 

@@ -1,4 +1,4 @@
-//! Any bytes as a part of one line.
+//! Quotes and escapes arbitrary bytes, so that they fit on one line of text.
 
 pub(super) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
     if is_plain(key) && !key.contains(&b' ') {
@@ -24,7 +24,8 @@ fn is_plain(bytes: &[u8]) -> bool {
         && !text.chars().any(breaks_lines)
 }
 
-/// Control characters, and what some programs take for the end of a line.
+/// Returns whether `character` is a control character, or one that some programs treat as a line
+/// break.
 fn breaks_lines(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
 }
@@ -61,7 +62,7 @@ pub(super) fn hex_text(bytes: &[u8]) -> String {
     bytes.iter().flat_map(|byte| hex(*byte)).map(char::from).collect()
 }
 
-/// A byte as two hexadecimal digits.
+/// Encodes a byte as two hexadecimal digits.
 fn hex(byte: u8) -> [u8; 2] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]

@@ -1,4 +1,4 @@
-//! Lines of JSON, as the parent module describes them.
+//! The JSON output format, which is described in the parent module.
 
 use std::io::{self, Write};
 
@@ -21,7 +21,7 @@ use super::elements::{Elements, Printed, ShownSplice, TreeEdits};
 use super::escapes::hex_text;
 use super::{PrintError, changes, changes_nothing};
 
-/// A line. Fields that an entry does not have are left out.
+/// One line of output. Fields that do not apply are omitted.
 #[derive(Serialize, Default)]
 struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,18 +45,18 @@ struct Line<'a> {
     /// The keys of a touch or an eviction.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys: Vec<String>,
-    /// All of them in hexadecimal, if one is not UTF-8.
+    /// All `keys` in hexadecimal, if any of them is not UTF-8.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys_hex: Vec<String>,
-    /// The database of each, if one is not in database 0.
+    /// The database of each of the `keys`, if any of them is not in database 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     dbs: Vec<Db>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     item_type: Option<&'static str>,
-    /// Those of a hash, in the place of its value.
+    /// The fields of a hash, which replace `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     fields: Option<Elements<'a>>,
-    /// Those of another collection.
+    /// The elements of a collection other than a hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     elements: Option<Elements<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,17 +96,18 @@ struct Line<'a> {
     front: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     back: Option<usize>,
-    /// Whether an edit begins without entries.
+    /// Whether an edit starts from an empty collection.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     new: bool,
-    /// The other item with whose entries an edit begins.
+    /// The other item whose entries an edit starts from.
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<Box<Line<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     splices: Option<Vec<ShownSplice<'a>>>,
 }
 
-/// Programs know the internal databases as 16 and 17, so these trade numbers with the clients' ones.
+/// Maps a database number to the number that is printed. Consumers of the output know the internal
+/// databases as 16 and 17, so these swap numbers with the client databases 16 and 17.
 fn shown_db(db: Db) -> Db {
     match db {
         SCRIPTS_DB => 16,
@@ -121,7 +122,7 @@ fn shown_db(db: Db) -> Db {
 struct Member {
     id: u64,
     voter: bool,
-    /// The member's info: folder, name and addresses.
+    /// The member's directory id, name and addresses.
     info: Value,
 }
 
@@ -173,7 +174,7 @@ fn text_or_hex(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     }
 }
 
-/// Writes a line for an entry. Without `all`, entries that store nothing are left out.
+/// Writes the lines for a log entry. Entries that change no item are omitted unless `all` is set.
 pub(super) fn log_line(
     out: &mut Vec<u8>,
     entry: &Entry<Payload>,
@@ -198,7 +199,7 @@ pub(super) fn log_line(
     Ok(put(line)?)
 }
 
-/// Whether it changes no item.
+/// Returns whether `command` is internal bookkeeping that changes no item.
 fn is_inner(command: &Command<'_>) -> bool {
     matches!(
         command.action,
@@ -222,7 +223,8 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
     match &command.action {
         Action::Write(operation) => operation_line(line, command.stamp(), operation),
         Action::Format0(operation) => {
-            // That release has printed these for appends and prepends, too.
+            // The format 0 release also printed the flags and the deadline for appends and
+            // prepends.
             let line = operation_line(line, command.stamp(), operation);
             let flags = operation.store().map(|store| store.flags);
             Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
@@ -263,7 +265,8 @@ fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
     changes(effects).filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
 }
 
-/// `None` for a hold: the line of the item that gets the tree names the held one.
+/// Builds the line for one effect. Returns `None` for `Edit::Hold`, because the line of the item
+/// that receives the tree names the held item.
 fn change_line<'a>(
     stamp: Stamp,
     Effect { db, key, edit }: Effect<'a>,
@@ -352,7 +355,7 @@ fn operation_line<'a>(
     }
 }
 
-/// What a membership says about a server. Release b67f1a9 called the incarnation `run`.
+/// Decodes a member's info. The incarnation is duplicated as `run`, its name in release b67f1a9.
 fn info(bytes: &[u8]) -> Value {
     let mut info: Value = serde_json::from_slice(bytes).unwrap_or_default();
     if let Some(incarnation) = info.get("incarnation").filter(|it| !it.is_null()).cloned() {
@@ -444,7 +447,7 @@ impl<M: SerializeMap> Object<M> {
             Element::Member(value) => self.bytes("value", value),
             Element::Scored(member, score) => {
                 self.bytes("member", member)?;
-                // A string, because JSON's numbers have no infinity.
+                // Use a string, because JSON numbers cannot represent infinity.
                 self.put("score", double_text(score))
             }
             Element::Field(name, value, deadline_ms) => {

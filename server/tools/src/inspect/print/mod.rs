@@ -1,12 +1,13 @@
-//! `store log` and `store keystore`: print the files of a server as text.
+//! Implements `store log` and `store keystore`, which print a server's files as text or JSON.
 //!
-//! Both only read, take no lock, and work while the server runs. The output then ends at the last
-//! complete write. They show only committed entries, because others may still be replaced. The log
-//! records commits up to a heartbeat late; `committed` in the options can contain a newer index
-//! from the server itself, or from the [tail](super::tail) of a stopped server's log.
+//! Both commands are read-only, take no lock, and work while the server is running, in which case
+//! the output ends at the last complete write. They show only committed entries, because other
+//! entries may still be replaced. The log records its commit index up to a heartbeat late, so the
+//! `committed` option can supply a newer index from the server itself, or from the
+//! [tail](super::tail) of a stopped server's log.
 //!
-//! The lines of text and of JSON are an interface: fields may be added, and none may change.
-//! docs/reference/files.md has the rules for quotes.
+//! Both output formats are stable interfaces: fields may be added, but existing ones must not
+//! change. See docs/reference/files.md for the quoting rules.
 //!
 //! # Text
 //!
@@ -64,20 +65,22 @@
 //! | `(consumer c1 seen 1767225600000)`, after its group | `name`, `group`, `seen_ms` |
 //! | `(pending 5-0 for c1 delivered 1767225600000 times 1)`, after its group | `id`, `group`, `consumer`, `delivered_ms`, `deliveries` |
 //!
-//! A large collection is a sequence of entries, and the log has its changes by rank, counted from
-//! 0. They begin with the item's own entries, with none (`edit list new`), or with those of another
-//! key (`edit list from old`, as after `RENAME`). A long edit takes several lines.
+//! A large collection is stored as a sequence of entries, and the log records its changes by
+//! zero-based position. An edit starts from the item's own entries, from an empty collection (`edit
+//! list new`), or from the entries of another key (`edit list from old`, as after `RENAME`). A long
+//! edit spans several lines.
 //!
-//! Sorted sets, streams and hashes with deadlines have entries for their indexes, too. These count
-//! in ranks and numbers, but show no element. An edit shows only what the log has:
+//! Sorted sets, streams and hashes with deadlines also contain internal index entries. These are
+//! included in positions and counts, but are not printed as elements. An edit shows only what the
+//! log contains:
 //!
 //! - Removed entries are counted, not named.
 //! - Consumers and pending entries lack the names of their group and their owner.
-//! - A stream stores the usual names of its fields once. An entry with these names is shown as
-//!   `(entry 6-0 (packed "\x03Ada36"))`: its values, each but the last after its length. JSON has
-//!   `packed` instead of `fields`.
-//! - A field's deadline is an entry of its own, `(expire code 1767225600000)`. If a restore has
-//!   postponed the hash's deadlines, it is too early by that time.
+//! - A stream stores its common field names only once. An entry with those names is shown as
+//!   `(entry 6-0 (packed "\x03Ada36"))`, where every value but the last is prefixed with its
+//!   length. The JSON output has `packed` instead of `fields`.
+//! - A field's deadline is a separate entry, `(expire code 1767225600000)`. If a restore has
+//!   postponed the hash's deadlines, the printed deadline is too early by that amount.
 
 mod elements;
 mod escapes;
@@ -100,34 +103,34 @@ use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogError, LogReader};
 use storage::replay::{OfflineError, ReplayedState, each, look_up_to};
 
-/// The interval for reading a log that is followed.
+/// The polling interval when following a log.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
 
 /// Which entries to print, and how.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct PrintOptions {
-    /// First index. `None` for the beginning.
+    /// The first index to print, or `None` to start at the beginning.
     pub from: Option<Index>,
-    /// Last index. `None` for the last committed one.
+    /// The last index to print, or `None` for the last committed entry.
     pub to: Option<Index>,
-    /// Entries up to this one are committed, even if the log does not say so yet. 0 if unknown.
+    /// An index known to be committed, even if the log does not record that yet, or 0 if unknown.
     pub committed: Index,
     /// Whether to print the entries that change no item, too.
     pub all: bool,
-    /// As JSON.
+    /// Whether to print JSON instead of text.
     pub json: bool,
 }
 
 /// Which items to print, and how.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ItemOptions {
-    /// First key. `None` for the beginning.
+    /// The first key to print, or `None` to start at the beginning.
     pub from: Option<Vec<u8>>,
-    /// Last key. `None` for the end.
+    /// The last key to print, or `None` to continue to the end.
     pub to: Option<Vec<u8>>,
-    /// As in [`PrintOptions`].
+    /// An index known to be committed, as in [`PrintOptions`].
     pub committed: Index,
-    /// As JSON.
+    /// Whether to print JSON instead of text.
     pub json: bool,
 }
 
@@ -154,10 +157,10 @@ impl From<KeystoreFileError> for PrintError {
     }
 }
 
-/// Prints the committed entries of the log in the folder `log_file`.
+/// Prints the committed entries of the log in the directory `log_file`.
 ///
 /// # Errors
-/// When the log is damaged or missing, or `out` fails.
+/// Fails if the log is damaged or missing, or `out` cannot be written.
 pub fn print_log_file(
     log_file: &Path,
     out: &mut dyn Write,
@@ -167,9 +170,9 @@ pub fn print_log_file(
     print_committed(log_file, &mut next, out, options)
 }
 
-/// Prints committed entries, then new ones as they are committed, until the server has stopped or
-/// the last requested one is printed. `stopped_at` returns `None` while the server runs, and then
-/// its last committed entry.
+/// Prints the committed entries, and then new entries as they are committed, until the server stops
+/// or the last requested entry has been printed. `stopped_at` must return `None` while the server
+/// is running, and its commit index once it has stopped.
 ///
 /// # Errors
 /// As [`print_log_file`].
@@ -181,7 +184,7 @@ pub fn follow_log_file(
 ) -> Result<(), PrintError> {
     let mut next = options.from.unwrap_or(0);
     loop {
-        // Asked before reading, so that the last entries are not missed.
+        // Check for the stop before reading, so that the last entries are not missed.
         let end = stopped_at();
         options.committed = options.committed.max(end.unwrap_or(0));
         print_committed(log_file, &mut next, out, options)?;
@@ -192,9 +195,8 @@ pub fn follow_log_file(
     }
 }
 
-/// Prints from `next` on, and advances it. A running server may remove a segment that is being
-/// read. So after an error, the entries are read again, and damage is reported only if it is found
-/// twice.
+/// Prints the entries from `next` on, and advances `next`. A running server may remove a segment
+/// while it is being read, so an error is only reported if it recurs at the same entry.
 fn print_committed(
     log_file: &Path,
     next: &mut Index,
@@ -237,10 +239,10 @@ fn print_entries(
     Ok(out.flush()?)
 }
 
-/// Prints the items of a server: those of its checkpoint, changed by the committed entries after it.
+/// Prints the items of a server, by applying the committed log entries to its checkpoint.
 ///
 /// # Errors
-/// As [`print_log_file`], and when the keystore-file is damaged.
+/// As [`print_log_file`], and also if the checkpoint is damaged.
 pub fn print_keystore_file(
     keystore_file: &Path,
     log_file: &Path,
@@ -268,7 +270,8 @@ pub fn print_keystore_file(
     Ok(out.flush()?)
 }
 
-/// A hash whose fields all expire is stored with the last of their deadlines. Clients see its own.
+/// Returns `item` with the deadline that clients see. A hash whose fields all expire is stored with
+/// the latest field deadline instead of its own.
 pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_> {
     let deadlines =
         item.tree.filter(|_| item.item_type == ItemType::Hash).and_then(FieldDeadlines::of);
@@ -276,7 +279,8 @@ pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_
     ItemView { deadline_ms: own_ms.unwrap_or(item.deadline_ms), ..item }
 }
 
-/// The changes of these effects, with one of their own for each hunk of a value.
+/// Returns the changes in `effects`, splitting an edit of several ranges of a value into one change
+/// per range.
 fn changes<'a>(effects: &Effects<'a>) -> impl Iterator<Item = Effect<'a>> + use<'a> {
     effects.iter().flat_map(|effect| match effect.edit {
         Edit::Put(put) => {
@@ -293,12 +297,13 @@ fn changes<'a>(effects: &Effects<'a>) -> impl Iterator<Item = Effect<'a>> + use<
     })
 }
 
-/// Such a transaction has an entry only for its reply.
+/// Returns whether a transaction has no effects, and so was logged only for its reply.
 fn changes_nothing(effects: &Effects<'_>) -> bool {
     effects.flushes.is_empty() && effects.changes.is_empty()
 }
 
-// A transaction that takes several entries is printed with its last one, where it takes effect.
+// A large transaction spans a *series* of entries. It is printed at the last entry, where it takes
+// effect.
 
 fn part_of(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
     let Body::Command(payload) = &entry.body else { return None };
@@ -307,12 +312,13 @@ fn part_of(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
     Some((command, part))
 }
 
-/// Whether a part is a fragment, and its share of the changes.
+/// Returns whether `part` is a fragment of a single large change, and its encoded changes.
 fn piece_of(part: Part<'_>) -> (bool, Vec<u8>) {
     (Fragment::decode(part.encoded()).is_some(), part.effects().changes.to_vec())
 }
 
-/// If `entry` ends a series: an entry with the changes of all parts that the log still has.
+/// If `entry` ends a series, returns one entry that combines the changes of all its parts that are
+/// still in the log.
 fn joined_series(
     reader: &LogReader,
     entry: &Entry<Payload>,
@@ -322,7 +328,7 @@ fn joined_series(
     };
     let mut pieces = vec![piece_of(last)];
     let mut index = entry.index;
-    // Changes of the membership may lie between the parts.
+    // Membership entries may be interleaved with the parts.
     while pieces.len() <= last.number as usize && index > reader.range().0 {
         index -= 1;
         each(reader, index, index, |earlier| {
@@ -330,7 +336,8 @@ fn joined_series(
             Ok::<_, OfflineError>(())
         })?;
     }
-    // The beginning of the first change may be gone.
+    // If the first parts have been compacted, skip the leading fragments, whose change is
+    // incomplete.
     let is_cut = pieces.len() <= last.number as usize;
     let whole = pieces.into_iter().rev().skip_while(|(is_fragment, _)| is_cut && *is_fragment);
     let changes = &Vec::from_iter(whole.map(|(_, piece)| piece)).concat();

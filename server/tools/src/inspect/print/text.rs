@@ -1,4 +1,4 @@
-//! Lines of text, as the parent module describes them.
+//! The text output format, which is described in the parent module.
 
 use std::io::{self, Write};
 
@@ -18,10 +18,10 @@ use super::elements::{Elements, Printed, ShownSplice, TreeEdit, TreeEdits};
 use super::escapes::{put_key, put_quoted, put_value};
 use super::{PrintError, changes, changes_nothing};
 
-/// The line of an item is written in pieces of about this length.
+/// The buffer size at which a long item's line is flushed to the output.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The lines of an entry; nothing for one that stores nothing, unless `all`.
+/// Writes the lines for a log entry. Entries that change no item are omitted unless `all` is set.
 pub(super) fn log_line(
     out: &mut Vec<u8>,
     entry: &Entry<Payload>,
@@ -96,7 +96,7 @@ fn command_lines(
     Ok(())
 }
 
-/// A line for each flush and each change of a transaction.
+/// Writes one line for each flush and each change of a transaction.
 fn effect_lines(
     out: &mut Vec<u8>,
     index: Index,
@@ -137,7 +137,7 @@ fn effect_lines(
                 continue;
             }
             Edit::Hold => {
-                // The line of the item that gets the tree names this one.
+                // Print nothing. The line of the item that receives the tree names this item.
                 trees.hold(db, key);
                 out.truncate(start);
                 continue;
@@ -161,7 +161,7 @@ fn effect_lines(
     Ok(())
 }
 
-/// The value that an operation stores, or in parentheses what else it does.
+/// Writes the line for an operation: the stored value, or any other action in parentheses.
 fn operation_line(out: &mut Vec<u8>, index: Index, operation: &Operation<&[u8]>) -> io::Result<()> {
     let Description { name, key, keys, value, is_part, flags: _, cas: _, delta, exptime, session } =
         operation.describe();
@@ -194,7 +194,7 @@ fn operation_line(out: &mut Vec<u8>, index: Index, operation: &Operation<&[u8]>)
     Ok(())
 }
 
-/// One line for an item. `line` is an empty buffer, and is left so.
+/// Writes the line for an item. `line` is a scratch buffer that must be empty, and is left empty.
 pub(super) fn item_line(
     out: &mut impl Write,
     line: &mut Vec<u8>,
@@ -208,7 +208,8 @@ pub(super) fn item_line(
     pass_on(line)
 }
 
-/// Nothing for database 0. It cannot be taken for a key: one that begins with `(` is quoted.
+/// Writes the prefix for database `db`, or nothing for database 0. The prefix cannot be mistaken
+/// for a key, because keys that begin with `(` are quoted.
 fn put_database(out: &mut Vec<u8>, db: Db) {
     match db {
         0 => {}
@@ -218,14 +219,15 @@ fn put_database(out: &mut Vec<u8>, db: Db) {
     }
 }
 
-/// A database, a key and a blank.
+/// Writes the database prefix, the key and a space.
 fn put_place(out: &mut Vec<u8>, db: Db, key: &[u8]) {
     put_database(out, db);
     put_key(out, key);
     out.push(b' ');
 }
 
-/// `pass_on` may empty `out` whenever that has become long.
+/// Writes the value or the elements of an item. `pass_on` is called to flush `out` whenever it
+/// reaches `PIECE_BYTES`.
 fn put_content(
     out: &mut Vec<u8>,
     item: ItemView<'_>,
@@ -268,7 +270,7 @@ fn put_tree_edit(out: &mut Vec<u8>, item_type: ItemType, edit: TreeEdit<'_>) -> 
     write!(out, ")")
 }
 
-/// A blank and an element.
+/// Writes a space followed by an element.
 fn put_element(out: &mut Vec<u8>, printed: &Printed<'_>) -> io::Result<()> {
     let (element, has_owners) = match *printed {
         Printed::Element { element, has_owners, .. } => (element, has_owners),
@@ -325,20 +327,20 @@ fn put_field(out: &mut Vec<u8>, (name, value): (&[u8], &[u8])) {
     put_text(out, value);
 }
 
-/// What comes before a name, a blank, and the name.
+/// Writes `before`, a space, and `name`.
 fn put_name(out: &mut Vec<u8>, before: &str, name: &[u8]) {
     out.extend_from_slice(before.as_bytes());
     out.push(b' ');
     put_key(out, name);
 }
 
-/// A blank and a value in quotes.
+/// Writes a space followed by the quoted `value`.
 fn put_text(out: &mut Vec<u8>, value: &[u8]) {
     out.push(b' ');
     put_quoted(out, value);
 }
 
-/// The end of a parenthesis that lists keys.
+/// Writes each key after a space, and then a closing parenthesis.
 fn put_keys<'a>(out: &mut Vec<u8>, keys: impl Iterator<Item = &'a [u8]>) {
     for key in keys {
         out.push(b' ');

@@ -1,4 +1,4 @@
-//! The lines of collections, in both of their forms.
+//! Tests of printing collections, both packed and as trees.
 
 use model::collections::types::{End, Hash, List, Set, SortedSet, Stream, StreamId, Type};
 use model::collections::{Contents, Splice, Splices};
@@ -9,12 +9,12 @@ use super::*;
 
 const STAMP: Stamp = Stamp { clock_ms: 1500, offset_ms: 500, version: 4 };
 
-/// Too long for the packed form of any type.
+/// Returns a string that is too long for the packed form of any type.
 fn long() -> String {
     "x".repeat(3000)
 }
 
-/// The content in text, and the object, of an item. `long()` is shortened to `…`.
+/// Prints a collection as text and as JSON. `long()` is shortened to `…`.
 fn item(item_type: ItemType, collection: impl Type) -> (String, Value) {
     let contents = collection.into_collection().into_contents();
     let item = ItemView { key: b"k", item_type, ..ItemView::default() };
@@ -29,7 +29,8 @@ fn item(item_type: ItemType, collection: impl Type) -> (String, Value) {
     (text["k ".len()..].trim_end().to_owned(), serde_json::from_str(&json).unwrap())
 }
 
-/// The text and the `changes` of an entry, in which `change` has happened to a stored tree.
+/// Applies `change` to a stored tree, and returns the text and the JSON `splices` of the resulting
+/// log entry.
 fn edited<T: Type>(item_type: ItemType, old: T, change: impl FnOnce(&mut T)) -> (String, Value) {
     let Contents::Tree(mut tree) = old.into_collection().into_contents() else { panic!("packed") };
     tree.origin = Some((0, "k".into()));
@@ -188,7 +189,7 @@ fn an_edit_tells_where_its_tree_comes_from() {
     assert_eq!(json["changes"][1]["new"], true);
 }
 
-/// Notes the length of each write.
+/// A writer that records the length of each write.
 struct Lengths(Vec<usize>);
 
 impl Write for Lengths {

@@ -1,4 +1,4 @@
-//! The printed lines.
+//! Tests of the text and JSON output formats.
 
 mod collections;
 
@@ -89,7 +89,7 @@ fn committed_entries_and_items_are_printed() {
     let dir = dir.path();
     let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0).unwrap();
     log.append(None, &entries(), 11).unwrap();
-    // Once while the server has the files open, and once after.
+    // Print once while the log is open for writing, and once after it is closed.
     assert_eq!(log_text(dir, PrintOptions::default()), LOG);
     assert_eq!(keystore_text(dir), KEYSTORE);
     drop(log);
@@ -99,7 +99,7 @@ fn committed_entries_and_items_are_printed() {
     let all = PrintOptions { to: Some(3), all: true, ..PrintOptions::default() };
     let expected = "1 (noop)\n2 (membership 1 voters, 0 learners)\n3 greeting hello world\n";
     assert_eq!(log_text(dir, all), expected);
-    // More is known to be committed than the log says.
+    // The caller knows of a higher commit index than the log records.
     let known = |committed| PrintOptions { from: Some(11), committed, ..PrintOptions::default() };
     let newest = log_text(dir, known(12));
     assert!(newest.starts_with("11 ") && newest.contains("\n12 "), "{newest}");
@@ -200,7 +200,7 @@ fn a_swap_has_a_line_for_each_database() {
     assert!(json.contains(r#""changes":[{"op":"swap","origins":[2,1,0,3,"#), "{json}");
 }
 
-/// The text and the JSON of an entry with these effects.
+/// Prints an entry with these effects as text and as JSON.
 fn printed(flushes: &[Db], effects: &[Effect<'_>], all: bool) -> [String; 2] {
     let (mut changes, mut bytes) = (Vec::new(), Vec::new());
     effects.iter().for_each(|effect| effect.encode(&mut changes));
