@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_founds_does_not_hang_on_the_order_of_the_list() {
+    fn founder_is_independent_of_list_order() {
         let lbs = ["10.0.0.9:5001", "10.0.0.10:5001", "10.0.0.9:5003", "[::1]:5001"];
         let mut lbs = lbs.map(|lb| Remote::Address(lb.parse().unwrap()));
         let smallest = "10.0.0.9:5001".parse().unwrap();

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_start_is_a_run_of_the_next_count() {
+    fn begin_increments_the_count() {
         let mut incarnations = Incarnations::default();
         assert_eq!(incarnations.last(), None);
         assert_eq!(incarnations.begin(7), Incarnation { count: 1, nonce: 7 });
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmed_run_confirms_those_before_it() {
+    fn confirm_also_confirms_earlier_incarnations() {
         let mut incarnations = Incarnations::default();
         let [first, second, third] = [1, 2, 3].map(|nonce| incarnations.begin(nonce));
         assert!(incarnations.confirm(second));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded_and_unconfirmed_runs_push_nothing_out() {
+    fn chain_is_bounded_and_unconfirmed_starts_evict_nothing() {
         let mut incarnations = Incarnations::default();
         for nonce in 1..=100 {
             let incarnation = incarnations.begin(nonce);
@@ -221,7 +221,7 @@ mod tests {
     /// The server was restarted many times and the leader recorded each incarnation, but the server
     /// never applied any of those entries.
     #[test]
-    fn one_that_was_dismissed_draws_a_new_run_however_many_were_unconfirmed() {
+    fn confirm_last_lets_a_dismissed_server_begin_a_new_incarnation() {
         let mut incarnations = Incarnations::default();
         for nonce in 1..=2 * MAX_UNCONFIRMED as u64 {
             incarnations.begin(nonce);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_nobody_copied_is_taken_by_those_who_lag() {
+    fn stale_accepts_the_original_against_an_outdated_membership() {
         let mut incarnations = folder(100);
         incarnations.begin(1_000);
         let chain = incarnations.chain();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_copies_only_the_one_that_was_noted_is_taken() {
+    fn stale_accepts_only_the_recorded_copy() {
         for starts in [1, 5, 60] {
             let (mut one, mut other) = (folder(starts), folder(starts));
             let noted = one.begin(1_000);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_put_back_is_turned_away() {
+    fn stale_rejects_a_rolled_back_directory() {
         let mut before = folder(3);
         let mut incarnations = before.clone();
         for nonce in 100..110 {
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_much_of_a_chain_is_looked_at_and_its_gaps_are_no_runs() {
+    fn long_chains_are_truncated_and_gaps_are_rejected() {
         let chain: Vec<_> = (1..=1_000).map(|count| Incarnation { count, nonce: count }).collect();
         assert_eq!(newest(&chain).len(), MAX_CHAIN);
         assert_eq!(newest(&chain).last(), chain.last());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_noted_never_goes_back() {
+    fn is_newer_requires_a_higher_count() {
         let incarnation = |count, nonce| Incarnation { count, nonce };
         assert!(
             is_newer(incarnation(1, 1), None)
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_turned_away_is_told_what_leads_on_without_load_balancers_too() {
+    fn explain_includes_advice_for_clusters_without_load_balancers() {
         for stale in [Stale::Copy, Stale::Older] {
             let why = stale.explain("srv-2", ServerId(2));
             let told = [

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_says_what_it_needs() {
+    async fn server_check_classifies_why_a_server_is_not_ready() {
         let in_trouble = |trouble| Report { trouble: Some(trouble), ..follower() };
         let closed = Report { closed: Some("it has no certificate".to_owned()), ..follower() };
         let mut full = follower();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_that_looks_well_to_itself_is_not_ready_until_it_is_current() {
+    async fn follower_is_not_ready_without_a_linearizable_report() {
         let ask =
             |what| async move { if what == CURRENT { pending().await } else { Ok(follower()) } };
         let why = server(ask).await.unwrap_err().why;

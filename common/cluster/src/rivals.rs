@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_an_earlier_release_stays_but_an_empty_server_does_not_pass_for_one() {
+    fn copy_without_forks_stays_only_if_its_settings_are_confirmed() {
         let old = original(9);
         let released = Claim { forks: Vec::new(), ..copy(&old, 1, 0) };
         assert_eq!(verdicts(&old, &released), [GivesWay, Stays]);

@@ -698,7 +698,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_term_says_who_leads() {
+    fn of_servers_takes_the_leader_of_the_highest_term() {
         // The third server is in a later term, but knows no leader for it yet.
         let reports = [report(1, 4, Some(1)), report(2, 5, Some(2)), report(3, 6, None)];
         let status = Status::of_servers(&reports);
@@ -724,7 +724,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_read_as_it_is_written() {
+    fn status_round_trips_through_json() {
         let status = Status::of_servers(&[report(1, 4, Some(1))]);
         let text = serde_json::to_string(&status).unwrap();
         assert!(

@@ -95,7 +95,7 @@ pub fn check_node<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
 
 /// Checks that `take_output` left no pending work, other than work that is waiting for the disk to
 /// accept a batch. This matters because a driver may loop for as long as there is output.
-fn check_quiet<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
+fn check_no_pending_output<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
     let more = match output.persist.is_some() || output.holds_batch {
         true => node.has_output_beside_batch(),
         false => node.has_output(),
@@ -104,7 +104,7 @@ fn check_quiet<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Vio
 }
 
 /// Checks that the leader's newest proposal was accepted within the limit on uncommitted bytes.
-fn check_room<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
+fn check_uncommitted_limit<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
     let is_proposal = |entry: &&Entry<P>| matches!(entry.body, Body::Command(_));
     let Some(newest) = node.log.newest().filter(is_proposal) else { return Ok(()) };
     let uncommitted = node.log.bytes_from(node.commit + 1);
@@ -250,7 +250,7 @@ impl<P: Payload + PartialEq> Checker<P> {
     /// Returns the first violation found.
     pub fn observe(&mut self, node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
         self.check_node(node)?;
-        check_quiet(node, output)?;
+        check_no_pending_output(node, output)?;
         self.check_progress(node, output)?;
         if let Some(persist) = &output.persist {
             self.check_written(node, persist)?;
@@ -303,7 +303,7 @@ impl<P: Payload + PartialEq> Checker<P> {
                 format!("leader {id} of term {term} went from {before} to {last}")
             })?;
             if last > before {
-                check_room(node)?;
+                check_uncommitted_limit(node)?;
             }
         }
         let moved = node.commit > seen.commit;

@@ -563,7 +563,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(150))]
         #[test]
-        fn equals_a_vector(steps in prop::collection::vec(step(), 0..60)) {
+        fn log_matches_a_vec_model(steps in prop::collection::vec(step(), 0..60)) {
             let mut twin = Twin::new();
             for step in steps {
                 twin.take(step);

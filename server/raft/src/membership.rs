@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_keeps_a_voter_and_repeats_no_membership() {
+    fn assign_keeps_the_last_voter_and_never_repeats_a_membership() {
         let info = || Arc::<[u8]>::from([]);
         let assign = |id, suffrage| Change::Assign {
             id: NodeId(id),

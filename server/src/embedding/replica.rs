@@ -437,7 +437,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_finds_its_caller_at_the_replica_that_proposed() {
+    fn reply_is_delivered_only_at_the_proposing_replica() {
         let [here, there] = [(); 2].map(|()| Arc::new(Replies::<u8>::new()));
         let (command, mut pending) = here.expect(b"one");
         let (abandoned, _) = here.expect(b"two");

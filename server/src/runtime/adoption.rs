@@ -43,7 +43,7 @@ pub(super) async fn wait_for_adoption(
                     resources.inbox.push(event);
                 }
                 Arrival::Replica(Input::FromLb { lb, message }) => {
-                    adopted = hear(resources, &mut pending, lb, message)?;
+                    adopted = handle_lb_message(resources, &mut pending, lb, message)?;
                 }
                 Arrival::Introduced(lb) => resources.register_with(lb),
                 Arrival::LbMoved(lb) => moved.push(lb),
@@ -71,7 +71,7 @@ pub(super) async fn wait_for_adoption(
     }
 }
 
-fn hear(
+fn handle_lb_message(
     resources: &mut Resources,
     pending: &mut PendingMember,
     lb: SocketAddr,

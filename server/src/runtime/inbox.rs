@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_get_their_share_of_a_round_and_the_cluster_goes_first() {
+    fn take_share_limits_client_work_and_prioritizes_cluster_events() {
         let (inbox, mut share) = (Inbox::default(), Share::default());
         for _ in 0..3 {
             inbox.push(batch(share.0 / 2));

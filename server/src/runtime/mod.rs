@@ -124,7 +124,7 @@ async fn serve(
     resources.serve_clients(client, http, key)?;
     let (endpoint, direct) = (resources.endpoint.clone(), resources.config.direct.clone());
     resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox), direct.clone())));
-    let ended = take_part(resources).await;
+    let ended = join_and_serve(resources).await;
     if let Some(direct) = direct {
         // The shared runtime keeps running, so the links would otherwise outlive a failed start.
         direct.set_server(None);
@@ -134,7 +134,7 @@ async fn serve(
 }
 
 /// Joins a cluster and serves in it, rejoining under a new id whenever the server is readmitted.
-async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
+async fn join_and_serve(mut resources: Resources) -> anyhow::Result<()> {
     loop {
         let (cluster, id, disk) = loop {
             let (cluster, id) = match resources.membership()? {
@@ -150,7 +150,7 @@ async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
             resources.access.prepare_options(cluster).await;
             match startup::open(&resources, id, storage::replay::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
-                Opened::Amnesia(why) => resources.forget_itself(&why)?,
+                Opened::Amnesia(why) => resources.restart_as_new_server(&why)?,
             }
         };
         let member = member::Member::start(resources, cluster, id, disk)?;
@@ -267,7 +267,7 @@ impl Resources {
 
     /// Quarantines the directory's contents, which cannot be trusted, and continues as a new
     /// server.
-    fn forget_itself(&mut self, why: &str) -> anyhow::Result<()> {
+    fn restart_as_new_server(&mut self, why: &str) -> anyhow::Result<()> {
         quarantine_folder(&self.config, &self.progress, why)?;
         self.folder.forget();
         let MemberInfo { peer, client, .. } = self.info;

@@ -494,7 +494,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_backup_of_all_servers_counts() {
+    fn together_reports_the_newest_backup_and_sums_failures() {
         assert_eq!(Backups::together([].iter()), None);
         let none =
             Backups { failed: Some("no room".to_owned()), failures: 2, ..Backups::every(60) };

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn all_cases() {
+    fn on_matches_the_documented_table() {
         for ended in ALL {
             for by in [By::Here, By::Sender, By::Nobody] {
                 // Writes without ids are never retried, so they are never marked.
@@ -302,14 +302,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_up_was_not_executed_unless_it_is_exposed() {
+    fn give_up_reports_unknown_outcome_only_for_exposed_writes() {
         let end = |exposed| attempt(By::Sender, exposed).give_up(Refusal::Busy);
         assert_eq!(end(false), Failure::not_executed(Refusal::Busy));
         assert_eq!(end(true), Failure { writes: Refusal::OutcomeUnknown, others: Refusal::Busy });
     }
 
     #[test]
-    fn refusals_say_the_same_as_frames() {
+    fn refusals_and_rejections_map_to_the_same_outcomes() {
         let of = Ended::of_refusal;
         assert_eq!(of(Refusal::NoLeader), Some(Ended::NotExecuted));
         assert_eq!(of(Refusal::Busy), Some(Ended::NotExecuted));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_go_with_the_requests_that_are_left() {
+    fn pass_advances_the_ids_past_answered_requests() {
         let mut attempt = attempt(By::Sender, false);
         attempt.pass(2);
         let sequence = |ahead| attempt.id_of(ahead).map(|ids| ids.first_sequence);

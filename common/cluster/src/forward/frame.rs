@@ -490,7 +490,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_of_an_answer_bring_its_causes() {
+    fn error_causes_are_relayed_in_both_reply_formats() {
         use model::response::Response;
         use protocol::Protocol::Resp;
 
@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn every_frame_survives() {
+    fn frames_round_trip() {
         for again in [false, true] {
             let ids = WriteIds { session: 3, first_sequence: u64::MAX, done_below: 5, again };
             let requests = [Request::Version, Request::Quit];
@@ -591,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn the_frames_of_a_mandate_survive() {
+    fn mandate_frames_round_trip() {
         let mandate = Mandate { term: 3, voters: u64::MAX };
         let ids = WriteIds { first_sequence: 5, ..WriteIds::default() };
         let reads = frame(|out| encode_reads_head(7, &ids, mandate, out));
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_refused() {
+    fn decode_rejects_malformed_frames() {
         let requests = frame(|out| encode_requests_head(7, &WriteIds::default(), out));
         for length in 0..requests.len() {
             assert_eq!(decode_forward(&requests.slice(..length)), Err(ForwardError::Short));

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_asked_answers_and_only_once() {
+    fn take_accepts_one_reply_from_the_original_receiver() {
         let mut sent = InFlight::new(7);
         let (first, second) = (sent.number(), sent.number());
         assert_eq!((first, second), (8, 9));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_answers_is_taken_out_in_order() {
+    fn unanswered_batches_are_removed_in_send_order() {
         let mut sent = InFlight::new(0);
         for (over, deadline) in [('a', 3), ('b', 1), ('a', 2), ('b', 5)] {
             let number = sent.number();

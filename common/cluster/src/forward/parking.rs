@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn their_bytes_are_bounded_however_they_leave() {
+    fn byte_limit_accounts_for_removed_batches() {
         let mut lot = ParkingLot::default();
         let half = MAX_PARKED_BYTES / 2;
         lot.park(Job(1, half)).unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_overdue_goes_at_its_deadline() {
+    fn take_overdue_removes_batches_at_their_deadline() {
         let mut lot = ParkingLot::default();
         for deadline in [3, 1, 2] {
             lot.park(Job(deadline, 1)).unwrap();

@@ -590,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn error_texts_become_static_again_and_unknown_ones_stay_errors() {
+    fn known_error_replies_round_trip_and_unknown_ones_become_generic() {
         for reply in ["CLIENT_ERROR bad data chunk", memcached::line_of(Refusal::TooLarge)] {
             let request = Request::Answered { reply, silent: false, close: false };
             assert_eq!(decode_requests(encoded(std::slice::from_ref(&request))), Ok(vec![request]));
@@ -606,7 +606,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) })]
 
         #[test]
-        fn batches_survive_the_way(requests in prop::collection::vec(request(), 0..20)) {
+        fn batches_round_trip(requests in prop::collection::vec(request(), 0..20)) {
             let frame = encoded(&requests);
             prop_assert_eq!(decode_requests(frame.clone()), Ok(requests.clone()));
             if !requests.is_empty() {
@@ -616,7 +616,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(
+        fn decode_does_not_panic_on_arbitrary_bytes(
             count in 0..4_u8,
             bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0..20_u8], 0..200),
         ) {
@@ -658,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_has_the_bytes_of_its_receivers_format() {
+    fn transaction_is_encoded_in_the_receivers_format() {
         let rest = b"\x09\0\0\0\x01\0\0\0k\x0b\0\0\0\x01\0\0\0\x02\x03get\x01k";
         for (origin, version, head) in [
             (3, 3, &[22, 2, 0x01][..]),
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_never_newer_than_a_node_on_its_way() {
+    fn origin_is_capped_at_the_version_of_each_relaying_node() {
         for (origin, version, expected) in
             [(3, 4, 3), (4, 4, 4), (5, 4, 4), (3, 5, 3), (4, 5, 4), (5, 5, 5), (255, 5, NEWEST)]
         {

@@ -171,7 +171,7 @@ impl<L: Copy + PartialEq> Session<L> {
     ) -> Result<WriteIds, Unnamed> {
         self.note_answered();
         let is_of_sender = attempt.is_named() && !attempt.is_named_here();
-        if !is_of_sender && !attempt.is_exposed() && !self.gave(&attempt.ids) {
+        if !is_of_sender && !attempt.is_exposed() && !self.owns_ids(&attempt.ids) {
             if !self.is_open(now) {
                 return Err(Unnamed::NoSession);
             }
@@ -207,14 +207,14 @@ impl<L: Copy + PartialEq> Session<L> {
     /// session if the receiver no longer knows it.
     pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
         let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
-        if is_over && self.gave(&attempt.ids) {
+        if is_over && self.owns_ids(&attempt.ids) {
             self.state = SessionPhase::Closed;
         }
         attempt.on(ended, has_writes)
     }
 
     /// Returns whether `ids` belong to the open session.
-    fn gave(&self, ids: &WriteIds) -> bool {
+    fn owns_ids(&self, ids: &WriteIds) -> bool {
         self.state == SessionPhase::Open && ids.session == self.id
     }
 
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_below_the_first_unanswered_one_is_done() {
+    fn done_below_tracks_the_oldest_unanswered_batch() {
         let (mut session, _) = open();
         let [(a, _), (b, _), (mut c, ids)] =
             [2, 3, 1].map(|count| send(&mut session, count).unwrap());
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_must_stay_stay() {
+    fn exposed_and_sender_assigned_ids_are_kept_across_sessions() {
         let (mut session, id) = open();
         let ids = WriteIds { session: id + 1, first_sequence: 9, done_below: 8, again: false };
         let mut of_sender = Attempt::named(ids);
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_rested_for_long_is_left() {
+    fn idle_session_is_closed_and_replaced() {
         let (mut session, id) = open();
         session.name(2 * SOON, &mut Attempt::default(), 1).unwrap();
         assert!(session.is_open(SOON + SESSION_RENEWED_AFTER));
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unanswered_are_bounded() {
+    fn name_fails_when_too_many_writes_are_unanswered() {
         let (mut session, _) = open();
         let first = send(&mut session, 1).unwrap();
         let most = send(&mut session, MAX_UNANSWERED_WRITES as usize - 1).unwrap();

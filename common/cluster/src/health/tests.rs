@@ -15,7 +15,7 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 const MIB: u64 = 1 << 20;
 
-const WELL: [&str; 0] = [];
+const HEALTHY: [&str; 0] = [];
 
 fn address(port: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port as u16))
@@ -86,14 +86,14 @@ fn ids(status: &Status) -> Vec<String> {
 }
 
 #[track_caller]
-fn says(status: &Status, words: &[&str]) {
+fn assert_first_finding_mentions(status: &Status, words: &[&str]) {
     let first = findings(status).remove(0);
     let text = format!("{} -> {}", first.cause, first.advice);
     assert!(words.iter().all(|word| text.contains(word)), "{text}");
 }
 
 #[test]
-fn another_load_balancer_that_is_silent() {
+fn silent_load_balancer_is_reported_unless_it_produced_the_status() {
     let with = |number: u64, state| {
         let (name, client) = (format!("lb-{number}"), address(4992 + 10 * number));
         let lb = ListedLb {
@@ -110,9 +110,9 @@ fn another_load_balancer_that_is_silent() {
         three(|_, report| report.lb_list = Some(list.clone()))
     };
     assert_eq!(ids(&with(2, LbState::Silent)), ["lb-away lb-2"]);
-    says(&with(2, LbState::Silent), &["127.0.0.1:5012", "`store removelb lb-2`"]);
-    assert_eq!(ids(&with(2, LbState::Restarting)), WELL);
-    assert_eq!(ids(&with(1, LbState::Silent)), WELL, "it has answered");
+    assert_first_finding_mentions(&with(2, LbState::Silent), &["127.0.0.1:5012", "`store removelb lb-2`"]);
+    assert_eq!(ids(&with(2, LbState::Restarting)), HEALTHY);
+    assert_eq!(ids(&with(1, LbState::Silent)), HEALTHY, "it has answered");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_standby_is_judged_by_its_lag_and_its_option() {
             report.standbys = vec![(ServerId(4), crate::control::StandbyLag { ms, bytes: 1 })];
         })
     };
-    assert_eq!(ids(&with(&[1, 2, 3, 4], 9_999, true)), WELL);
+    assert_eq!(ids(&with(&[1, 2, 3, 4], 9_999, true)), HEALTHY);
     assert_eq!(ids(&with(&[1, 2, 3, 4], 10_000, true)), ["standby-behind srv-4"]);
     assert_eq!(ids(&with(&[1, 2, 3, 4], 0, false)), ["standby-option-differs srv-4"]);
     assert_eq!(ids(&with(&[1, 2, 3], 0, true)), ["server-away srv-4"]);
@@ -133,15 +133,15 @@ fn a_standby_is_judged_by_its_lag_and_its_option() {
 }
 
 #[test]
-fn a_cluster_is_well_while_one_more_may_fail() {
-    assert_eq!(ids(&three(|_, _| {})), WELL);
+fn missing_voters_and_lack_of_a_spare_are_reported() {
+    assert_eq!(ids(&three(|_, _| {})), HEALTHY);
     assert_eq!(ids(&cluster(5, &[1, 2, 3, 4], |_, _| {})), ["server-away srv-5"]);
     let mut two = cluster(3, &[1, 3], |_, _| {});
     assert_eq!(ids(&two), ["server-away srv-2", "no-spare-server"]);
-    says(&two, &["srv-2 is down: it is silent -> look at", "`store start srv-2`"]);
+    assert_first_finding_mentions(&two, &["srv-2 is down: it is silent -> look at", "`store start srv-2`"]);
     let away = two.servers.get_mut("srv-2").unwrap();
     (away.peer, away.state) = ("10.0.0.2:6002".parse().unwrap(), State::Stopped);
-    says(&two, &["it was stopped -> on its host, 10.0.0.2: "]);
+    assert_first_finding_mentions(&two, &["it was stopped -> on its host, 10.0.0.2: "]);
     let last = findings(&cluster(3, &[1], |_, _| {})).pop().unwrap();
     assert!(last.cause.contains("unless the leader reaches 2"), "{last:?}");
     let alone = cluster(1, &[1], |_, _| {});
@@ -150,34 +150,34 @@ fn a_cluster_is_well_while_one_more_may_fail() {
 }
 
 #[test]
-fn without_a_cluster_or_a_leader_nobody_is_served() {
+fn missing_cluster_or_leader_is_reported() {
     let none = Status { lb: Some(balancer()), ..Status::of_servers(&[]) };
     assert_eq!(ids(&none), ["no-cluster"]);
-    says(&none, &["0 of 3 servers have registered", "`store addsrv --join 127.0.0.1:5001`"]);
+    assert_first_finding_mentions(&none, &["0 of 3 servers have registered", "`store addsrv --join 127.0.0.1:5001`"]);
     let minority = cluster(3, &[3], |_, report| report.leader = None);
     assert_eq!(ids(&minority), ["no-leader", "server-away srv-1", "server-away srv-2"]);
-    says(&minority, &["1 of 3 voters are live, and a leader needs 2", "start the others"]);
-    says(&three(|_, report| report.leader = None), &["an election takes a moment"]);
+    assert_first_finding_mentions(&minority, &["1 of 3 voters are live, and a leader needs 2", "start the others"]);
+    assert_first_finding_mentions(&three(|_, report| report.leader = None), &["an election takes a moment"]);
 }
 
 #[test]
 fn a_leader_that_commits_nothing_is_a_problem_although_all_are_live() {
     let after = |secs| three_with(&[1], |report| report.driver.commit_stalled_secs = secs);
-    assert_eq!(ids(&after(4)), WELL);
+    assert_eq!(ids(&after(4)), HEALTHY);
     assert_eq!(ids(&after(5)), ["writes-stalled"]);
-    says(&after(7), &["srv-1 has committed nothing for 7 s", "drops UDP packets"]);
+    assert_first_finding_mentions(&after(7), &["srv-1 has committed nothing for 7 s", "drops UDP packets"]);
 }
 
 #[test]
-fn a_removed_voter_is_missed_until_it_is_replaced_or_accepted() {
+fn fewer_voters_than_wanted_is_reported() {
     let of = |voters, wanted| {
         let live: Vec<_> = (1..=voters).collect();
         cluster(voters, &live, |_, report| report.settings.wanted_voters = Some(wanted))
     };
     assert_eq!(ids(&of(2, 3)), ["fewer-voters", "no-spare-server"]);
-    says(&of(2, 3), &["only 2 of the 3 voters", "`store config set voters 2`"]);
+    assert_first_finding_mentions(&of(2, 3), &["only 2 of the 3 voters", "`store config set voters 2`"]);
     assert_eq!(ids(&of(4, 5)), ["fewer-voters"]);
-    assert_eq!([ids(&of(4, 4)), ids(&of(5, 4))], [WELL, WELL]);
+    assert_eq!([ids(&of(4, 4)), ids(&of(5, 4))], [HEALTHY, HEALTHY]);
     // The load balancer lists a removed server for a minute.
     let mut listed = cluster(5, &[1, 2, 3, 4], |_, _| {});
     listed.servers.get_mut("srv-5").unwrap().vote = Some(Vote::Removed);
@@ -191,9 +191,9 @@ fn two_followers_without_a_link_could_not_replace_the_leader() {
     let with = |named: &[u64]| {
         three_with(named, |it| it.unlinked = vec![ServerId(5 - it.member.unwrap().1.0)])
     };
-    assert_eq!(ids(&with(&[2])), WELL, "the other one has just started");
+    assert_eq!(ids(&with(&[2])), HEALTHY, "the other one has just started");
     assert_eq!(ids(&with(&[2, 3])), ["voters-unlinked"]);
-    says(&with(&[2, 3]), &["srv-2 and srv-3", "127.0.0.1:6002 and 127.0.0.1:6003"]);
+    assert_first_finding_mentions(&with(&[2, 3]), &["srv-2 and srv-3", "127.0.0.1:6002 and 127.0.0.1:6003"]);
 }
 
 #[test]
@@ -201,11 +201,11 @@ fn six_live_voters_in_a_switchover_are_not_healthy() {
     let to = "srv-4 srv-5 srv-6";
     let status = cluster(6, &[1, 2, 3, 4, 5, 6], |_, it| it.settings.switchover = Some(to.into()));
     assert_eq!(ids(&status), ["switchover-unfinished"]);
-    says(&status, &[to]);
+    assert_first_finding_mentions(&status, &[to]);
 }
 
 #[test]
-fn a_leader_is_unseen_only_if_that_outlasts_a_failover() {
+fn unseen_leader_is_reported_only_after_the_failover_period() {
     let unseen = |state, heard_ms, relay: Option<&str>| {
         let mut status = cluster(5, &[1, 2, 3, 4, 5], |_, _| {});
         let (lb, leader) = (status.lb.as_mut().unwrap(), status.servers.get_mut("srv-1").unwrap());
@@ -213,18 +213,18 @@ fn a_leader_is_unseen_only_if_that_outlasts_a_failover() {
         (leader.state, leader.said.as_mut().unwrap().heard_ms) = (state, heard_ms);
         ids(&status)
     };
-    assert_eq!(unseen(State::Live, 100, Some("srv-2")), WELL, "it has just been elected");
+    assert_eq!(unseen(State::Live, 100, Some("srv-2")), HEALTHY, "it has just been elected");
     assert_eq!(unseen(State::Stopped, 100, Some("srv-2")), ["server-away srv-1"]);
     assert_eq!(unseen(State::Silent, 2000, Some("srv-2")), ["leader-relayed lb-1"]);
     assert_eq!(unseen(State::Silent, 2000, None), ["leader-unreachable lb-1"]);
 }
 
 #[test]
-fn full_disks_cost_the_spare_server_and_then_all_writes() {
+fn full_disks_report_no_spare_server_then_refused_writes() {
     let with = |named: &[u64], trouble| three_with(named, |it| it.trouble = Some(trouble));
     assert_eq!(ids(&with(&[3], Trouble::SlowDisk)), ["server-trouble srv-3"]);
     assert_eq!(ids(&with(&[3], Trouble::DiskFull)), ["server-trouble srv-3", "no-spare-server"]);
-    says(&with(&[3], Trouble::DiskFull), &["srv-3 has a problem: disk-full -> make room"]);
+    assert_first_finding_mentions(&with(&[3], Trouble::DiskFull), &["srv-3 has a problem: disk-full -> make room"]);
     for named in [&[1][..], &[2, 3]] {
         assert_eq!(ids(&with(named, Trouble::DiskFull))[0], "writes-refused");
     }
@@ -239,9 +239,9 @@ fn a_server_is_behind_if_it_lacks_what_was_committed_seconds_ago() {
             report.driver.earlier_commit_index = earlier;
         }))
     };
-    assert_eq!(with(Some(1000), 1000), WELL, "much is written between two reports");
+    assert_eq!(with(Some(1000), 1000), HEALTHY, "much is written between two reports");
     assert_eq!(with(Some(500_000), 499_999), ["server-behind srv-3"]);
-    assert_eq!(with(None, 499_000), WELL);
+    assert_eq!(with(None, 499_000), HEALTHY);
     assert_eq!(with(None, 1000), ["server-behind srv-3"]);
     let learner = cluster(4, &[1, 2, 3, 4], |_, report| {
         (report.members[3].voter, report.settings.wanted_voters) = (false, Some(3));
@@ -272,25 +272,25 @@ fn a_store_is_full_if_it_has_no_room_or_has_just_refused_a_write() {
             report.driver.refused_ago_secs = if id == 2 { refused_ago_secs } else { None };
         })
     };
-    assert_eq!(ids(&with(8 * MIB, false, None)), WELL);
+    assert_eq!(ids(&with(8 * MIB, false, None)), HEALTHY);
     assert_eq!(ids(&with(9 * MIB, false, None)), ["store-nearly-full"]);
     assert_eq!(ids(&with(10 * MIB - 100, false, None)), ["store-full"]);
     assert_eq!(ids(&with(8 * MIB, false, Some(299))), ["store-full"]);
-    assert_eq!(ids(&with(8 * MIB, false, Some(300))), WELL);
-    assert_eq!(ids(&with(MIB, false, Some(0))), WELL, "one item was huge");
-    assert_eq!(ids(&with(10 * MIB, true, None)), WELL, "it is a cache");
-    says(&with(11 * MIB, false, None), &["11.0 MiB of 10.0 MiB", "set memory-limit 22`"]);
+    assert_eq!(ids(&with(8 * MIB, false, Some(300))), HEALTHY);
+    assert_eq!(ids(&with(MIB, false, Some(0))), HEALTHY, "one item was huge");
+    assert_eq!(ids(&with(10 * MIB, true, None)), HEALTHY, "it is a cache");
+    assert_first_finding_mentions(&with(11 * MIB, false, None), &["11.0 MiB of 10.0 MiB", "set memory-limit 22`"]);
 }
 
 #[test]
 fn a_disk_without_room_for_a_segment_is_a_problem_before_a_write_fails() {
     let with = |free| three_with(&[2], |report| report.vitals.disk_free_bytes = Some(free * MIB));
-    assert_eq!(ids(&with(16)), WELL);
+    assert_eq!(ids(&with(16)), HEALTHY);
     assert_eq!(ids(&with(15)), ["disk-nearly-full srv-2"]);
 }
 
 #[test]
-fn a_limit_of_a_process_is_near_at_nine_tenths() {
+fn process_limits_are_reported_at_ninety_percent() {
     let with = |used| {
         let (cgroup_used_bytes, cgroup_limit_bytes) = (Some(used * MIB), Some(2000 * MIB));
         let vitals = Vitals { cgroup_used_bytes, cgroup_limit_bytes, ..Vitals::default() };
@@ -298,28 +298,28 @@ fn a_limit_of_a_process_is_near_at_nine_tenths() {
         status.lb.as_mut().unwrap().vitals = vitals;
         status
     };
-    assert_eq!(ids(&with(1799)), WELL);
+    assert_eq!(ids(&with(1799)), HEALTHY);
     assert_eq!(ids(&with(1800)), ["memory-near-limit lb-1", "memory-near-limit srv-2"]);
-    says(&with(1800), &["uses 1.8 GiB of its 2.0 GiB"]);
+    assert_first_finding_mentions(&with(1800), &["uses 1.8 GiB of its 2.0 GiB"]);
     let open =
         |count| three_with(&[3], |it| (it.connections, it.vitals.max_connections) = (count, 10));
-    assert_eq!(ids(&open(8)), WELL);
+    assert_eq!(ids(&open(8)), HEALTHY);
     assert_eq!(ids(&open(9)), ["connections-near-limit srv-3"]);
 }
 
 #[test]
 fn a_certificate_is_a_finding_from_two_weeks_before_its_end() {
     let port = |ms| three_with(&[2], |it| it.vitals.tls_cert_expires_ms = Some(ms));
-    assert_eq!(ids(&port(NOW_MS + 14 * DAY_MS)), WELL);
+    assert_eq!(ids(&port(NOW_MS + 14 * DAY_MS)), HEALTHY);
     assert_eq!(ids(&port(NOW_MS + 13 * DAY_MS)), ["certificate-expiring srv-2"]);
     assert_eq!(ids(&port(NOW_MS - 1)), ["certificate-expired srv-2"]);
-    says(&port(NOW_MS - DAY_MS), &["to clients has expired 1 d 0 h ago", "--tls-cert"]);
+    assert_first_finding_mentions(&port(NOW_MS - DAY_MS), &["to clients has expired 1 d 0 h ago", "--tls-cert"]);
     let host = three_with(&[3], |it| it.vitals.host_cert_expires_ms = Some(NOW_MS + HOUR_MS));
-    says(&host, &["srv-3 shows to other nodes expires in 1 h 0 m", "cluster.key"]);
+    assert_first_finding_mentions(&host, &["srv-3 shows to other nodes expires in 1 h 0 m", "cluster.key"]);
     let shown = ClientCertificate { from: [10, 0, 0, 7].into(), expires_ms: NOW_MS + HOUR_MS };
     let client = three_with(&[1], |it| it.vitals.expiring_client_cert = Some(shown));
     assert_eq!(ids(&client), ["client-certificate-expiring srv-1"]);
-    says(&client, &["a client at 10.0.0.7 has shown srv-1 a certificate that expires in 1 h"]);
+    assert_first_finding_mentions(&client, &["a client at 10.0.0.7 has shown srv-1 a certificate that expires in 1 h"]);
 }
 
 #[test]
@@ -336,36 +336,36 @@ fn nodes_that_differ_or_are_closed_are_named() {
     assert_eq!(ids(&differing("auth-file", &by_operator)), ["settings-differ srv-2"]);
     let adopted = differing("keep", &Source::Options.in_words());
     assert_eq!(ids(&adopted), ["settings-differ srv-2"]);
-    says(&adopted, &["keep is 2 there, but 4 in the cluster"]);
+    assert_first_finding_mentions(&adopted, &["keep is 2 there, but 4 in the cluster"]);
     let closed = three_with(&[3], |it| it.closed = Some("no\x1b[2J\ncertificate".to_owned()));
     assert_eq!(ids(&closed), ["node-closed srv-3"]);
-    says(&closed, &["srv-3 serves no clients: no [2J certificate"]);
+    assert_first_finding_mentions(&closed, &["srv-3 serves no clients: no [2J certificate"]);
     let of_release = three(|id, report| {
         (report.settings.wanted_voters, report.limit_bytes) = (None, id / 2 * 2 * MIB);
     });
-    says(&of_release, &["memory limit: 2 MiB (srv-2, srv-3), none (srv-1)"]);
-    says(&three_with(&[1, 3], |it| it.open_to_all = true), &["reaches srv-1, srv-3 can"]);
+    assert_first_finding_mentions(&of_release, &["memory limit: 2 MiB (srv-2, srv-3), none (srv-1)"]);
+    assert_first_finding_mentions(&three_with(&[1, 3], |it| it.open_to_all = true), &["reaches srv-1, srv-3 can"]);
     let old = three_with(&[2], |it| it.version = "0.0.9".to_owned());
     assert_eq!(ids(&old), ["versions-differ"]);
-    says(&old, &["0.0.9 (srv-2)"]);
+    assert_first_finding_mentions(&old, &["0.0.9 (srv-2)"]);
 }
 
 #[test]
-fn a_wrong_clock_is_told_from_a_wrong_time_of_the_cluster() {
+fn wrong_clock_is_distinguished_from_wrong_cluster_time() {
     let behind = |named: &[u64], ms| three_with(named, |it| it.driver.clock_behind_ms = ms);
-    assert_eq!(ids(&behind(&[1, 2, 3], 1999)), WELL);
+    assert_eq!(ids(&behind(&[1, 2, 3], 1999)), HEALTHY);
     assert_eq!(ids(&behind(&[3], 2000)), ["clock-off srv-3"]);
     assert_eq!(ids(&behind(&[1, 3], DAY_MS)), ["cluster-time-off"]);
-    says(&behind(&[1, 3], DAY_MS), &["86400 s ahead", "`store reset-time`"]);
+    assert_first_finding_mentions(&behind(&[1, 3], DAY_MS), &["86400 s ahead", "`store reset-time`"]);
     let ahead = three_with(&[1], |it| it.driver.clock_ahead_ms = 60_000);
-    says(&ahead, &["that of srv-1 is 60 s ahead of the cluster's time"]);
+    assert_first_finding_mentions(&ahead, &["that of srv-1 is 60 s ahead of the cluster's time"]);
     let time = |named: &[u64], ms| three_with(named, |it| it.driver.time_ms = Some(ms));
-    says(&time(&[1, 2, 3], NOW_MS + DAY_MS), &["that of lb-1 is 86400 s behind"]);
-    assert_eq!(ids(&time(&[1, 2], NOW_MS - 9000)), WELL, "these reports are old");
+    assert_first_finding_mentions(&time(&[1, 2, 3], NOW_MS + DAY_MS), &["that of lb-1 is 86400 s behind"]);
+    assert_eq!(ids(&time(&[1, 2], NOW_MS - 9000)), HEALTHY, "these reports are old");
 }
 
 #[test]
-fn a_backup_is_good_if_it_is_recent() {
+fn old_failing_or_unscheduled_backups_are_reported() {
     let with = |age_ms: Option<u64>, failing: &[u64], uptime_secs| {
         three(|id, report| {
             let last_ms = age_ms.map(|age_ms| NOW_MS - age_ms);
@@ -374,36 +374,36 @@ fn a_backup_is_good_if_it_is_recent() {
             report.uptime_secs = uptime_secs;
         })
     };
-    assert_eq!(ids(&with(None, &[], 10)), WELL);
+    assert_eq!(ids(&with(None, &[], 10)), HEALTHY);
     assert_eq!(ids(&with(None, &[], 7201)), ["backup-old"]);
     assert_eq!(ids(&with(None, &[2], 10)), ["backup-failing"]);
-    assert_eq!(ids(&with(Some(2 * HOUR_MS), &[2], 10)), WELL, "another server has written it");
+    assert_eq!(ids(&with(Some(2 * HOUR_MS), &[2], 10)), HEALTHY, "another server has written it");
     assert_eq!(ids(&with(Some(HOUR_MS), &[1, 2, 3], 10)), ["backup-failing"]);
     assert_eq!(ids(&with(Some(2 * HOUR_MS + 1), &[], 10)), ["backup-old"]);
-    says(&with(Some(DAY_MS), &[2], 10), &["is 1 d 0 h old", "attempt failed: no room"]);
+    assert_first_finding_mentions(&with(Some(DAY_MS), &[2], 10), &["is 1 d 0 h old", "attempt failed: no room"]);
     let log = |log_ms| {
         let last_ms = Some(NOW_MS - HOUR_MS);
         let backups = Backups { last_ms, log_ms: Some(log_ms), ..Backups::every(3600) };
         ids(&three(|_, report| report.backups = Some(backups.clone())))
     };
-    assert_eq!(log(NOW_MS - 300_000), WELL);
+    assert_eq!(log(NOW_MS - 300_000), HEALTHY);
     assert_eq!([log(NOW_MS - 301_000), log(0)], [["backup-log-old"]; 2]);
     assert_eq!(ids(&three(|_, report| report.keys = 1)), ["no-backups"]);
-    assert_eq!(ids(&three(|_, report| (report.keys, report.evicts) = (1, true))), WELL);
+    assert_eq!(ids(&three(|_, report| (report.keys, report.evicts) = (1, true))), HEALTHY);
 }
 
 #[test]
-fn a_server_alone_says_nothing_that_it_cannot_know() {
+fn single_server_status_skips_checks_that_need_other_reports() {
     let mut own = report(2, 3);
     own.backups = Some(Backups { last_ms: Some(1), ..Backups::every(60) });
-    assert_eq!(ids(&status_of_server(&own)), WELL);
+    assert_eq!(ids(&status_of_server(&own)), HEALTHY);
     (own.leader, own.trouble) = (None, Some(Trouble::DiskFull));
     assert_eq!(ids(&status_of_server(&own)), ["no-leader", "server-trouble srv-2"]);
-    says(&status_of_server(&own), &["no leader is known ->"]);
+    assert_first_finding_mentions(&status_of_server(&own), &["no leader is known ->"]);
 }
 
 #[test]
-fn findings_survive_the_way_as_json() {
+fn findings_are_unchanged_by_a_json_round_trip() {
     let status = three(|_, report| {
         (report.vitals.tls_cert_expires_ms, report.driver.clock_behind_ms) = (Some(1), 9000);
     });

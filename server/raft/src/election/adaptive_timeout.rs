@@ -65,7 +65,7 @@ impl AdaptiveTimeout {
 
     /// Returns the second longest recent silence. The longest is ignored because a single outlier
     /// may be due to a network partition.
-    fn usual(&self, now: Time) -> u64 {
+    fn typical_silence(&self, now: Time) -> u64 {
         let (current, last) = match self.longest {
             both if now < self.window_ends => both,
             (current, _) if now < self.window_ends + WINDOW_US => (current, [0; 2]),
@@ -77,17 +77,17 @@ impl AdaptiveTimeout {
     /// Returns the minimum and maximum election timeout at `now`.
     fn timeouts(&self, now: Time, config: &Config) -> (u64, u64) {
         let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
-        let wanted = self.usual(now).saturating_mul(SILENCES_PER_TIMEOUT);
+        let wanted = self.typical_silence(now).saturating_mul(SILENCES_PER_TIMEOUT);
         if wanted <= min || min == 0 {
             return (min, max);
         }
-        stretched(config, max.saturating_mul(wanted) / min)
+        scaled_timeouts(config, max.saturating_mul(wanted) / min)
     }
 }
 
 /// Scales the configured election timeout range so that its maximum is `longest`, clamped to the
 /// configured limits.
-fn stretched(config: &Config, longest: u64) -> (u64, u64) {
+fn scaled_timeouts(config: &Config, longest: u64) -> (u64, u64) {
     let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
     let longest = longest.min(config.election_timeout_limit_us).max(max);
     (min.saturating_mul(longest) / max.max(1), longest)
@@ -108,7 +108,7 @@ impl<P: Payload> Node<P> {
         // leader.
         let leaderless = self.term().saturating_sub(self.log.last().term).saturating_sub(1);
         let longest = self.config.election_timeout_max_us.saturating_mul(1 << leaderless.min(16));
-        stretched(&self.config, longest)
+        scaled_timeouts(&self.config, longest)
     }
 
     /// Returns the current minimum election timeout. A replica that has heard from a leader within
@@ -125,7 +125,7 @@ impl<P: Payload> Node<P> {
 
     /// Records the arrival of a message from the leader of the current term.
     pub(crate) fn note_heard(&mut self) {
-        if !self.is_patient() {
+        if !self.has_adaptive_timeout() {
             return;
         }
         let heard = (self.term(), self.now);
@@ -147,12 +147,12 @@ impl<P: Payload> Node<P> {
     /// the largest possible election timeout is ignored: it indicates a node or network failure,
     /// which does not predict future delays.
     pub(crate) fn note_silence(&mut self, silence: u64) {
-        if self.is_patient() && silence <= self.config.election_timeout_limit_us {
+        if self.has_adaptive_timeout() && silence <= self.config.election_timeout_limit_us {
             self.adaptive_timeout.note(self.now, silence);
         }
     }
 
-    fn is_patient(&self) -> bool {
+    fn has_adaptive_timeout(&self) -> bool {
         self.config.election_timeout_limit_us > self.config.election_timeout_max_us
     }
 }
@@ -163,7 +163,7 @@ mod tests {
     use crate::interface::types::NodeId;
 
     #[test]
-    fn the_timeout_follows_silences_and_forgets_them() {
+    fn timeout_grows_with_repeated_silences_and_resets_when_they_expire() {
         let config = Config::new(NodeId(1), 1);
         let mut adaptive_timeout = AdaptiveTimeout::default();
         let ms = |(min, max): (u64, u64)| (min / 1000, max / 1000);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_comes_back_ends_one_silence() {
+    fn take_heard_returns_each_leaders_time_once() {
         let mut adaptive_timeout = AdaptiveTimeout {
             heard: Some((2, 900_000)),
             before: Some((1, 300_000)),

@@ -37,7 +37,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn stays_in_its_range_and_repeats_from_its_seed() {
+    fn between_stays_in_range_and_is_deterministic() {
         let (mut a, mut b) = (Rng::new(7), Rng::new(7));
         for _ in 0..1000 {
             let drawn = a.between(200, 400);

@@ -173,7 +173,7 @@ impl<P: Payload> Node<P> {
     }
 
     pub(crate) fn tick_leader(&mut self) {
-        self.excuse_own_pause();
+        self.discount_own_stall();
         if !self.has_quorum_contact() {
             // CheckQuorum: a replica that cannot commit must not look like a leader (dissertation,
             // section 6.2).
@@ -190,7 +190,7 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         if self.now >= leader.next_heartbeat {
             self.heartbeat_all();
-            self.let_go_of_removed();
+            self.drop_removed_peers();
             self.note_close_learners();
         }
         self.ask_other_voters();
@@ -202,7 +202,7 @@ impl<P: Payload> Node<P> {
 
     /// Discounts the time for which this leader was stalled from each peer's silence, because peers
     /// cannot reply to heartbeats that were never sent.
-    fn excuse_own_pause(&mut self) {
+    fn discount_own_stall(&mut self) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else { return };
         let late = now.saturating_sub(leader.next_heartbeat);
@@ -242,7 +242,7 @@ impl<P: Payload> Node<P> {
 
     /// Stops replicating to removed peers once they have the committed entry that removes them, or
     /// their grace period has expired.
-    fn let_go_of_removed(&mut self) {
+    fn drop_removed_peers(&mut self) {
         let (now, removal, commit) = (self.now, self.memberships.index(), self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|peer| {

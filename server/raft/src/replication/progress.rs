@@ -365,7 +365,7 @@ mod tests {
         /// Compares `reached` with its definition: the largest value such that the voters at or
         /// above it form a majority.
         #[test]
-        fn equals_brute_force(values in prop::collection::vec(0_u64..20, 0..9)) {
+        fn reached_matches_brute_force(values in prop::collection::vec(0_u64..20, 0..9)) {
             let expected = (0..20).rev().find(|&candidate| {
                 let at_least = values.iter().filter(|&&value| value >= candidate).count();
                 is_majority(at_least, values.len())
@@ -384,7 +384,7 @@ mod tests {
         /// A majority of one membership overlaps any majority of a membership with one voter more
         /// or fewer (dissertation, section 4.1).
         #[test]
-        fn majorities_of_neighbours_overlap(voters in 1_usize..16, a in 0_usize..16, b in 0_usize..17) {
+        fn majorities_overlap_across_a_single_voter_change(voters in 1_usize..16, a in 0_usize..16, b in 0_usize..17) {
             prop_assume!(is_majority(a, voters) && is_majority(b, voters + 1));
             prop_assert!(a + b > voters + 1);
         }

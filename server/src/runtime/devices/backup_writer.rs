@@ -72,7 +72,7 @@ pub(crate) fn look(
         let newest = all.map(|all| {
             all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster).map(|it| it.written())
         });
-        inbox.push(Input::BackedUp(newest.map_err(|error| noted(&error))));
+        inbox.push(Input::BackedUp(newest.map_err(|error| log_failure(&error))));
     });
     let log_ms = plan.keep_log.then_some(0);
     Backups { is_busy: true, log_ms, ..Backups::every(plan.every.as_secs()) }
@@ -86,13 +86,13 @@ pub(crate) fn begin(resources: &Resources) {
     tokio::task::spawn_blocking(move || {
         match Repository::open(&plan.to).and_then(|repository| repository.list()) {
             Ok(_) => inbox.push(Arrival::BackupAsked(Asker::Schedule)),
-            Err(error) => inbox.push(Input::BackedUp(Err(noted(&error)))),
+            Err(error) => inbox.push(Input::BackedUp(Err(log_failure(&error)))),
         }
     });
 }
 
 /// Logs a backup failure and returns its message.
-fn noted(error: &anyhow::Error) -> String {
+fn log_failure(error: &anyhow::Error) -> String {
     let why = format!("{error:#}");
     tracing::warn!(why, "a scheduled backup has failed");
     why
@@ -124,7 +124,7 @@ pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
     match asker {
         Asker::Operator(asked) => asked.refuse(why, true),
         Asker::Schedule => {
-            resources.inbox.push(Input::BackedUp(Err(noted(&anyhow::anyhow!("{why}")))));
+            resources.inbox.push(Input::BackedUp(Err(log_failure(&anyhow::anyhow!("{why}")))));
         }
     }
 }
@@ -176,7 +176,7 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
                     tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
                 }
                 inbox.push(Input::BackedUp(
-                    added.map(|it| Some(it.written())).map_err(|error| noted(&error)),
+                    added.map(|it| Some(it.written())).map_err(|error| log_failure(&error)),
                 ));
             });
         }

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_written_once_the_folder_is_given_up() {
+    fn drop_stops_the_thread_and_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Faults::watch(dir.path());
         disk.slow_sync(Duration::from_millis(400));

@@ -17,7 +17,7 @@ use replica::control::DiskSpace;
 use replica::requests::DumpState;
 use tools::backup::redis_files::{Ledger, Saver, guard_aof, outdate};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct DumpFile {
     data_dir: PathBuf,
@@ -222,6 +222,6 @@ fn watch(file: &Weak<DumpFile>) {
         {
             tracing::warn!("cannot look after Redis's files: {error:#}");
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(CHECK_INTERVAL);
     }
 }

@@ -150,7 +150,7 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
                 unnoted = matches!(noted, Err(LogError::NoRoom { .. })).then_some(commit);
                 if unnoted.is_some() { Ok(()) } else { noted }
             }
-            Work::Write(persist, commit) => until_there_is_room(log, queue, inbox, || {
+            Work::Write(persist, commit) => retry_until_space(log, queue, inbox, || {
                 // Wait for earlier syncs before reporting a failure. Otherwise, their success would
                 // clear the problem reported for this batch.
                 write_beside(log, (&persist, commit), &mut syncers, inbox)
@@ -161,9 +161,9 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
             Work::Place { side, path, meta } => {
                 note_members(&path, &meta);
                 let end = Position { index: meta.index, term: meta.term };
-                until_there_is_room(log, queue, inbox, || place(&side, &path))
+                retry_until_space(log, queue, inbox, || place(&side, &path))
                     .and_then(|()| files::sync_dir(folder_of(&path)).context("cannot sync", &path))
-                    .and_then(|()| until_there_is_room(log, queue, inbox, || restart(log, end)))
+                    .and_then(|()| retry_until_space(log, queue, inbox, || restart(log, end)))
                     .map(|()| inbox.push(Input::Placed))
             }
         };
@@ -186,7 +186,7 @@ fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Wor
 /// Repeats `attempt` until the disk has space for it, or the `LogWriter` is dropped. Requests to
 /// compact the log or to change the segment size are carried out between attempts, because they may
 /// free the space.
-fn until_there_is_room(
+fn retry_until_space(
     log: &Mutex<LogFile>,
     queue: &mpsc::Receiver<Work>,
     inbox: &Inbox,
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compacted_is_room_for_a_batch_that_waits() {
+    fn compaction_frees_space_for_a_waiting_batch() {
         let dir = tempfile::tempdir().unwrap();
         let options = LogOptions { segment_bytes: 2048, keep: false };
         let log = Arc::new(Mutex::new(LogFile::open(dir.path(), options, 0).unwrap().0));

@@ -39,7 +39,7 @@ const SYNC_EVERY_BYTES: u64 = 8 * 1024 * 1024;
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// How often the writer thread checks for shutdown while it waits for the old state to be freed.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A checkpoint that is being sent.
 #[derive(Clone, Debug)]
@@ -375,7 +375,7 @@ impl Side {
     /// Waits for a value. Returns `None` if the sender is dropped or the server shuts down.
     fn wait_for<T>(&self, answer: &mpsc::Receiver<T>) -> Option<T> {
         loop {
-            match answer.recv_timeout(LOOK_EVERY) {
+            match answer.recv_timeout(SHUTDOWN_POLL_INTERVAL) {
                 Err(mpsc::RecvTimeoutError::Timeout) if !self.stops.load(Ordering::Relaxed) => {}
                 received => return received.ok(),
             }
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_read_once_the_old_state_is_there_to_be_freed() {
+    fn snapshot_is_loaded_only_after_the_old_state_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keystore-file");
         let (meta, data) = snapshot(&path);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_ends_with_the_server_and_leaves_what_has_arrived() {
+    fn drop_stops_the_writer_and_keeps_the_received_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keystore-file");
         let (meta, data) = snapshot(&path);

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_lookup_counts_once_it_ends() {
+    async fn poll_returns_the_result_of_a_slow_lookup_later() {
         let (sender, pending) = oneshot::channel();
         let mut lookups = Lookups { pending: Some(pending), started: None };
         let remote = Remote::named("localhost", 5001);

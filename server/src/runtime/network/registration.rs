@@ -405,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_key_is_told_with_its_file_and_silence_is_not() {
+    fn refusal_explains_a_wrong_key_and_ignores_timeouts() {
         let lb = SocketAddr::from(([127, 0, 0, 1], 5001));
         let key = Path::new("/data/cluster.key");
         let wrong = ConnectError::DifferentKey { addr: lb, fingerprint: "abcd".to_owned() };

@@ -128,7 +128,7 @@ impl LbLinks {
 }
 
 /// The time allowed for load balancers to learn of a new leader, or of this server's shutdown.
-const NEWS: Duration = Duration::from_millis(25);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(25);
 
 /// If `event` is a batch from a load balancer, replies that it was not executed.
 pub(crate) fn refuse(event: &Arrival) {
@@ -148,7 +148,7 @@ impl Resources {
     /// Rejects batches from load balancers until they have had time to learn of this server's
     /// shutdown. A batch that got no reply would have an unknown outcome.
     pub(crate) async fn refuse_routed(&self) {
-        let until = tokio::time::Instant::now() + NEWS;
+        let until = tokio::time::Instant::now() + SHUTDOWN_GRACE;
         let mut events = Vec::new();
         loop {
             self.inbox.take(&mut events);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_forwarder_hears_of_an_answer_for_which_its_link_had_no_room() {
+    async fn reply_dropped_on_a_full_lane_is_reported_as_lost() {
         test_clock::start();
         for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
             let (to, from, _endpoints) = link().await;
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_answer_overtakes_more_large_ones_than_there_is_room_for() {
+    async fn small_reply_overtakes_queued_large_replies() {
         test_clock::start();
         let (to, from, _endpoints) = link().await;
         let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));

@@ -242,7 +242,7 @@ impl Transport {
         acknowledged: Option<Reached>,
     ) -> Option<(NodeId, bool)> {
         let caller = &hello.from;
-        let from = match self.gate.check(caller, acknowledged, self.lives_at(caller, link)) {
+        let from = match self.gate.check(caller, acknowledged, self.other_live_address(caller, link)) {
             Ok(from) => from,
             Err(why) => {
                 turn_away(link, &why);
@@ -266,7 +266,7 @@ impl Transport {
     /// Returns the address of an existing open link with the caller's id, if it differs from the
     /// remote address of `link`. That indicates a second process, since two processes never share
     /// an address. A link closes when its process exits, or after a second of silence.
-    fn lives_at(&self, caller: &Party, link: &Link) -> Option<String> {
+    fn other_live_address(&self, caller: &Party, link: &Link) -> Option<String> {
         let Party::Member { id, .. } = caller else { return None };
         let (_, last) = self.link(NodeId(id.0))?;
         (!last.is_closed() && last.remote() != link.remote()).then(|| last.remote().to_string())
@@ -318,7 +318,7 @@ impl Transport {
 
     /// Sends a Raft message. If it cannot be sent now, it is dropped, and Raft retransmits it.
     pub(crate) fn send(&mut self, envelope: &Envelope<Payload>) {
-        if self.is_under_way(envelope) {
+        if self.is_chunk_in_flight(envelope) {
             return;
         }
         if let Some((_, link)) = self.link(envelope.to) {
@@ -343,7 +343,7 @@ impl Transport {
     /// Returns whether `envelope` is a snapshot chunk that is already in flight. The Raft core
     /// retries a chunk much sooner than a large chunk may take to arrive. Links are reliable, so
     /// each duplicate would only delay the transfer.
-    fn is_under_way(&mut self, envelope: &Envelope<Payload>) -> bool {
+    fn is_chunk_in_flight(&mut self, envelope: &Envelope<Payload>) -> bool {
         let Message::SnapshotChunk { meta, offset, data, .. } = &envelope.message else {
             return false;
         };
@@ -426,7 +426,7 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId(7);
 
     /// The interval at which the tests poll for events.
-    const OFTEN: Duration = Duration::from_millis(5);
+    const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
     fn party(id: u64, peer: SocketAddr) -> Hello {
         let folder = FolderId(id.into());
@@ -502,7 +502,7 @@ mod tests {
     /// This server's membership predates the change, and the new member has the higher id, so it
     /// waits to be dialed.
     #[tokio::test]
-    async fn a_member_that_is_not_known_yet_is_taken_for_what_it_says() {
+    async fn dialing_accepts_a_member_that_is_not_known_yet() {
         test_clock::start();
         let peer = endpoint(4);
         let address = peer.local_addr().unwrap();
@@ -581,7 +581,7 @@ mod tests {
                 if let Some(link) = both[this].link_to(to) {
                     let _ = link.send(Lane::Request, b"hello");
                 }
-                let accepting = tokio::time::timeout(OFTEN, both[this].endpoint.accept());
+                let accepting = tokio::time::timeout(POLL_INTERVAL, both[this].endpoint.accept());
                 if let Ok(Some((link, hello))) = accepting.await {
                     both[this].accept(&link, &hello, None);
                 }
@@ -612,7 +612,7 @@ mod tests {
 
     /// The leader briefly keeps replicating to a removed member, so that it learns of its removal.
     #[tokio::test]
-    async fn who_is_removed_keeps_its_link_while_it_is_supplied() {
+    async fn removed_member_keeps_its_link_during_replication() {
         test_clock::start();
         let peer = endpoint(4);
         let (there, inbox) = (peer.local_addr().unwrap(), Arc::new(Inbox::default()));
@@ -635,7 +635,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_is_turned_away_and_knows_it() {
+    async fn copied_directory_is_rejected_permanently_once_committed() {
         test_clock::start();
         let inbox = Arc::new(Inbox::default());
         let mut transport = transport(4, &inbox);
@@ -757,7 +757,7 @@ mod tests {
             let mut buffer = vec![0; 65_536];
             loop {
                 if let Ok(Ok((length, from))) =
-                    tokio::time::timeout(OFTEN, socket.recv_from(&mut buffer)).await
+                    tokio::time::timeout(POLL_INTERVAL, socket.recv_from(&mut buffer)).await
                 {
                     let packet = &buffer[..length];
                     if from == sender {
@@ -800,7 +800,7 @@ mod tests {
         let began = Instant::now();
         while chunks == 0 {
             transport.send(&chunk(0, bytes));
-            tokio::time::sleep(OFTEN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             inbox.take(&mut inputs);
             chunks +=
                 inputs.drain(..).filter(|input| matches!(input, Arrival::Frame { .. })).count();

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_in_the_middle_of_its_end_is_noticed_too() {
+    async fn exiting_process_is_detected_without_backoff() {
         test_clock::start();
         let (listener, address) = listen().await;
         let (record, pauses) = std::sync::mpsc::channel();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn being_turned_away_is_not_answered_with_a_storm() {
+    async fn rejected_connections_are_retried_with_backoff() {
         test_clock::start();
         let (listener, address) = listen().await;
         let watching = tokio::spawn(until_refused(address, sleep));

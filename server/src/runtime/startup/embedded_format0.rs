@@ -81,7 +81,7 @@ fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<Replayed
     let Some((at, membership, saved)) = decode_snapshot(bytes.into()) else {
         bail!("{} is damaged: put a copy of it back", path.display());
     };
-    has_same_members(path, &membership, &state)?;
+    ensure_same_members(path, &membership, &state)?;
     if at.index > 0 {
         state.keystore.advance(at.index);
         state.keystore.restore_program(saved);
@@ -90,7 +90,7 @@ fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<Replayed
     Ok(state)
 }
 
-fn has_same_members(path: &Path, old: &Membership, state: &ReplayedState) -> anyhow::Result<()> {
+fn ensure_same_members(path: &Path, old: &Membership, state: &ReplayedState) -> anyhow::Result<()> {
     ensure!(
         old.members.keys().eq(state.meta.membership.members.keys()),
         "{} belongs to a cluster with other members: use the network that it was made with",
@@ -115,7 +115,7 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
     let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
     ensure!(is_reached, "{} begins after the snapshot beside it: put that back", path.display());
     for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
-        has_same_members(path, membership, state)?;
+        ensure_same_members(path, membership, state)?;
     }
     // Discard a log that does not lead up to the snapshot, which then came from the leader.
     found.stretches.retain(|log| index == 0 || log.term_at(index) == Some(term));

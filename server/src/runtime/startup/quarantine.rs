@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_that_is_repeated_keeps_what_was_moved() {
+    fn move_into_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         let (aside, log) = (dir.path().join("damaged-1"), dir.path().join("log-file"));
         files::create_dir_all(&aside).unwrap();

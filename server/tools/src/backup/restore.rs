@@ -516,7 +516,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_places_are_too_old_after_each_recovery_even_if_the_clock_goes_back() {
+    fn old_event_ids_cannot_resume_after_recovery_even_if_the_clock_goes_back() {
         let (mut state, mut log) = (ReplayedState::empty(), Vec::new());
         for unix_ms in [1_800_000_000_000, 1_800_000_001_000, 5] {
             let kept = state.keystore.history_end();

@@ -53,7 +53,7 @@ fn bytes(keystore: &Keystore) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_backed_up_is_read_back() {
+fn backup_round_trips() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     for (items, value_bytes) in [(0, 0), (5, 100), (3000, 300)] {
@@ -68,7 +68,7 @@ fn what_was_backed_up_is_read_back() {
 }
 
 #[test]
-fn no_flipped_bit_and_no_lost_end_goes_unnoticed() {
+fn read_detects_bit_flips_and_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let whole = bytes(&keystore(3, 20));

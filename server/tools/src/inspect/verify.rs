@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_write_of_the_identity_is_told_from_a_lost_one() {
+    fn unfinished_identity_write_is_distinguished_from_damage() {
         use Health::{Damaged, Missing, Well};
         let dir = tempfile::tempdir().unwrap();
         let files = ["identity", "identity.copy"].map(|name| dir.path().join(name));
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_block_the_footer_and_a_lost_end_are_named() {
+    fn damaged_first_block_or_footer_and_truncation_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let (keystore, meta) = keystore(50);
         let path = dir.path().join("keystore-file");

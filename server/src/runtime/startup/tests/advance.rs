@@ -163,7 +163,7 @@ fn a_damaged_log_is_repaired_after_what_is_committed() {
 /// The damaged range is long enough to hide an entry, and only the following entry shows that it
 /// does not. Until that entry is read, the preceding entries are not known to be committed.
 #[test]
-fn what_turns_out_to_be_committed_becomes_a_checkpoint_too() {
+fn entries_found_committed_after_damage_are_checkpointed() {
     let scratch = scratch();
     let dir = scratch.path().join("written");
     let (last, _) = write_long_log(&dir);

@@ -300,7 +300,7 @@ fn flip_log(truth: &Truth, segments: &[&Path]) -> Tally {
 }
 
 #[test]
-fn no_bit_of_the_log_turns_into_another_value() {
+fn log_bit_flips_never_yield_wrong_data() {
     let truth = write(false);
     let segments = truth.names(|name| name.starts_with("log-file/"));
     assert!(segments.len() >= 3, "{segments:?}");
@@ -308,7 +308,7 @@ fn no_bit_of_the_log_turns_into_another_value() {
 }
 
 #[test]
-fn no_bit_of_the_log_of_a_stopped_server_turns_into_another_value() {
+fn stopped_log_bit_flips_never_yield_wrong_data() {
     let truth = write(true);
     // Only the recycled rest of the segments differs; the last segment is a spare.
     let segments = truth.names(|name| name.ends_with(".segment"));
@@ -326,7 +326,7 @@ fn no_bit_of_the_log_of_a_stopped_server_turns_into_another_value() {
 }
 
 #[test]
-fn no_bit_of_the_checkpoint_turns_into_another_value() {
+fn checkpoint_bit_flips_never_yield_wrong_data() {
     // With the complete log, all entries are replayed. With a compacted log, a leader must send the
     // data.
     for stopped in [false, true] {
@@ -345,7 +345,7 @@ fn no_bit_of_the_checkpoint_turns_into_another_value() {
 }
 
 #[test]
-fn no_bit_of_the_identity_matters() {
+fn identity_survives_any_bit_flip_in_one_copy() {
     let truth = write(false);
     let copies = truth.names(|name| name.starts_with("identity"));
     assert_eq!(copies.len(), 2);

@@ -218,7 +218,7 @@ const SEEDS: std::ops::Range<u64> = 0..3;
 const TURNS: usize = 60;
 
 #[test]
-fn whatever_a_crash_leaves_is_opened_and_nothing_promised_is_missing() {
+fn every_crash_state_opens_without_losing_synced_data() {
     for seed in SEEDS {
         let dir = scratch();
         let history = workload::run(dir.path(), seed, TURNS);
@@ -292,7 +292,7 @@ fn a_sync_that_is_left_out_is_noticed() {
 }
 
 #[test]
-fn a_promise_before_the_sync_is_noticed() {
+fn acknowledging_before_the_sync_is_detected() {
     let dir = scratch();
     let history = workload::run(dir.path(), 0, TURNS);
     // Two syncs are not tested, because no guarantee depends on them: the last sync of an install,

@@ -213,7 +213,7 @@ fn assert_none(failures: &[String]) {
 }
 
 #[test]
-fn no_file_that_is_lost_makes_a_server_forget_what_it_promised() {
+fn losing_one_file_never_loses_votes_or_acknowledgements() {
     let moments = moments();
     let scratch = scratch();
     let mut failures = Vec::new();
@@ -229,7 +229,7 @@ fn no_file_that_is_lost_makes_a_server_forget_what_it_promised() {
 }
 
 #[test]
-fn no_two_files_that_are_lost_do() {
+fn losing_two_files_never_loses_votes_or_acknowledgements() {
     let moments = moments();
     let scratch = scratch();
     let mut random = SmallRng::seed_from_u64(1);

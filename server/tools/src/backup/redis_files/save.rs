@@ -48,7 +48,7 @@ impl Saver<'_> {
     /// Fails if the snapshot does not fit or the disk fails. The old snapshot is then kept.
     pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
         let path = self.ledger.layout.snapshot();
-        let room = self.room_for(&path);
+        let room = self.max_snapshot_bytes(&path);
         self.replace(Source::Snapshot, &path, |this, side| {
             this.write(side, room, |out| Items::Frozen(this.state).write(&this.outline(true)?, out))
         })?;
@@ -110,7 +110,7 @@ impl Saver<'_> {
 
     /// Returns the size of the largest snapshot that leaves enough disk space for client writes,
     /// both while the snapshot is written and afterwards.
-    fn room_for(&self, path: &Path) -> u64 {
+    fn max_snapshot_bytes(&self, path: &Path) -> u64 {
         let own = self.ledger.data_dir.join(self.server);
         let Some(free) = free_bytes(&own).filter(|_| files::is_same_disk(folder_of(path), &own))
         else {
@@ -184,7 +184,7 @@ impl Saver<'_> {
         );
         fill(&mut out)?;
         out.flush()?;
-        hand_over(self.ledger, path);
+        copy_ownership(self.ledger, path);
         Disk::sync(&out.get_ref().file)
     }
 }
@@ -208,7 +208,7 @@ pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> 
     make_folder(ledger, folder_of(&side))?;
     let mut file = Disk::create(&side)?;
     file.write_all(aof::guard(matches!(place, Source::Manifest(_))).as_bytes())?;
-    hand_over(ledger, &side);
+    copy_ownership(ledger, &side);
     Disk::sync(&file)?;
     take_place(ledger, &place, &side)
 }
@@ -252,14 +252,14 @@ fn take_place(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<(
 fn make_folder(ledger: &Ledger, folder: &Path) -> io::Result<()> {
     if !folder.exists() {
         files::create_dir_all(folder)?;
-        hand_over(ledger, folder);
+        copy_ownership(ledger, folder);
     }
     Ok(())
 }
 
 /// Gives a new file or directory the owner and permissions of Redis's files. A failure is only
 /// logged, because a network share may not allow this.
-fn hand_over(ledger: &Ledger, path: &Path) {
+fn copy_ownership(ledger: &Ledger, path: &Path) {
     if let Some(Err(error)) = ledger.predecessor.as_ref().map(|it| it.ownership().give_to(path)) {
         tracing::debug!(%error, path = %path.display(), "it keeps its permissions");
     }

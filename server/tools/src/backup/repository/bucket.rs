@@ -31,7 +31,7 @@ use super::location::{AWAY, Files, is_away};
 const PART_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The maximum number of parts in one upload.
-const MOST_PARTS: u64 = 10_000;
+const MAX_PARTS: u64 = 10_000;
 
 /// The size of the first range that is read. It is small because some readers only need a backup's
 /// header.
@@ -42,7 +42,7 @@ const FIRST_BYTES: u64 = 64 * 1024;
 const RETRIES: usize = 5;
 
 /// The delay before another series of retries, as long as the timeout has not expired.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum number of characters of a service's error message that are shown.
 const SHOWN_CHARACTERS: usize = 300;
@@ -106,13 +106,13 @@ impl Bucket {
     fn wait<T>(&self, request: impl AsyncFn() -> object_store::Result<T>) -> io::Result<T> {
         let mut failing_since = None;
         loop {
-            match self.runtime.block_on(request()).map_err(explained) {
+            match self.runtime.block_on(request()).map_err(to_io_error) {
                 Err(error)
                     if is_away(&error)
                         && failing_since.get_or_insert_with(Instant::now).elapsed()
                             < self.timeout =>
                 {
-                    std::thread::sleep(AGAIN_AFTER);
+                    std::thread::sleep(RETRY_DELAY);
                 }
                 answer => return answer,
             }
@@ -140,9 +140,9 @@ impl Bucket {
         self.runtime.block_on(async {
             if bytes <= PART_BYTES {
                 let whole = part(&mut file, bytes)?;
-                return store.put(key, whole.into()).await.map(drop).map_err(explained);
+                return store.put(key, whole.into()).await.map(drop).map_err(to_io_error);
             }
-            let mut upload = store.put_multipart(key).await.map_err(explained)?;
+            let mut upload = store.put_multipart(key).await.map_err(to_io_error)?;
             let sent = send(&mut file, bytes, upload.as_mut()).await;
             if sent.is_err() {
                 // Abort the upload, or the bucket would keep its parts without listing them.
@@ -180,7 +180,7 @@ fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
 
 /// Converts an error of the library to a short `io::Error` with a meaningful kind. An error without
 /// a response from the service says nothing about the file, and counts as an outage.
-fn explained(error: object_store::Error) -> io::Error {
+fn to_io_error(error: object_store::Error) -> io::Error {
     let text = error.to_string();
     let known = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
     let answer = text.split_once(STATUS).map(|(_, answer)| answer);
@@ -271,11 +271,11 @@ fn part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
 }
 
 async fn send(file: &mut File, bytes: u64, upload: &mut dyn MultipartUpload) -> io::Result<()> {
-    let part_bytes = PART_BYTES.max(bytes.div_ceil(MOST_PARTS));
+    let part_bytes = PART_BYTES.max(bytes.div_ceil(MAX_PARTS));
     for _ in 0..bytes.div_ceil(part_bytes) {
-        upload.put_part(part(file, part_bytes)?.into()).await.map_err(explained)?;
+        upload.put_part(part(file, part_bytes)?.into()).await.map_err(to_io_error)?;
     }
-    upload.complete().await.map_err(explained)?;
+    upload.complete().await.map_err(to_io_error)?;
     Ok(())
 }
 
@@ -349,7 +349,7 @@ impl HttpService for Checked {
                 return Ok(response);
             }
             let (head, body) = response.into_parts();
-            let page = cleaned(&String::from_utf8_lossy(&body.bytes().await?))
+            let page = sanitize_listing(&String::from_utf8_lossy(&body.bytes().await?))
                 .map_err(|why| HttpError::new(HttpErrorKind::Decode, io::Error::other(why)))?;
             Ok(HttpResponse::from_parts(head, page.into()))
         })
@@ -358,7 +358,7 @@ impl HttpService for Checked {
 
 /// Validates a page of a listing, and removes its directories and unrelated objects. Searching for
 /// tags is safe, because XML escapes `<` in keys.
-fn cleaned(page: &str) -> Result<String, &'static str> {
+fn sanitize_listing(page: &str) -> Result<String, &'static str> {
     if !page.contains("<ListBucketResult") {
         return Err("the answer is no listing of a bucket: check AWS_ENDPOINT_URL");
     }

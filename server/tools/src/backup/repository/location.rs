@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_paths_or_urls_of_files() {
+    fn paths_and_file_urls_parse_as_directories() {
         for (text, dir) in [
             ("/mnt/backups", "/mnt/backups"),
             ("backups", "backups"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_have_a_name_and_perhaps_a_prefix() {
+    fn s3_urls_parse_with_an_optional_prefix() {
         for (text, shown) in [
             ("s3://b", "s3://b"),
             ("s3://b/", "s3://b"),

@@ -73,7 +73,7 @@ fn the_newest_backups_are_kept_and_those_of_others_left_alone() {
 }
 
 #[test]
-fn a_backup_that_is_dated_tomorrow_is_the_first_to_go() {
+fn backup_with_a_future_date_is_pruned_first() {
     let dir = tempfile::tempdir().unwrap();
     add(dir.path(), 1, NOON_MS + 86_400_000).unwrap();
     for seconds in [1, 2] {

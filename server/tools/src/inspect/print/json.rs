@@ -192,7 +192,7 @@ pub(super) fn log_line(
         Body::Noop | Body::Membership(_) => return Ok(()),
         Body::Command(payload) => {
             let command = command(entry.index, payload)?;
-            let mut shown = command.unbundle().filter(|it| all || !is_inner(it));
+            let mut shown = command.unbundle().filter(|it| all || !is_internal(it));
             return Ok(shown.try_for_each(|member| put(command_line(&member)))?);
         }
     };
@@ -200,7 +200,7 @@ pub(super) fn log_line(
 }
 
 /// Returns whether `command` is internal bookkeeping that changes no item.
-fn is_inner(command: &Command<'_>) -> bool {
+fn is_internal(command: &Command<'_>) -> bool {
     matches!(
         command.action,
         Action::Check { .. }

@@ -129,7 +129,7 @@ fn the_keystore_is_the_checkpoint_and_the_log_behind_it() {
 }
 
 #[test]
-fn nothing_there_is_an_error_that_says_where() {
+fn missing_log_error_names_the_path() {
     let dir = tempfile::tempdir().unwrap();
     let (log_file, options) = (dir.path().join("log-file"), PrintOptions::default());
     let error = print_log_file(&log_file, &mut Vec::new(), options).unwrap_err();
@@ -304,7 +304,7 @@ fn every_value_is_one_line() {
 }
 
 #[test]
-fn database_16_is_not_taken_for_that_of_the_scripts() {
+fn database_16_is_distinguished_from_the_scripts_database() {
     let [text, json] = printed(&[SCRIPTS_DB, 16, 255], &[], false);
     assert!(["(script)", "(db 16)", "(db 255)"].iter().all(|it| text.contains(it)), "{text}");
     assert!(json.contains(r#""flushed":[16,256,255]"#), "{json}");
