@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
+use support::resp::Redis;
 
 /// MiB of memory for items. A tenth of what the test stores fits.
 const LIMIT_MIB: usize = 4;
@@ -64,5 +65,21 @@ fn a_full_cache_stores_on_and_keeps_what_is_in_use() {
     let value = "x".repeat(VALUE_BYTES);
     for n in ITEMS..ITEMS + 500 {
         assert_eq!(lb.set(&format!("item/{n}"), &value).unwrap(), "STORED", "{n}");
+    }
+}
+
+#[test]
+fn load_into_a_nearly_full_cache_reports_no_eviction_in_any_database() {
+    let cluster = TestCluster::start_with(1, "-m 1 --evict lru");
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    for db in ["0", "1", "254", "255"] {
+        // The value takes over half of the memory, so `client load` checks for evictions.
+        assert_eq!(client.call(&["SELECT", db]), "+OK");
+        assert_eq!(client.call(&["SET", "large", &"v".repeat(600_000)]), "+OK");
+        let dump = cluster.client("dump").expect(0).out;
+        std::fs::write(cluster.cwd().join("dump"), dump).unwrap();
+        client.expect(&[("FLUSHALL", "+OK")]);
+        cluster.client("load dump").expect(0);
+        client.expect(&[("STRLEN large", ":600000"), ("FLUSHALL", "+OK")]);
     }
 }

@@ -19,9 +19,11 @@ use super::spool::{Spool, spool_failed};
 /// The tolerance for expiry times, in seconds.
 const INEXACT_S: u64 = 2;
 
-/// The prefix byte of a plain item's key in the spool. Other keys are prefixed with their database
-/// number.
-const PLAIN: u8 = u8::MAX;
+/// In the spool, each key follows a two-byte prefix: whether the item is plain, and its database.
+const PREFIX_BYTES: usize = 2;
+
+/// The prefix of a plain item's key.
+const PLAIN: [u8; PREFIX_BYTES] = [1, 0];
 
 /// Tracks the items copied into a store. Clones share the same state.
 #[derive(Clone, Default, Debug)]
@@ -89,14 +91,14 @@ impl Copied {
 
     /// Records that an item of any type or database has been stored.
     pub(super) fn note_extended(&self, item: &Extended) {
-        self.note_in(item.db, &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
+        self.note_in([0, item.db], &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
     }
 
-    fn note_in(&self, db: u8, key: &[u8], bytes: usize, expires: Option<u64>) {
+    fn note_in(&self, prefix: [u8; PREFIX_BYTES], key: &[u8], bytes: usize, expires: Option<u64>) {
         let Some(watched) = &self.0 else { return };
         let mut watched = locked(watched);
         watched.largest = watched.largest.max(bytes as u64);
-        let listed = Listed { key: [&[db], key].concat(), bytes, expires };
+        let listed = Listed { key: [&prefix, key].concat(), bytes, expires };
         // Failing to record the keys is no reason to abort the copy.
         watched.keys.take_if(|keys| keys.push(&listed).is_err());
     }
@@ -128,12 +130,12 @@ impl Copied {
 
 /// Returns how many of these items are missing even though they have not expired.
 async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error> {
-    let (mut plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| it.key[0] == PLAIN);
+    let (mut plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| it.key.starts_with(&PLAIN));
     for listed in &mut plain {
-        listed.key.remove(0);
+        listed.key.drain(..PREFIX_BYTES);
     }
     let mut found: Vec<_> = get_valid(store, &plain).await?.iter().map(Option::is_some).collect();
-    let with_databases: Vec<_> = others.iter().map(|it| (it.key[0], &it.key[1..])).collect();
+    let with_databases: Vec<_> = others.iter().map(|it| (it.key[1], &it.key[PREFIX_BYTES..])).collect();
     found.extend(exist(store, &with_databases).await?);
     let expired_up_to = now() + INEXACT_S;
     let missing = plain.iter().chain(&others).zip(found).filter(|(_, is_found)| !is_found);
