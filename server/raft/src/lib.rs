@@ -3,7 +3,7 @@
 //! A [`Node`] is one replica. It takes inputs (messages, time, proposals, completed disk writes)
 //! and returns outputs (messages, entries to write, entries to apply). It has no clock, socket,
 //! file, thread or randomness of its own. The crate is `no_std` and has no dependencies, which
-//! keeps it that way. The same inputs always lead to the same outputs.
+//! enforces this. The same inputs always lead to the same outputs.
 //!
 //! "The paper" is Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm*
 //! (extended version, 2014). "The dissertation" is Ongaro, *Consensus: Bridging Theory and

@@ -368,14 +368,14 @@ impl<P: Payload> Node<P> {
 // transfers work as usual. After a normal election timeout, the lease has already expired and
 // nothing waits.
 //
-// | what happens | why reads stay correct |
+// | Situation | Why reads stay correct |
 // | --- | --- |
-// | an answer takes long | the lease counts from the moment when the heartbeat left |
-// | a voter restarts, and forgets whom it has heard | it speaks of a lease until `lease_us` after its start |
-// | the leader hands over | it has no lease from then on, so its successor need not wait |
-// | replicas have different settings | only the leader's `lease_reads` matters; all others obey |
-// | the leader turns leases on | only heartbeats from then on count |
-// | the membership changes | one change at a time: majorities overlap, as for elections |
+// | A reply is delayed | The lease is measured from when the heartbeat was sent. |
+// | A voter restarts and forgets its leader | It reports a lease for `lease_us` after its start. |
+// | The leader transfers leadership | It gives up its lease, so its successor need not wait. |
+// | Replicas have different settings | Only the leader's `lease_reads` matters. |
+// | The leader enables leases | Only heartbeats sent from then on grant a lease. |
+// | The membership changes | Changes are made one at a time, so majorities overlap. |
 //
 // **Clocks.** Leases are the only feature whose correctness depends on clocks. The clocks need not
 // agree on the time, but must roughly agree on the length of `lease_us` (see `LEASE_PERMILLE`). The

@@ -50,7 +50,7 @@ pub(crate) struct Hooks {
     pub(crate) observe: Arc<dyn Fn(Status, Index) + Send + Sync>,
 }
 
-/// The reason why a request has no answer.
+/// The reason why a request got no reply.
 enum NoAnswer {
     Stopped,
     Late,

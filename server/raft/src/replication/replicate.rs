@@ -253,12 +253,12 @@ impl<P: Payload> Supplier<'_, P> {
 // This affects only the timing of appends, not the commit rule. A spared voter receives its entries
 // as soon as one of the following happens:
 //
-// | when | so that |
+// | Trigger | Reason |
 // | --- | --- |
-// | no commit came for three times as long as usual | a server that stalls delays clients once, and briefly |
-// | its last append left half a heartbeat ago | it stays close, and can show that it is the quicker one |
-// | they fill an append | none gets larger than usual |
-// | it asks for a read index, or leadership is handed over | nobody waits for it |
+// | No commit for three average intervals | A stalled server delays clients only once, briefly. |
+// | Half a heartbeat since its last append | It stays close, and can prove to be the faster one. |
+// | The entries fill an append | Appends do not exceed their normal size. |
+// | It requests a read index, or a transfer starts | Reads and transfers are not delayed. |
 //
 // The spared voters are chosen again at each commit: they are those that do not have the committed
 // entry yet. If the leader's own disk is the slowest, no follower is spared. At low commit rates

@@ -6,7 +6,7 @@
 //! outdated term or vote, or a log that ends before its recorded length without a floor. Entries
 //! acknowledged after that record are known to the leader.
 //!
-//! | lost | ways | the same, or made anew | below a floor | joins anew | refused | only a leader knows what is missing |
+//! | lost | ways | unchanged or repaired | below a floor | joins as new | refused | only a leader knows what is missing |
 //! | --- | ---: | ---: | ---: | ---: | ---: | ---: |
 //! | one file | 759 | 530 | 109 | 66 | 53 | 1 |
 //! | two files | 27,003 | 12,316 | 6,297 | 4,725 | 3,588 | 77 |
