@@ -27,10 +27,10 @@
 //! for silence of its peers.
 //!
 //! A leader's log batches are written by a background thread, and [`Input::Synced`] reports when
-//! they are durable. A follower blocks on its disk instead: the caller receives the batch as
-//! [`Turn::Sync`] and passes the result to [`Replica::handle_wrote`]. Before applying many entries,
-//! the replica returns [`Turn::Send`] so that the links can flush their queues and the other
-//! servers can work in the meantime.
+//! they are durable. A follower blocks on its disk instead, unless the disk is slow: the caller
+//! receives the batch as [`Turn::Sync`] and passes the result to [`Replica::handle_wrote`]. Before
+//! applying many entries, the replica returns [`Turn::Send`] so that the links can flush their
+//! queues and the other servers can work in the meantime.
 //!
 //! # Components
 //!

@@ -72,7 +72,8 @@ pub enum Progress {
         id: ServerId,
         /// The server's role.
         role: Role,
-        /// The former members with this server's addresses, which it has replaced.
+        /// The former members that this server has replaced. Each had this server's peer address or
+        /// its name.
         replaces: Vec<ServerId>,
         /// The cluster's format. Releases before format 8 do not report it.
         #[serde(default)]

@@ -235,9 +235,10 @@ impl Forwarding {
         self.sent.take_if(|to, job| matches(to, job)).into_iter().map(|(_, job)| job).collect()
     }
 
-    /// Fails a batch that timed out while waiting to run. If an earlier attempt may have executed
-    /// it, the batch is returned to its forwarder instead, because only the forwarder knows how
-    /// long the client will wait for the outcome.
+    /// Fails a batch that timed out while waiting to run. There are two exceptions if an earlier
+    /// attempt may have executed it. A forwarded batch is returned to its forwarder, because only
+    /// the forwarder knows how long the client will wait for the outcome. A batch from this
+    /// server's own client is retried if that client is still waiting for the outcome.
     pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
         match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
             true => self.retry(now, local, job),

@@ -71,10 +71,10 @@ impl Driver {
         self.abort(now, sent, Ended::Unanswered);
     }
 
-    /// Redirects batches to a newly known leader. Batches forwarded to any other server stop
-    /// waiting for it. Proposals from this server's own time as leader may stay undecided for a
-    /// long time, so those with write IDs are also sent to the new leader, where the IDs ensure
-    /// that they take effect only once.
+    /// Redirects batches to a newly known leader. Batches that were forwarded to any other server
+    /// stop waiting for that server's reply. Proposals from this server's own time as leader may
+    /// stay undecided for a long time, so those with write IDs are also sent to the new leader,
+    /// where the IDs ensure that they take effect only once.
     pub(super) fn follow_leader(&mut self, now: Now, leader: NodeId) {
         self.forwarding.session.ask_only(leader);
         let mut jobs = self.forwarding.take_sent(|to, _| to != leader);
@@ -114,9 +114,10 @@ impl Driver {
         std::mem::take(&mut self.forwarding.refused)
     }
 
-    /// Aborts batches when this server ends. Direct batches keep their client connections, and
-    /// their unexecuted requests go to the router in this process. After a graceful stop, the
-    /// server's own clients also learn which requests were not executed.
+    /// Aborts batches when this server ends. A *direct* batch, which came from the load balancer in
+    /// this process without passing through its router, keeps its client connection, and its
+    /// unexecuted requests go to that router. After a graceful stop, the server's own clients also
+    /// learn which requests were not executed.
     pub(crate) fn handle_end(&mut self, now: Now) {
         let is_direct = |job: &Job| job.is_direct;
         let mut waiting = match std::mem::replace(&mut self.local.obstacles.stopping, true) {

@@ -163,8 +163,8 @@ impl Waiters {
         self.queues.expire(now.mono_us);
     }
 
-    /// Returns whether waiters may be woken now. None are woken while pops are blocked, because a
-    /// single element would then wake one waiter after another.
+    /// Returns whether waiters may be woken now. None are woken while the leader could not propose
+    /// their pops, because a single element would then wake one waiter after another.
     fn may_wake(&self, local: &LocalState, forwarding: &Forwarding) -> bool {
         self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
     }
@@ -233,7 +233,8 @@ const ROLL_CALL_US_PER_POLL: Time = 1000;
 const ROLL_CALL_US_PER_KEY: Time = 10;
 const ROLL_CALL_AHEAD_US: Time = 1_000_000;
 
-/// How often a group's keys are reexamined, because a stream may expire without any signal.
+/// The minimum interval at which a joining waiter causes its group's keys to be reexamined.
+/// Reexamining is necessary because a stream may expire without any signal.
 const EXAMINE_EVERY_US: Time = 1_000_000;
 
 /// Polls up to this size have an additional memory allowance, so that waiters on many keys cannot

@@ -1,11 +1,11 @@
-//! Checks once a second for pops that no node has acknowledged. Such a pop is *in doubt*, because
-//! its element may never have reached the client. Every server counts these pops. The leader
-//! requeues those that the `return-in-doubt` setting covers, and keeps the rest within their
-//! limits.
+//! Checks once a second for pops that no node has acknowledged. After a timeout (`IN_DOUBT_AFTER`),
+//! such a pop is *in doubt*, because its element may never have reached the client. Every server
+//! counts the pops in doubt. The leader requeues those that the `return-in-doubt` setting covers,
+//! and drops the oldest of the rest if they exceed their limits.
 //!
-//! Only the seconds in which this leader could accept writes count toward the timeout. An outage or
-//! a long script therefore cannot cause it to requeue an element whose node had no chance to
-//! acknowledge it.
+//! Before requeuing or dropping a pop, the leader counts toward the timeout only the seconds in
+//! which it could accept writes. An outage or a long script therefore cannot cause it to requeue an
+//! element whose node had no chance to acknowledge it.
 
 use std::collections::VecDeque;
 

@@ -230,8 +230,8 @@ fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
     Some(*session)
 }
 
-/// Writes wait while the eviction debt exceeds this many bytes. The credit is capped at the same
-/// amount.
+/// Writes wait while the eviction debt exceeds this many bytes. A surplus of chosen bytes over
+/// admitted bytes is capped at the same amount.
 const MOST_DEBT_BYTES: i64 = 1 << 20;
 
 /// Background eviction pauses while this many chosen victims are waiting to be applied.

@@ -24,7 +24,10 @@
 //! | this attempt arrives twice | a link delivers a frame once, and a relay never resends one |
 //! | a client retries a write that it numbered | only `txn` has such numbers, and it is logged |
 //! | a retry runs it after later writes of its batch | it is logged with them, or answered first |
-//! | the session expires while in use | a write is logged at times; always for older forwarders |
+//! | the session expires while in use | a write is logged if the session needs a refresh |
+//!
+//! A session needs a refresh if no entry has used it for `SESSION_REFRESHED_AFTER`. Writes from a
+//! forwarder of an older release are always logged.
 //!
 //! An unlogged write leaves a gap in its session's sequence numbers. That is harmless, because
 //! reads leave gaps too.
