@@ -190,7 +190,8 @@ pub const EXPIRY_STEP_MS: u64 = 500;
 pub struct Stamp {
     /// The replicated clock in milliseconds. It never decreases from one log entry to the next.
     pub clock_ms: u64,
-    /// The replicated clock minus Unix time. It is 0 unless the cluster's time has been set back.
+    /// The replicated clock minus Unix time. It is 0 unless the cluster's time has been set back,
+    /// either by an operator or, since format 6, to follow the servers' system clocks.
     pub offset_ms: u64,
     /// The entry's [format](crate::version). An entry always keeps the meaning that it has in that
     /// format.

@@ -25,8 +25,8 @@ pub const HISTORY_SIZE: &str = "history-size";
 pub const SCRIPT_TIME: &str = "script-time";
 /// The [`KeyspaceEvents`](super::KeyspaceEvents) that are published.
 pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
-/// A `SCAN`-style pattern for the keys of lists and streams that reports may reveal. If empty, no
-/// keys are revealed.
+/// A `SCAN`-style pattern for the keys of lists, streams and sorted sets that reports may reveal.
+/// If empty, no keys are revealed.
 pub const PUBLIC_QUEUES: &str = "public-queues";
 /// The [`Prefixes`](super::Prefixes) of the keys whose pops in doubt are returned automatically.
 pub const RETURN_IN_DOUBT: &str = "return-in-doubt";

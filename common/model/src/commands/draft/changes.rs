@@ -73,9 +73,9 @@ impl Item {
         )
     }
 
-    /// Records the item's own deadline in its tree if the item is a hash with expiring fields. Such
-    /// a hash may be stored with the deadline of its last field instead, which would otherwise lose
-    /// the item's own.
+    /// Records the item's own deadline in its tree if the item is a hash with expiring fields. If
+    /// all fields expire before the hash does, it is stored with the deadline of its last field, so
+    /// its own deadline would otherwise be lost.
     #[inline]
     pub(super) fn keeping_own_deadline(self, offset_ms: u64) -> Item {
         if self.field_deadlines().is_none() {

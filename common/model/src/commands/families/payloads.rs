@@ -222,8 +222,8 @@ impl Visitor for Measure<'_, '_> {
         self.draft.spend(work_bytes).map_err(|_| Error::Stopped)
     }
 
-    /// Charges for decompression, because deleted stream entries also take time although they are
-    /// not visited as elements.
+    /// Charges for decompressing `bytes` bytes. This also covers a stream's deleted entries, which
+    /// take time to read but are never visited as elements.
     fn expanding(&mut self, bytes: usize) -> Result<(), Error> {
         self.draft.spend(32 * bytes).map_err(|_| Error::Stopped)
     }

@@ -389,8 +389,9 @@ fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result
     result
 }
 
-/// Returns the total size of loaded scripts up to which this client may load more. Restricted users
-/// get a lower limit so that they cannot use up the space of more privileged users.
+/// Returns the limit on the total size of all loaded scripts that applies when this client loads
+/// one. Restricted users get a lower limit so that they cannot use up the space of more privileged
+/// users.
 fn room_bytes(draft: &Draft<'_>) -> u64 {
     match draft.scope() {
         scope if scope.is_read_only => MAX_SCRIPTS_BYTES / 8,

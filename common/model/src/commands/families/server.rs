@@ -44,9 +44,9 @@ fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-/// Rejects `SAVE`. A command implementation cannot wait, so the server itself
-/// [handles](crate::transaction::Transaction::save_mode) every valid `SAVE`, and only invalid ones
-/// get here.
+/// Rejects a `SAVE` that is part of a transaction or comes from a read-only client. A command
+/// implementation cannot wait for the checkpoint, so the server itself
+/// [handles](crate::transaction::Transaction::save_mode) every other `SAVE`.
 fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
 }

@@ -81,8 +81,8 @@ pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
         return (name == DEFAULT_USER && !settings.needs_login()).then(User::open);
     };
     let mut user = User::confined(&first.prefix, first.writes);
-    // In a users file, each password has its own permissions, so keep only those that match the
-    // first.
+    // In a users file, each password has its own permissions. Keep only the passwords that have the
+    // same permissions as the first one.
     for login in logins.iter().filter(|it| it.prefix == first.prefix && it.writes == first.writes) {
         user.add_password(Password::Salted(login.password.clone()));
     }
