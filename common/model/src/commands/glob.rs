@@ -13,8 +13,8 @@
 
 use super::draft::reply::Reply;
 
-/// The maximum pattern length in bytes. At this length, matching against the longest key takes a
-/// few milliseconds at worst.
+/// The maximum pattern length in bytes, which bounds the time that matching against a key can take.
+/// The worst case is proportional to the key's length, and is a few milliseconds for a 4 KiB key.
 pub const MAX_PATTERN_BYTES: usize = 1024;
 
 /// The cost of examining one byte of a pattern, as the number of bytes that could be copied in the
