@@ -34,7 +34,9 @@ pub(crate) const INITIAL_BYTES: usize = 4 * 1024;
 
 /// The initial capacity of a batch's reply buffer, per request.
 pub(crate) const USUAL_REPLY_BYTES: usize = 128;
-/// A buffer that has grown beyond this size is freed once it is empty.
+/// The size up to which a connection's buffers count as small. It caps the space reserved for one
+/// read, for one backlog chunk and initially for the replies of a batch. A value that lacks more
+/// bytes than this needs a permit to be read.
 pub const KEEP_BYTES: usize = 64 * 1024;
 
 /// How long the connections of a [draining](PortConfig::drains) port may start new batches.

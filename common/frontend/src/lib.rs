@@ -12,8 +12,8 @@
 //! IO, and `task` drives a handler on a socket. A Redis client that multiplexes may have several
 //! batches in flight (`handler/redis/follow_ups.rs`).
 //!
-//! The requests and the reply buffer travel with the batch and are reused when it returns, so a
-//! busy connection does not allocate. The thread that finishes a batch also writes its replies to
+//! The requests and the reply buffer travel with the batch. Each batch gets new buffers, which are
+//! freed once its replies are written. The thread that finishes a batch also writes its replies to
 //! the socket (see `task/reply_side.rs`), which lets the connection's task sleep until the client
 //! sends more. If the port has several threads, a connection on a worker thread writes its replies
 //! from its own task instead (`task/workers.rs`).
@@ -42,7 +42,7 @@
 //!
 //! | connection | memory |
 //! | --- | --- |
-//! | idle | at most [`KEEP_BYTES`] each for input and output, usually a few KiB |
+//! | idle | none for input and output, because empty buffers are freed |
 //! | busy | one incomplete request, or the bytes read of a pipeline; and the replies of one batch |
 //! | not reading | also up to [`PortConfig::max_pipeline_bytes`] of further requests and replies |
 //!

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The address of a client. It does not determine the client's permissions.
+/// The address of a client. It does not determine the client's permissions, but protected mode uses
+/// it to reject remote clients.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize,
 )]

@@ -3,7 +3,8 @@
 //!
 //! Only trusted addresses may send the header. It is optional even for them, because servers and
 //! the `store` commands use the same port, often from the proxy's host. No request starts like a
-//! header, so detection is unambiguous. The address does not determine the client's permissions.
+//! header, so detection is unambiguous. The address does not determine the client's permissions,
+//! but protected mode uses it to reject remote clients.
 
 use std::net::IpAddr;
 use std::str::FromStr;

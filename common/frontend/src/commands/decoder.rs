@@ -223,8 +223,9 @@ impl RedisDecoder {
         }
     }
 
-    /// Rewrites the limit errors among `replies` into a form that this client's library will
-    /// notice.
+    /// If an `EXEC` among `requests` exceeded a limit, rewrites its error in `replies` into a form
+    /// that client libraries notice. This is skipped for a client that has named its library with
+    /// `CLIENT SETINFO`.
     pub(crate) fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
         match self.state.profile.library.is_empty() {
             true => resp::spread_errors(requests, replies),

@@ -1,5 +1,5 @@
 //! The view of one connection that is shared with the other connections. A connection updates it
-//! only when its state changes, which data commands never cause.
+//! only when its state, user or load changes, so an ordinary data command does not touch it.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,5 +1,8 @@
 //! Waits for the events of a watch on behalf of a connection.
 //!
+//! A *watch* follows the changes under a key prefix, and is unrelated to Redis's `WATCH` command.
+//! Each of its requests, such as an `XREAD` or a poll for events, is a *step*.
+//!
 //! The watcher sends polls to the service one after another, until one returns something for the
 //! client or the client's timeout expires. Replies go to the connection's task and not directly to
 //! its socket, so a client that disconnects frees its connection immediately, even while a server

@@ -113,7 +113,8 @@ async fn a_get_that_fails_closes_the_connection_where_clients_take_errors_for_mi
         running.fail_next().await;
         expect_end(&mut client).await;
     }
-    // These get an error, because the reply to a write in the same batch must be delivered.
+    // These requests get an error reply. So does the plain `get` of the last case, because it
+    // shares its batch with a write whose reply must be delivered.
     for request in ["mg k v\r\n", "gat 0 k\r\n", "delete k\r\n", "get k\r\ndelete k\r\n"] {
         let mut client = running.connect().await;
         client.write_all(request.as_bytes()).await.expect("sent");

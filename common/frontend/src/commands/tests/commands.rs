@@ -180,7 +180,8 @@ fn exec_fails_after_a_watch_that_was_refused() {
         ("MULTI\r\nSET a 1\r\nEXEC", "+OK | +QUEUED | *-1"),
         ("MULTI\r\nEXEC", "+OK | Resp2 db0"),
     ]);
-    // The first command is too large to parse, and the second has too many keys to store.
+    // The first command is too large to parse. The second can be parsed, but its keys together are
+    // too large to store.
     for (count, bytes) in [(1, model::limits::MAX_PLAIN_TRANSACTION_BYTES), (16_500, 4096)] {
         let shown =
             connection.send(array(&[vec!["WATCH"], vec![&"k".repeat(bytes); count]].concat()));

@@ -580,7 +580,7 @@ impl RedisHandler {
 
 // Transitions. Each returns the next step, or `None` if the caller should try another transition.
 impl RedisHandler {
-    /// Monitors the client and sends follow-ups while a batch is in flight.
+    /// Checks for a disconnect and sends follow-ups while a batch is in flight.
     #[inline]
     fn await_batch(&mut self, now: Duration) -> Step {
         let step = self.pause.await_batch(&mut self.core, now);
