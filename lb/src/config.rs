@@ -12,19 +12,20 @@ use serde::{Deserialize, Serialize};
 use transport::ClusterKey;
 use web::HttpAccess;
 
-/// The servers that answer routed reads, and the server that `get-servers` names first. Every
-/// server answers linearizably, so the policy is about load and latency only. Writes always go to
-/// the leader.
+/// Selects the servers that handle routed reads, and the server that `get-servers` lists first.
+/// Reads are linearizable on every server, so the policy affects only load and latency. Writes
+/// always go to the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Policy {
-    /// The leader, which saves a hop. `get-servers` names it first, then the others by id.
+    /// Use the leader, which saves a hop. `get-servers` lists it first, followed by the other
+    /// servers in id order.
     #[default]
     Leader,
-    /// All servers in turn. Each answer to `get-servers` begins with the next one.
+    /// Use all servers in turn. Each reply to `get-servers` starts with the next server.
     RoundRobin,
-    /// The server with the fewest unanswered requests of this load balancer. `get-servers` first
-    /// names those with the fewest connections of clients.
+    /// Use the server with the fewest requests in flight from this load balancer. `get-servers`
+    /// lists the servers with the fewest client connections first.
     LeastLoaded,
 }
 
@@ -59,39 +60,43 @@ impl fmt::Display for Policy {
 /// The settings of one load balancer process.
 #[derive(Clone, Debug)]
 pub struct LbConfig {
-    /// Its name, e.g. `lb-1`.
+    /// The load balancer's name, e.g. `lb-1`.
     pub name: String,
-    /// The folder for its data.
+    /// The data directory.
     pub dir: PathBuf,
-    /// The file with the cluster key.
+    /// The path of the file that contains the cluster key.
     pub key_file: PathBuf,
-    /// Set if it has no files: this is its key, and `dir` and `key_file` are not used.
+    /// The cluster key of a load balancer that runs without files. If this is set, `dir` and
+    /// `key_file` are ignored.
     pub key_in_memory: Option<ClusterKey>,
-    /// How many fresh servers form a new cluster.
+    /// The number of fresh servers needed to form a new cluster.
     pub expect: usize,
-    /// The cluster key was made just now, so no cluster can have it yet.
+    /// Whether the cluster key was just generated, in which case no existing cluster can be using
+    /// it.
     pub is_key_new: bool,
-    /// Which servers answer reads.
+    /// The policy that selects servers for reads.
     pub policy: Policy,
-    /// Access to the port for clients.
+    /// The access options of the client port.
     pub clients: PortOptions,
-    /// Who may use the HTTP port.
+    /// The access rules of the HTTP port.
     pub http: HttpAccess,
-    /// Largest value accepted, in bytes.
+    /// The maximum size of a value in bytes.
     pub max_value_bytes: usize,
-    /// The options that were given, of those that are settings of the cluster.
+    /// The explicitly given options that correspond to cluster settings.
     pub options: model::settings::Options,
-    /// Set if it shares its process and its thread with a server.
+    /// The direct channel to a server that shares this load balancer's process and thread, if there
+    /// is one.
     pub direct: Option<Arc<Direct>>,
 }
 
 impl LbConfig {
-    /// Its folder, unless it has no files.
+    /// Returns the data directory, or `None` if the load balancer runs without files.
     pub(crate) fn folder(&self) -> Option<&Path> {
         self.key_in_memory.is_none().then_some(&self.dir)
     }
 
-    /// The defaults for the load balancer `name`, which has its files in `dir`.
+    /// Creates the default configuration for a load balancer called `name` that keeps its files in
+    /// `dir`.
     pub fn new(name: &str, dir: &Path, key_file: PathBuf) -> Self {
         LbConfig {
             name: name.to_owned(),

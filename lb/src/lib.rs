@@ -1,22 +1,23 @@
-//! The load balancer. It knows the servers and the leader, forms the cluster, lets fresh servers
-//! in, and tells clients which servers to use.
+//! The load balancer. It tracks the servers and the leader, forms the cluster, admits new servers,
+//! and tells clients which servers to use.
 //!
-//! Raft alone elects leaders; the load balancer observes and asks. All its knowledge comes from the
-//! reports that servers send to it, every 250 ms and on every change. It can lose that knowledge at
-//! any time. It must never form a second cluster where one exists: [`cluster::bootstrap`] and
-//! [`cluster::saved_state`] prevent that.
+//! Leaders are elected by Raft alone; the load balancer only observes and makes requests.
+//! Everything it knows comes from the reports that servers send every 250 ms and on every change,
+//! and it may lose that knowledge at any time. It must never form a second cluster where one
+//! already exists, which [`cluster::bootstrap`] and [`cluster::saved_state`] prevent.
 //!
-//! Two state machines make the decisions, without sockets, clock or disk: [`Balancer`] for the
-//! cluster, and [`routing::Router`] for the requests of clients. Each room may use those above it:
+//! Decisions are made by two state machines that use no sockets, clock or disk: [`Balancer`] for
+//! the cluster, and [`routing::Router`] for client requests. Each module may depend on those listed
+//! above it:
 //!
-//! | room | contents |
+//! | module | contents |
 //! | --- | --- |
 //! | [`config`] | the options of a load balancer |
 //! | [`cluster`] | servers, the leader and events; the rules for bootstrap and discovery |
-//! | [`routing`] | the way of a client's requests to the servers and back |
-//! | [`balancer`] | what to do about that knowledge: form the cluster, admit servers, fail over |
+//! | [`routing`] | routing of client requests to servers, and of the replies back |
+//! | [`balancer`] | forming the cluster, admitting servers and failover |
 //! | [`stats`] | the state of the cluster, for `stats` and `store status` |
-//! | `runtime` | [`run`]: links, the clock, the disk and the port for clients |
+//! | `runtime` | [`run`]: links, the clock, the disk and the client port |
 
 pub mod balancer;
 pub mod cluster;

@@ -1,5 +1,5 @@
-//! The state of the cluster as a load balancer sees it: as data, and as lines of `stats` for people
-//! with a terminal and for memcached tools.
+//! Reports the load balancer's view of the cluster, both as structured data and as `stats` lines
+//! for humans and memcached tools.
 //!
 //! ```text
 //! STAT lb.<field> <value>
@@ -7,11 +7,11 @@
 //! STAT event.<n> <milliseconds ago> <text>
 //! ```
 //!
-//! Each field of [`Status`] is one line. Keys and values are single words, with `_` for blanks. An
-//! unknown value is `-`; yes and no are 1 and 0. A server's name may contain dots, a field never
-//! does, so split a key at its last dot.
+//! Each field of [`Status`] becomes one line. Keys and values are single words, with spaces
+//! replaced by `_`. An unknown value is `-`, and booleans are 1 and 0. A server name may contain
+//! dots but a field name never does, so split a key at its last dot.
 //!
-//! `stats events` answers the latest events, oldest first.
+//! `stats events` returns the most recent events, oldest first.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use crate::cluster::events::{Event, Severity};
 use crate::cluster::leader::{KnownLeader, known_leader};
 use crate::cluster::registry::{Contact, Entry};
 
-/// The whole state as data. `counters` are those of the port for clients.
+/// Returns the complete status as structured data. `counters` belongs to the client port.
 pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: Duration) -> Status {
     let (settings, registry) = (balancer.settings(), balancer.registry());
     let cluster = balancer.cluster();
@@ -88,7 +88,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
     }
 }
 
-/// The fields of a load balancer that plain `stats` has, too, as in release b67f1a9.
+/// The load balancer fields that also appear in plain `stats`, matching release b67f1a9.
 const GENERAL: [&str; 11] = [
     "name",
     "pid",
@@ -103,7 +103,7 @@ const GENERAL: [&str; 11] = [
     "config_version",
 ];
 
-/// The fields of the load balancer itself.
+/// Returns the fields that describe the load balancer itself.
 fn own_fields(status: &Status) -> Value {
     let mut fields = json!(status.lb);
     fields["cluster"] = json!(status.cluster);
@@ -121,7 +121,7 @@ pub fn general(status: &Status, out: &mut Statistics) {
     put_fields(out, "lb", &fields);
 }
 
-/// The answer to `stats connections`: the connections of clients, and what is routed.
+/// Returns the reply to `stats connections`, which has the client connection and routing counters.
 pub fn connections(counters: &Counters, routing: Routing) -> Statistics {
     let mut out = Statistics::default();
     for (name, value) in [
@@ -140,7 +140,7 @@ pub fn connections(counters: &Counters, routing: Routing) -> Statistics {
     out
 }
 
-/// The answer to `stats cluster`.
+/// Returns the reply to `stats cluster`.
 pub fn stats(status: &Status) -> Statistics {
     let mut out = Statistics::default();
     put_fields(&mut out, "lb", &own_fields(status));
@@ -157,8 +157,9 @@ pub fn stats(status: &Status) -> Statistics {
     out
 }
 
-/// The sum of what all servers have answered since the last `stats reset`, and the report that tells
-/// about the items: that of the leader, or of the server that has applied the most.
+/// Returns the sum of all servers' request counters since the last `stats reset`, and the report to
+/// use for item statistics. That is the leader's report, or else that of the server with the
+/// highest applied index.
 pub fn sums(balancer: &Balancer) -> (Counts, Option<&Report>) {
     let mut counts = Counts::default();
     let reports = || balancer.registry().iter().map(|entry| &entry.report);
@@ -170,9 +171,9 @@ pub fn sums(balancer: &Balancer) -> (Counts, Option<&Report>) {
     (counts, reports().max_by_key(newest))
 }
 
-/// Adds a value for each field.
+/// Adds one `{of}.{field}` value for each field of `fields`.
 fn put_fields(out: &mut Statistics, of: &str, fields: &impl Serialize) {
-    // Always succeeds, because the fields are names, numbers and texts.
+    // Serialization cannot fail, because the fields contain only names, numbers and strings.
     let Ok(Value::Object(fields)) = serde_json::to_value(fields) else { return };
     for (field, value) in fields {
         let value = match value {
@@ -181,13 +182,13 @@ fn put_fields(out: &mut Statistics, of: &str, fields: &impl Serialize) {
             Value::String(text) => text,
             other => other.to_string(),
         };
-        // For example, the reason why a backup failed is a sentence.
+        // Some values are sentences, such as the reason why a backup failed.
         let value = value.replace(char::is_whitespace, "_");
         out.put(&format!("{of}.{field}"), value);
     }
 }
 
-/// The latest events as data, oldest first.
+/// Returns the most recent events as structured data, oldest first.
 pub fn event_list(balancer: &Balancer, now: Duration) -> Vec<ClusterEvent> {
     balancer.events().iter().map(|event| as_data(event, now)).collect()
 }
@@ -204,7 +205,7 @@ fn as_data(event: &Event, now: Duration) -> ClusterEvent {
     }
 }
 
-/// The answer to `stats events`.
+/// Returns the reply to `stats events`.
 pub fn events(balancer: &Balancer, now: Duration) -> Statistics {
     let mut out = Statistics::default();
     for ClusterEvent { number, ago_ms, text: what, .. } in event_list(balancer, now) {

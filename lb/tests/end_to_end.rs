@@ -1,5 +1,5 @@
-//! A load balancer with real links and a real client port. The servers are simulated: they send the
-//! reports that the test wants. Time is virtual.
+//! Tests a load balancer with real links and a real client port, in virtual time. The servers are
+//! simulated and send whatever reports the test chooses.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
 
-/// Longest wait for any condition.
+/// The timeout for any condition that a test waits for.
 const LIMIT: Duration = Duration::from_secs(10);
 
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -29,7 +29,7 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Starts a load balancer that must fail.
+/// Starts a load balancer whose startup is expected to fail.
 async fn lb_on(dir: &Path) -> anyhow::Result<()> {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let sockets = Sockets::new(TcpListener::bind(free)?, UdpSocket::bind(free)?)?;
@@ -78,7 +78,7 @@ impl Running {
         (self.client, self.server)
     }
 
-    /// Sends a question on a new connection, and reads the answer up to `end`.
+    /// Sends a request on a new connection, and reads the reply up to `end`.
     async fn ask(&self, question: &str, end: &str) -> String {
         let mut socket = TcpStream::connect(self.client).await.unwrap();
         socket.write_all(question.as_bytes()).await.unwrap();
@@ -117,8 +117,8 @@ impl Running {
     }
 }
 
-/// A simulated server. It keeps a link to the load balancer, sends reports, and collects the
-/// messages.
+/// A simulated server, which keeps a link to the load balancer, sends reports, and collects the
+/// messages that it receives.
 struct Server {
     report: Arc<Mutex<Report>>,
     told: mpsc::UnboundedReceiver<ToServer>,
@@ -202,7 +202,7 @@ impl Server {
         });
     }
 
-    /// Ends like a killed process, except that its socket closes the QUIC connection.
+    /// Stops like a killed process, except that the QUIC connection is closed explicitly.
     async fn die(self) {
         self.task.abort();
         self.endpoint.close().await;
@@ -262,7 +262,7 @@ async fn a_cluster_forms_fails_over_survives_the_load_balancer_and_grows() {
     lb.rotation_becomes(&[&two, &one]).await;
     one.change(|report| report.role = Role::Follower);
 
-    // The load balancer restarts: no second cluster, the same view.
+    // After a restart, the load balancer must show the same cluster and not form a second one.
     let addresses = lb.stop().await;
     let lb = Running::start(dir.path(), addresses).await;
     lb.rotation_becomes(&[&two, &one]).await;

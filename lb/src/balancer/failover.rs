@@ -1,11 +1,11 @@
-//! Replacing a leader whose process is gone.
+//! Speeds up failover when the leader's process has exited.
 //!
-//! The followers notice the leader's end themselves, and elect another one. None of them knows
-//! which server has the longest log before it has asked the others. The load balancer knows it from
-//! their reports, so it tells that server to campaign at once.
+//! The followers detect the exit and elect a new leader on their own, but a follower cannot know
+//! which server has the longest log without asking the others. The load balancer already knows this
+//! from their reports, so it tells that server to campaign immediately.
 //!
-//! This is only advice. The server itself decides whether to campaign, and the others whether to
-//! vote for it. Wrong, late or lost advice costs time, nothing else.
+//! This is only a hint. The server decides whether to campaign, and the others decide whether to
+//! vote for it. A wrong, late or lost hint only costs time.
 
 use std::cmp::Reverse;
 
@@ -16,16 +16,17 @@ use super::Balancer;
 use crate::cluster::events::{Kind, Severity};
 use crate::cluster::registry::{Contact, Entry, LinkId};
 
-/// The last steps taken about a gone leader. Each step is taken once per leader and term.
+/// Records the failover steps already taken, so that each runs once per leader and term.
 #[derive(Default, Debug)]
 pub(super) struct Failover {
-    /// For this leader, another server was told to campaign.
+    /// The most recent leader for which a successor was told to campaign.
     told: Option<GoneLeader>,
-    /// This leader was taken out of the rotation. If it registers again, it stays in.
+    /// The most recent leader that was removed from the rotation. If it registers again in the same
+    /// term, it is not removed a second time.
     dropped: Option<GoneLeader>,
 }
 
-/// A leader that is gone, and its term.
+/// A leader whose process was reported to have exited, and the term in which it led.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct GoneLeader {
     cluster: ClusterId,
@@ -34,9 +35,9 @@ struct GoneLeader {
 }
 
 impl Balancer {
-    /// Takes a leader whose process is gone out of the rotation, and tells the best other server to
-    /// campaign. Both need the word of a majority of the voters, and happen once per leader and
-    /// term.
+    /// Removes a leader whose process has exited from the rotation, and tells the best successor to
+    /// campaign. Each step needs confirmation from a majority of the voters and runs once per
+    /// leader and term.
     pub(super) fn replace_gone_leader(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let said: Vec<GoneLeader> = self
@@ -63,8 +64,8 @@ impl Balancer {
         }
     }
 
-    /// Stops sending anything to a leader that a majority has left. If the majority is wrong, the
-    /// leader registers again.
+    /// Drops the link to a leader that a majority of the voters no longer follows. If the leader is
+    /// in fact alive, it will register again.
     fn lose_sight_of(&mut self, gone: GoneLeader) {
         let GoneLeader { cluster, leader, .. } = gone;
         let leads = |entry: &&Entry| {
@@ -88,8 +89,8 @@ impl Balancer {
         }
     }
 
-    /// The voter with the longest log, if a majority of the voters are still in that term and have
-    /// no leader.
+    /// Returns the link and name of the voter with the longest log, provided that a majority of the
+    /// voters are still in the lost leader's term and have no leader.
     fn successor(&self, gone: GoneLeader) -> Option<(LinkId, String)> {
         let GoneLeader { cluster, leader, term } = gone;
         let is_without = |report: &Report| report.leader.is_none() && report.term == term;
@@ -114,7 +115,7 @@ impl Balancer {
         2 * others.filter(|(_, report, _)| says(report)).count() > voters.count()
     }
 
-    /// The voters that are in contact with this load balancer.
+    /// Returns the voters that are currently in contact with this load balancer.
     fn voters(&self, cluster: ClusterId) -> impl Iterator<Item = (ServerId, &Report, LinkId)> {
         let members = self.registry.membership(cluster);
         self.registry.iter().filter(|entry| entry.is_live()).filter_map(move |entry| {

@@ -1,4 +1,5 @@
-//! How this load balancer comes to know its cluster: it forms, sees or remembers one.
+//! Determines which cluster this load balancer belongs to: one that it forms, learns about from a
+//! member, or loads from its saved state.
 
 use cluster::control::Waiting;
 use cluster::ids::ClusterId;
@@ -10,16 +11,16 @@ use crate::cluster::registry::Entry;
 use crate::cluster::saved_state::SavedState;
 
 impl Balancer {
-    /// Adopts the cluster of a member that reports, if this load balancer has none yet. If it is
-    /// just forming a cluster itself, it gives that up: no server has been told of it.
+    /// Adopts the cluster of a reporting member if this load balancer has none yet. A cluster that
+    /// is still being formed is abandoned, which is safe because no server has been told about it.
     pub(super) fn see_cluster(&mut self, cluster: ClusterId, who: impl FnOnce() -> String) {
         if self.persistence.see(self.now, cluster) {
             self.log(Severity::Info, format!("{} belongs to cluster {cluster}: adopted it", who()));
         }
     }
 
-    /// Forms a cluster if it is time. The cluster is first written to disk, and exists once it is
-    /// durable.
+    /// Starts forming a cluster if the bootstrap conditions are met. The cluster exists only once
+    /// its saved state is durable.
     pub(super) fn form_cluster(&mut self) {
         if self.cluster().is_some() || !self.persistence.may_save(self.now) {
             return;
@@ -32,7 +33,8 @@ impl Balancer {
         }
     }
 
-    /// Decides whether to form a cluster. Only for a load balancer that knows none.
+    /// Decides whether to form a cluster. Must only be called while this load balancer has no
+    /// cluster.
     pub(super) fn founding(&self) -> Decision {
         let fresh = self.registry.fresh();
         if let Some(cluster) = fresh.iter().find_map(|entry| entry.report.heard_of) {
@@ -43,7 +45,8 @@ impl Balancer {
         let able = |entry: &&&Entry| {
             entry.report.may_found && entry.is_reached() && !entry.report.info.standby
         };
-        // Another load balancer may know a cluster whose members do not know this one.
+        // A load balancer that has not replied yet may know an existing cluster whose members do
+        // not report to this load balancer.
         let unheard = fresh.iter().filter(able).find_map(|entry| entry.report.unheard.first());
         if let Some(lb) = unheard {
             return Decision::Wait(Waiting::for_what(format!(
@@ -56,13 +59,14 @@ impl Balancer {
         bootstrap::decide(listened, self.settings.expect, infos.into_iter())
     }
 
-    /// With a key that was made just now, it does not wait for members of an existing cluster.
+    /// Sets whether the cluster key was just generated. No existing cluster can have a new key, so
+    /// the balancer then skips the wait for existing members to report.
     #[must_use]
     pub fn with_new_key(self, is_key_new: bool) -> Self {
         Balancer { is_key_new, ..self }
     }
 
-    /// Writes what is new to disk, if that is due.
+    /// Requests a write of the saved state if one is due.
     pub(super) fn save(&mut self) {
         let unsaved = self.persistence.save(self.now);
         self.outputs.extend(unsaved.map(Output::Persist));

@@ -14,39 +14,40 @@ use crate::cluster::saved_state::SavedState;
 pub struct Settings {
     /// The load balancer's name, e.g. `lb-1`.
     pub name: String,
-    /// The process id, shown to people.
+    /// The process id, for display only.
     pub pid: u32,
     /// The TCP address for clients.
     pub client: SocketAddr,
-    /// The UDP address for servers to register at, and for operators' commands.
+    /// The UDP address at which servers register and operators send commands.
     pub peer: SocketAddr,
-    /// The TCP address of its dashboard and metrics, if it serves them.
+    /// The TCP address of the dashboard and metrics, if they are enabled.
     pub http: Option<SocketAddr>,
-    /// How many fresh servers form a new cluster.
+    /// The number of fresh servers needed to form a new cluster.
     pub expect: usize,
-    /// The id of the cluster, if this load balancer forms one. Drawn at random.
+    /// The randomly generated id to use if this load balancer forms a cluster.
     pub cluster_to_form: ClusterId,
-    /// The first version of the rotation. It must not fall over a restart, because clients of
-    /// `config get cluster` accept only higher versions, and get it from a cluster of an earlier release.
+    /// The initial version of the rotation. It must not decrease across restarts: clients of
+    /// `config get cluster` accept only higher versions, and they receive this version if the
+    /// cluster runs an earlier release.
     pub config_version: u64,
 }
 
-/// An event from outside.
+/// An external event for the balancer to handle.
 #[derive(Debug)]
 pub enum Input {
     /// A link was opened.
     Opened {
-        /// The id that the link gets. It was never used before.
+        /// The id assigned to the link. Ids are never reused.
         link: LinkId,
         /// The address of the other end.
         remote: SocketAddr,
-        /// The first frame of the other end. It has our protocol version: a peer with another
-        /// version gets no link.
+        /// The peer's first frame. Its protocol version matches ours, because a link is never
+        /// opened to a peer with a different version.
         hello: Hello,
     },
     /// A message arrived.
     Message {
-        /// The link that it came over.
+        /// The link on which the message arrived.
         link: LinkId,
         /// The message.
         message: Box<ToLb>,
@@ -55,48 +56,48 @@ pub enum Input {
     Closed {
         /// The closed link.
         link: LinkId,
-        /// The reason, in words.
+        /// A human-readable reason.
         reason: String,
     },
-    /// An [`Output::Probe`] was carried out.
+    /// An [`Output::Probe`] has completed.
     Probed {
-        /// The folder of the probed server.
+        /// The id of the probed server's data directory.
         folder: FolderId,
         /// The probed address.
         peer: SocketAddr,
-        /// `Ok` if that server answered there, otherwise what happened instead.
+        /// `Ok` if the expected server replied at the address, or a description of the failure.
         result: Result<(), String>,
     },
-    /// An [`Output::Persist`] was carried out.
+    /// An [`Output::Persist`] has completed.
     Persisted(
-        /// `Ok` if the saved state is durable, otherwise the reason why not.
+        /// `Ok` if the saved state is durable, or a description of the failure.
         Result<(), String>,
     ),
-    /// The master's process seems to have ended, or has turned out to run.
+    /// The process of the master load balancer appears to have exited, or was found to be running.
     MasterWatched {
-        /// Its address for clients.
+        /// The master's client address.
         client: SocketAddr,
-        /// Whether it seems to have ended.
+        /// Whether the master appears to have exited.
         is_gone: bool,
     },
-    /// Time has passed. Due several times per second.
+    /// A timer tick. The caller must deliver several per second.
     Tick,
 }
 
-/// An action for the outside. Actions are carried out in the given order.
+/// An action that the caller must perform. Actions must be performed in order.
 #[derive(Debug, PartialEq)]
 pub enum Output {
-    /// Send a message. A failure needs no handling.
+    /// Send a message. Failures can be ignored.
     Send {
         /// The link to send it over.
         link: LinkId,
         /// The message.
         message: ToServer,
     },
-    /// Find out whether the server with this folder answers at this address, then report
-    /// [`Input::Probed`].
+    /// Check whether the server with the given data directory replies at the given address, then
+    /// report [`Input::Probed`].
     Probe {
-        /// The folder of the server.
+        /// The id of the server's data directory.
         folder: FolderId,
         /// The address to dial.
         peer: SocketAddr,
@@ -107,18 +108,18 @@ pub enum Output {
     Close {
         /// The link to close.
         link: LinkId,
-        /// The reason, which the other end is told.
+        /// The reason, which is sent to the peer.
         reason: String,
     },
     /// Log an event.
     Log(Event),
-    /// Note an act of an administrator in the audit log.
+    /// Record an administrative action in the audit log.
     Audit {
-        /// The administrator, as the command says itself.
+        /// The administrator's name, as reported by the command itself.
         who: String,
-        /// The address of the command or of the server that is concerned.
+        /// The address of the command, or of the affected server.
         from: SocketAddr,
-        /// What is done, in the words of the command line.
+        /// The action, written as it would be on the command line.
         act: String,
     },
 }

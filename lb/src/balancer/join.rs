@@ -1,4 +1,5 @@
-//! Fresh servers: what each one needs, and how the load balancer provides it.
+//! Brings fresh servers, which belong to no cluster yet, into the cluster, and readmits servers
+//! that return.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,16 +14,16 @@ use crate::cluster::events::Severity;
 use crate::cluster::leader::known_leader;
 use crate::cluster::registry::{Entry, FailedProbe, LinkId, RepeatedRequest};
 
-/// A request without visible effect is repeated after this time.
+/// The interval at which a request is repeated until its effect is visible.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// What a fresh server needs.
+/// The next step for a fresh server.
 #[derive(Debug, PartialEq)]
 enum Need {
-    /// The load balancer has yet to find out whether the server's address answers.
+    /// The load balancer has not yet verified that the server is reachable at its address.
     Probe,
     Wait(Waiting),
-    /// An operator removed the server before it knew that it was a member.
+    /// An operator removed the server before the server learned that it was a member.
     Stop,
     Admission {
         leader: LinkId,
@@ -32,14 +33,14 @@ enum Need {
 
 impl Balancer {
     pub(super) fn drive_joins(&mut self) {
-        // The needs depend on this write, which is done in a moment.
+        // The next steps depend on the outcome of this write, which will finish shortly.
         if self.persistence.is_saving() {
             return;
         }
         let fresh: Vec<FolderId> =
             self.registry.fresh().iter().map(|entry| entry.report.info.folder).collect();
-        // The server that campaigns is told last. By then the servers whose votes it asks for are
-        // members.
+        // Iterate in reverse so that the server that campaigns is told last. By then, the servers
+        // whose votes it requests are already members.
         for folder in fresh.into_iter().rev() {
             let Some(entry) = self.registry.get(folder) else { continue };
             let need = self.need(entry);
@@ -48,7 +49,7 @@ impl Balancer {
         }
     }
 
-    /// Determines what a fresh server needs at this moment.
+    /// Determines the next step for a fresh server.
     fn need(&self, entry: &Entry) -> Need {
         if !entry.is_reached() {
             return Need::Probe;
@@ -63,7 +64,7 @@ impl Balancer {
                     "a cluster, which only the load balancer with the smallest address of its list may found",
                 )),
                 Decision::Wait(waiting) => Need::Wait(waiting),
-                // It is time, but the cluster could not be written to disk.
+                // The cluster is ready to form, but its state could not be written to disk.
                 Decision::Form(_) => Need::Wait(Waiting::for_what("the disk of the load balancer")),
             };
         };
@@ -81,7 +82,7 @@ impl Balancer {
                 ));
             }
             (None, Some(leader)) => return Need::Admission { leader },
-            // The saved state is the best source only until a member of the cluster has reported.
+            // Use the saved state only until a member of the cluster has reported a membership.
             (None, None) => match self.persistence.known().voter(folder) {
                 Some(voter) if members.is_empty() => voter,
                 _ => {
@@ -102,14 +103,15 @@ impl Balancer {
         })
     }
 
-    /// A member's id and its newest format, if it has reported one.
+    /// Returns the member's id and the newest format it supports, if it has reported one.
     fn format_of(&self, member: &MemberRecord) -> Option<(ServerId, u32)> {
         let format = self.registry.get(member.info.folder)?.report.newest_format;
         (format > 0).then_some((member.id, format))
     }
 
-    /// Whether the server that gets the orders knows standbys. Earlier releases would
-    /// drop the flag from an admission, and the server would get a vote.
+    /// Returns whether the server that receives orders (the leader or its relay) supports standbys.
+    /// An earlier release would drop the standby flag from an admission request, and the new server
+    /// would become a voter.
     pub(super) fn knows_standbys(&self) -> bool {
         let Some(leading) = self.cluster().and_then(|it| known_leader(&self.registry, it)) else {
             return false;
@@ -118,11 +120,12 @@ impl Balancer {
         leading.seen.or_else(|| leading.relay()).is_some_and(is_new)
     }
 
-    /// The first membership, for one of the first voters; empty for a server that joins later.
+    /// Returns the initial membership if `place` is one of the initial voters, or an empty list for
+    /// a server that joins later.
     ///
-    /// A voter that is still fresh must be a first voter whose `Adopt` got lost, because joining
-    /// servers vote only once they have caught up. If the saved state got lost as well, the reports
-    /// of the members have the first voters.
+    /// A voter that is still fresh must be an initial voter whose `Adopt` message was lost, because
+    /// a server that joins later votes only after it has caught up. If the saved state was lost
+    /// too, the initial voters are taken from the members' reports.
     fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
         let remembered = self.persistence.known().voter(place.info.folder);
         if remembered.is_some_and(|voter| voter.id == place.id) {
@@ -134,12 +137,12 @@ impl Balancer {
         }
     }
 
-    /// Tells a fresh server what it waits for, when that changes.
+    /// Tells a fresh server what it is waiting for, if that has changed since it was last told.
     fn answer_fresh(&mut self, folder: FolderId, need: &Need) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
         let Some(link) = entry.link else { return };
-        // When this load balancer answers that it knows no cluster, another one may form a cluster.
-        // So it first gives members of an existing cluster time to report.
+        // Replying that this load balancer knows no cluster allows another load balancer to form
+        // one. Delay that reply until the members of an existing cluster have had time to report.
         let hears_members = self.persistence.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
         if hears_members && !entry.report.may_found {
             return;
@@ -159,7 +162,7 @@ impl Balancer {
                 Waiting::for_what("its place in the cluster, which is on the way")
             }
         };
-        // An adoption needs no announcement, unless the server has had no answer at all yet.
+        // An upcoming adoption is announced only if the server has not received any reply yet.
         let known = match &entry.told {
             Some(_) if matches!(need, Need::Adoption(_)) => true,
             told => told.as_ref() == Some(&Some(waiting_for.clone())),
@@ -188,8 +191,8 @@ impl Balancer {
         }
     }
 
-    /// Sends a request for the server with this folder: at once, then repeatedly until the need is
-    /// gone.
+    /// Sends a request on behalf of the server with directory id `folder`. Further calls for the
+    /// same link resend the request at most once per `REPEAT_AFTER`.
     pub(super) fn ask(&mut self, folder: FolderId, over: LinkId, message: ToServer) {
         let now = self.now;
         let Some(entry) = self.registry.get_mut(folder) else { return };
@@ -204,7 +207,7 @@ impl Balancer {
         self.send(over, message);
     }
 
-    /// Checks that a fresh server answers at the address that all other servers will be told. An
+    /// Checks that a fresh server replies at the address that the other servers will be given. An
     /// unreachable server must never become a member.
     fn probe(&mut self, folder: FolderId) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
@@ -222,7 +225,7 @@ impl Balancer {
         peer: SocketAddr,
         result: Result<(), String>,
     ) {
-        // The server may have returned with another address meanwhile.
+        // The server may have reconnected with a different address while the probe was running.
         let Some(entry) = self.registry.get_mut(folder) else { return };
         if entry.probed != Some((peer, false)) {
             return;
@@ -236,8 +239,8 @@ impl Balancer {
         let who = entry.name().to_owned();
         let failure = FailedProbe { at: self.now, why: why.clone() };
         let is_repeated = entry.failed_probe.replace(failure).is_some();
-        // A pause or a cut fails a probe, too. The address is wrong only if probes keep failing while
-        // the server's reports arrive from another one.
+        // A paused server or a network partition also fails a probe. Treat the address as wrong
+        // only if probes keep failing while the server's reports arrive from a different address.
         let is_from_elsewhere = |link: &LinkId| {
             let remote = self.links.get(link).map(|link| link.remote);
             remote.is_some_and(|at| SocketAddr::new(at.ip().to_canonical(), at.port()) != peer)
@@ -258,7 +261,7 @@ impl Balancer {
         folder: FolderId,
         result: Result<ServerId, String>,
     ) {
-        // Only the answer of the leader that was asked counts.
+        // Ignore replies that did not arrive on the link over which the request was sent.
         let asked = |entry: &&mut Entry| entry.asked.is_some_and(|asked| asked.over == link);
         let Some(entry) = self.registry.get_mut(folder).filter(asked) else { return };
         let says = result.as_ref().err().cloned();
@@ -273,23 +276,23 @@ impl Balancer {
     }
 }
 
-// Servers with data that are no longer in the membership, or no longer at their recorded address.
+// Handling of servers that have data but are no longer in the membership, or are no longer at their
+// recorded address.
 //
-// - A server that was away for too long returns by itself. The leader admits its folder as a
-//   learner with a new id. The server takes that id and keeps its data.
-// - A server that an operator has removed is told to stop, whenever it reports, by every load
-//   balancer.
+// - A server that was absent for too long rejoins automatically. The leader admits its directory as
+//   a learner with a new id. The server adopts that id and keeps its data.
+// - A server that an operator removed is told to stop by every load balancer that it reports to.
 // - A server that has moved is reported to the leader, which records the new address.
 //
-// A removed server that is started again is a new incarnation, and returns like one that was away.
-// The membership remembers the last 64 removed servers, and the leader's report lists them.
+// Restarting a removed server creates a new incarnation, which rejoins like a server that was
+// absent. The membership remembers the last 64 removed servers, and the leader's report lists them.
 //
-// A server may start at the very moment of its removal, before any other has heard of the new
-// process. That process counts as started after the removal.
+// A server may start at the moment of its removal, before any other server knows about the new
+// process. That process counts as having started after the removal.
 
 impl Balancer {
-    /// Finds a server by its name or id among those that operators removed. Returns its name if the
-    /// link to its process is still open.
+    /// Looks up `server`, a name or an id, among the servers that operators have removed. Returns
+    /// its name if the removed process still has an open link.
     pub(super) fn runs_though_dismissed(&self, server: &str) -> Option<String> {
         let id = server.strip_prefix('#').unwrap_or(server).parse().ok().map(ServerId);
         let dismissed = self.registry.dismissed(self.cluster()?);
@@ -348,9 +351,9 @@ impl Balancer {
         }
     }
 
-    /// Tells a member without a leader the current addresses of the other servers, if any of its
-    /// recorded addresses is outdated. When most servers have moved, there is no leader to spread
-    /// the new addresses through the log.
+    /// Sends the current addresses of the other servers to a member that has no leader, if any
+    /// address it has recorded is outdated. When most servers have moved, there is no leader to
+    /// distribute the new addresses through the log.
     pub(super) fn tell_whereabouts(&mut self, link: LinkId, folder: FolderId) {
         let Some(cluster) = self.cluster() else { return };
         let Some(entry) = self.registry.get(folder) else { return };

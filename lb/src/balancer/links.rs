@@ -1,4 +1,4 @@
-//! Links: opening, refusing and closing them.
+//! Opens, refuses and closes the links to servers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,15 +10,14 @@ use super::{Balancer, Output};
 use crate::cluster::events::Severity;
 use crate::cluster::registry::{Contact, LinkId};
 
-/// A refused server has this long to read the reason and leave. Then its link is closed.
+/// How long a refused server has to read the reason and disconnect before its link is closed.
 const LINGER: Duration = Duration::from_millis(1000);
-/// A link without any report is closed after this time.
+/// How long a new link may stay open without delivering a report.
 const SPEECHLESS: Duration = Duration::from_secs(5);
 
-/// Most links that are kept open. The other end of each has proved that it has the cluster key.
+/// The maximum number of open links. Only peers that have the cluster key can open one.
 const MAX_LINKS: usize = 2048;
 
-/// An open link.
 #[derive(Debug)]
 pub(super) struct OpenLink {
     pub(super) remote: SocketAddr,
@@ -94,14 +93,16 @@ impl Balancer {
         self.turn_away(link, who, why, false);
     }
 
-    /// Whether the report is from a rival that can settle with the servers which cluster stays.
+    /// Returns whether the report comes from a rival cluster (one that split from ours in a
+    /// recovery) whose release can negotiate with our servers over which cluster survives.
     pub(super) fn is_rival(&self, report: &Report) -> bool {
         let both = self.cluster().zip(report.member);
         report.newest_format >= model::version::RIVALS
             && both.is_some_and(|(ours, (theirs, _))| ours.is_rival_of(theirs))
     }
 
-    /// Sends a rival to this cluster's servers. A refusal would stop it, although it may have to stay.
+    /// Refers a server of a rival cluster to this cluster's servers. A refusal would stop the
+    /// server, even though its cluster may be the one that must survive.
     pub(super) fn refer_rival(&mut self, link: LinkId, who: &str) {
         if let Some(known) = self.links.get_mut(&link) {
             known.phase = Phase::Over { since: self.now };
@@ -118,7 +119,7 @@ impl Balancer {
         self.send(link, ToServer::Meet { servers });
     }
 
-    /// Tells the process at the other end to stop, because an operator has removed it.
+    /// Tells the peer to stop because an operator has removed it from the cluster.
     pub(super) fn stop_dismissed(&mut self, link: LinkId, name: &str) {
         let why = format!(
             "an operator has removed {name} from the cluster. Its data stays: \
@@ -131,7 +132,7 @@ impl Balancer {
         if let Some(known) = self.links.get_mut(&link) {
             known.phase = Phase::Over { since: self.now };
             let folder = known.folder;
-            // The server was accepted earlier, and is refused only now.
+            // If the server had already been accepted on this link, mark it as stopped.
             if let Some(entry) = self.registry.get_mut(folder)
                 && entry.link == Some(link)
             {
@@ -148,7 +149,7 @@ impl Balancer {
         self.outputs.push_back(Output::Close { link, reason });
     }
 
-    /// Closes the links that are over, and those that never brought a report.
+    /// Closes links whose linger time has expired, and links that never delivered a report.
     pub(super) fn close_overdue(&mut self) {
         let now = self.now;
         let overdue = |link: &OpenLink| match (link.phase, link.first_report) {

@@ -1,4 +1,8 @@
-//! This load balancer among the others: it reports to the servers, and learns the master from them.
+//! Tracks which load balancer is the *master*, the one to which Sentinel and Redis Cluster clients
+//! are directed.
+//!
+//! Each load balancer reports its own state to the servers. The leader chooses the master, and the
+//! servers include the resulting list of load balancers in their reports.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,50 +16,54 @@ use super::Balancer;
 use crate::cluster::events::Severity;
 use crate::cluster::registry::{Entry, LinkId};
 
-/// The longest wait for the leader to name a master. A drain is shorter.
+/// The maximum time to wait for the leader to choose a master. Draining a load balancer takes less
+/// time than this.
 const UNDECIDED_FOR: Duration = Duration::from_secs(5);
 
-/// What a sentinel says of the master.
+/// A sentinel's reply when a client asks for the master.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Master {
-    /// Clients should connect there.
+    /// Clients should connect to this address.
     At(SocketAddr),
-    /// Clients should wait: the master drains or has ended, or the leader is about to name one.
+    /// Clients should wait, because the master is draining or has exited, or the leader is about to
+    /// choose one.
     #[default]
     Undecided,
-    /// Clients should ask another sentinel, because this one reaches no leader.
+    /// Clients should ask another sentinel, because this one cannot reach a leader.
     Unknown,
 }
 
-/// What a load balancer knows of itself and the others.
+/// This load balancer's own state, and what it knows about the other load balancers.
 #[derive(Default, Debug)]
 pub(super) struct Standing {
     state: LbState,
     is_sentinel: bool,
-    /// Whether its client port can honour the settings.
+    /// Whether the client port can honor the cluster's settings, and is therefore serving.
     is_open: bool,
     certificate: Option<CertificateGap>,
     /// The latest counters of the client port, for the reports to the servers.
     port: Option<LbPort>,
     list: LbList,
-    /// The leader that it has reached last keeps the list. Those of earlier releases do not.
+    /// Whether the most recently reached leader maintains the list of load balancers. Leaders of
+    /// earlier releases do not.
     pub(super) is_list_kept: bool,
-    /// The last report that showed a way to a leader.
+    /// The time of the last report that showed a route to a leader.
     had_leader_at: Duration,
-    /// The last time that it did not wait for a master.
+    /// The last time at which the master was not undecided.
     decided_at: Duration,
-    /// When it has reported last, and over which link the leader was reached then.
+    /// The time of the last report to the servers, and the link that led to the leader at that
+    /// time.
     reported: Option<(Duration, Option<LinkId>)>,
-    /// The master, if its process seems to have ended.
+    /// The master's address, if its process appears to have exited.
     gone: Option<SocketAddr>,
     master: Master,
-    /// The last address in `master`.
+    /// The most recent address stored in `master`.
     named: Option<SocketAddr>,
 }
 
 impl Balancer {
-    /// Takes what this load balancer does, and whether it serves as a sentinel. The servers hear of a
-    /// change with the next input.
+    /// Updates this load balancer's state and whether it acts as a sentinel. A change is reported
+    /// to the servers when the next input is handled.
     pub fn handle_state(&mut self, state: LbState, is_sentinel: bool) {
         let own = &mut self.standing;
         if (own.state, own.is_sentinel) != (state, is_sentinel) {
@@ -63,7 +71,8 @@ impl Balancer {
         }
     }
 
-    /// Takes whether the client port serves, and whether its certificate lacks its address.
+    /// Records whether the client port is serving, and whether its certificate fails to cover its
+    /// address.
     pub fn handle_port(&mut self, is_open: bool, certificate: Option<CertificateGap>) {
         self.standing.is_open = is_open;
         self.standing.certificate = certificate;
@@ -74,7 +83,7 @@ impl Balancer {
         self.standing.port = Some(port);
     }
 
-    /// The id under which the servers pass on this load balancer's counters.
+    /// Returns the id under which the servers relay this load balancer's counters.
     pub fn process(&self) -> Option<u64> {
         self.standing.port.map(|port| port.process)
     }
@@ -83,7 +92,8 @@ impl Balancer {
         self.cluster_settings().0.get(CLUSTER_CLIENTS) == Some(true)
     }
 
-    /// Whether cluster clients need a master, and no sentinel can be that.
+    /// Returns whether Redis Cluster clients need a master and no sentinel is available for that
+    /// role.
     pub fn needs_plain_master(&self) -> bool {
         let is_local = self.settings.client.ip().is_loopback();
         let live = self.registry.iter().filter(|entry| entry.is_live());
@@ -93,25 +103,26 @@ impl Balancer {
             && !sentinels.any(|it| is_local || !it.client.ip().is_loopback())
     }
 
-    /// The newest list of load balancers that a server has reported.
+    /// Returns the newest list of load balancers that any server has reported.
     pub fn lb_list(&self) -> &LbList {
         &self.standing.list
     }
 
-    /// What this load balancer's sentinel says.
+    /// Returns what this load balancer's sentinel tells clients about the master.
     pub fn master(&self) -> Master {
         self.standing.master
     }
 
-    /// The master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`.
+    /// Returns the master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`.
     ///
-    /// Only a sentinel lets clients wait for a master. Those of Redis Cluster give up within moments,
-    /// so they get the one that the leader will name next, or else this load balancer.
+    /// Only Sentinel clients can be made to wait for a master. Redis Cluster clients give up
+    /// quickly, so while there is no master they are given the load balancer that the leader will
+    /// choose next, or else this one.
     pub fn shard(&self) -> Shard {
         let Standing { list, master, .. } = &self.standing;
         let own = self.settings.client;
-        // Some clients refuse to write at a replica. So only a load balancer that clients are meant to
-        // discover has that role.
+        // Some clients refuse to write to a replica, so a load balancer reports that role only if
+        // clients are meant to discover the master through it.
         let includes_all = self.serves_cluster_clients();
         if !includes_all && !self.standing.is_sentinel {
             return Shard::alone(own);
@@ -139,7 +150,8 @@ impl Balancer {
         }
     }
 
-    /// Whether a leader can hear this load balancer, but does not list its state yet.
+    /// Returns whether a leader is reachable but its list does not yet show this load balancer's
+    /// current state.
     pub fn awaits_listing(&self) -> bool {
         let own = self.own_listing();
         let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
@@ -148,27 +160,32 @@ impl Balancer {
             && listed.map_or(LbState::Stopped, |lb| lb.state) != own.state
     }
 
-    /// The master's address for clients, if it is another load balancer that should be running.
+    /// Returns the master's client address, if the master is another load balancer that is expected
+    /// to be running.
     pub fn master_to_watch(&self) -> Option<SocketAddr> {
         let master = self.standing.list.master().filter(|lb| lb.state == LbState::Live)?;
         let follows_list = self.standing.is_list_kept && !self.serves_only_its_host();
         (follows_list && master.client != self.settings.client).then_some(master.client)
     }
 
-    /// The other load balancers that the leader has heard last.
+    /// Returns the other load balancers that were live according to the leader's latest list.
     pub fn other_balancers(&self) -> impl Iterator<Item = &ListedLb> {
         let listed = self.standing.list.balancers.iter();
         listed.filter(|lb| lb.state == LbState::Live && lb.client != self.settings.client)
     }
 
-    /// While it reaches no leader: whether the others are no better off, as when a majority is down. They
-    /// all reach a server that it hears, so it would learn if a leader had missed it.
+    /// Returns whether the other load balancers are also without a leader, as when a majority of
+    /// the servers is down. Only meaningful while this load balancer cannot reach a leader.
+    ///
+    /// This is assumed if they are all connected to a server that reports here. If a leader had
+    /// marked this load balancer as silent, that server would pass the information on.
     pub fn shares_outage(&self) -> bool {
         let own = self.own_listing();
         let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
         let reaches_all = |entry: &Entry| {
             let is_linked = |at| entry.report.sentinels.iter().any(|it| it.client == at);
-            // Servers report only their links to sentinels.
+            // Servers report only their links to sentinels, so other load balancers cannot be
+            // checked.
             self.needs_plain_master()
                 || self.other_balancers().all(|lb| !lb.may_be_master || is_linked(lb.client))
         };
@@ -181,7 +198,8 @@ impl Balancer {
         self.standing.gone = is_gone.then_some(client);
     }
 
-    /// Takes the list from the servers' reports, finds the master, and reports if that is due.
+    /// Merges the lists of load balancers from the servers' reports, sends this load balancer's
+    /// report if one is due, and determines the master.
     pub(super) fn follow_master(&mut self) {
         let cluster = self.cluster();
         let is_member = |entry: &&Entry| cluster.is_some_and(|id| entry.id_in(id).is_some());
@@ -228,7 +246,8 @@ impl Balancer {
         }
     }
 
-    /// Whether its clients are on loopback, while other load balancers may be on other hosts.
+    /// Returns whether the client port is bound to loopback while other load balancers may run on
+    /// other hosts.
     fn serves_only_its_host(&self) -> bool {
         let members = self.cluster().map_or(&[][..], |cluster| self.registry.membership(cluster));
         self.settings.client.ip().is_loopback()
@@ -254,7 +273,8 @@ impl Balancer {
     fn find_master(&self) -> Master {
         let Standing { list, is_list_kept, had_leader_at, named, gone, .. } = &self.standing;
         let own = self.settings.client;
-        // The leader misses this load balancer at the same time, so no two masters are named for long.
+        // The leader marks this load balancer as silent after the same timeout, so two masters are
+        // never advertised for long.
         if self.now >= *had_leader_at + LB_SILENT_AFTER && !self.shares_outage() {
             return Master::Unknown;
         }
@@ -276,7 +296,7 @@ impl Balancer {
         }
     }
 
-    /// Logs the other load balancers that have fallen silent, and were not missed `before`.
+    /// Logs the other load balancers that are silent now but are not listed in `before`.
     fn log_missed(&mut self, before: &[(String, SocketAddr)]) {
         for (name, client) in missed(&self.standing.list) {
             if client != self.settings.client && !before.contains(&(name.clone(), client)) {

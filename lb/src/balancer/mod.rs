@@ -1,18 +1,19 @@
-//! The load balancer's decisions, without sockets, clock and disk: inputs in, outputs out.
+//! The state machine that makes the load balancer's decisions. It uses no sockets, clock or disk.
 //!
 //! [`Balancer::handle_input`] takes one [`Input`] and the time since the process started.
-//! [`Balancer::poll_output`] then returns the actions to take. After each input, the balancer asks
-//! the same questions about the new state, so no rule depends on the order in which inputs arrive:
+//! [`Balancer::poll_output`] then returns the actions to perform. After every input, the balancer
+//! runs the same checks on the new state, so no rule depends on the order in which inputs arrive:
 //!
-//! 1. Is it time to form a cluster ([`bootstrap`](crate::cluster::bootstrap))?
-//! 2. What does each fresh server need: a place in the cluster, the leader's admission, or only to
-//!    wait? A request is repeated until the server's own report shows its effect. So any request
-//!    may get lost, and a restarted load balancer continues where it stopped.
-//! 3. Does a majority say that the leader is gone? Then nothing more is sent to it, and the server
-//!    with the longest log is told to campaign.
-//! 4. Does a server have newer settings of the cluster?
-//! 5. Which servers should clients use ([`discovery`])?
-//! 6. Which load balancer should they use ([`Master`])?
+//! 1. Should a cluster be formed ([`bootstrap`](crate::cluster::bootstrap))?
+//! 2. Does each fresh server (one that is in no cluster yet) need its place in the cluster or the
+//!    leader's admission, or must it wait? A request is repeated until the server's own report
+//!    shows its effect. Requests may therefore be lost, and a restarted load balancer resumes where
+//!    it stopped.
+//! 3. Does a majority report that the leader has exited? If so, nothing more is sent to the leader,
+//!    and the server with the longest log is told to campaign.
+//! 4. Does a server have newer cluster settings?
+//! 5. Which servers should clients use ([`discovery`])? This set is called the *rotation*.
+//! 6. Which load balancer should clients use ([`Master`])?
 
 mod failover;
 mod formation;
@@ -55,10 +56,10 @@ use settings::KnownSettings;
 pub use io::{Input, Output, Settings};
 pub use master::Master;
 
-/// A server that is gone, and in no membership, is forgotten after this time.
+/// How long to remember a server that is out of contact and not in the membership.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
-/// The leader that the log of events named last.
+/// The leader that was most recently recorded in the event log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LoggedLeader {
     id: ServerId,
@@ -67,7 +68,7 @@ struct LoggedLeader {
     is_seen: bool,
 }
 
-/// The load balancer's state machine; see the [module's page](self).
+/// The load balancer's state machine. See the [module documentation](self).
 #[derive(Debug)]
 pub struct Balancer {
     settings: Settings,
@@ -82,10 +83,11 @@ pub struct Balancer {
     events: Events,
     view: View,
     routes: Routes,
-    /// How many answers to `get-servers` a policy has made.
+    /// The number of `get-servers` replies produced by a balancing policy, used to rotate the list.
     cursor: usize,
     leader: Option<LoggedLeader>,
-    /// Since when followers name a leader that does not report here.
+    /// The time since which followers have been reporting a leader that does not report here
+    /// itself.
     unseen_since: Option<Duration>,
     is_key_new: bool,
     now: Duration,
@@ -118,42 +120,43 @@ impl Balancer {
         }
     }
 
-    /// The settings from its creation.
+    /// Returns the settings with which the balancer was created.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// All known servers.
+    /// Returns the registry of known servers.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// From now on, `stats` counts what the servers answer from 0.
+    /// Resets the per-server counters that `stats` shows to 0.
     pub fn handle_stats_reset(&mut self) {
         for entry in self.registry.iter_mut() {
             entry.counts_at_reset = entry.report.counts;
         }
     }
 
-    /// The cluster that this load balancer has formed, seen or remembered.
+    /// Returns the cluster that this load balancer has formed, learned about from a member, or
+    /// loaded from disk.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.persistence.known().cluster
     }
 
-    /// The servers that clients are told to use.
+    /// Returns the servers that clients are told to use.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The answer to `config get cluster`. Until a server reports a list, that is the rotation, whose
-    /// versions are lower.
+    /// Returns the reply to `config get cluster`. Until a server has reported a list, this is the
+    /// current rotation, whose versions are lower than those of reported lists.
     pub fn server_list(&self) -> ServerList {
         let reported = self.cluster().and_then(|id| discovery::newest_list(&self.registry, id));
         let View { version, servers } = &self.view;
         reported.unwrap_or_else(|| ServerList { version: *version, servers: servers.clone() })
     }
 
-    /// The answer to `get-servers` for one client.
+    /// Returns the reply to one client's `get-servers` command.
     pub fn get_servers(&mut self, policy: Policy) -> Vec<SocketAddr> {
         let cluster = match (policy, self.cluster()) {
             (Policy::RoundRobin | Policy::LeastLoaded, Some(cluster)) => cluster,
@@ -170,24 +173,24 @@ impl Balancer {
         servers
     }
 
-    /// The servers that requests of clients may go to: those that follow the leader and have its
-    /// log, by id.
+    /// Returns the servers to which client requests may be routed: the leader and the followers
+    /// that have its log, sorted by id.
     pub fn routes(&self) -> Routes {
         self.routes.clone()
     }
 
-    /// The link for messages that only the leader can handle: the leader's own, or that of a server
-    /// that relays them while this load balancer cannot see the leader.
+    /// Returns the link for messages that only the leader can handle. This is the leader's own
+    /// link, or the link of a relaying server if the leader is not directly reachable.
     fn link_to_leader(&self) -> Option<LinkId> {
         known_leader(&self.registry, self.cluster()?)?.link()
     }
 
-    /// The latest events.
+    /// Returns the most recent events.
     pub fn events(&self) -> &Events {
         &self.events
     }
 
-    /// Handles one input, `now` after the start of the process.
+    /// Handles one input. `now` is the time since the process started.
     pub fn handle_input(&mut self, now: Duration, input: Input) {
         self.now = now.max(self.now);
         match input {
@@ -209,7 +212,7 @@ impl Balancer {
         self.follow_master();
     }
 
-    /// The next action to take. Call it after each input, until it returns `None`.
+    /// Returns the next action to perform. After each input, call this until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -241,7 +244,7 @@ impl Balancer {
             ToLb::Admitted { folder, result } => self.admitted(link, folder, result),
             ToLb::Operated { number, outcome } => self.operated(link, number, outcome),
             ToLb::Settings { settings } => self.told_settings(link, *settings),
-            // Servers give no orders.
+            // Only operators may send these messages, so ignore them on a server's link.
             ToLb::Operate(_) | ToLb::Survey | ToLb::Save(_) => {}
         }
     }
@@ -295,7 +298,8 @@ impl Balancer {
         self.tell_whereabouts(link, folder);
     }
 
-    /// Answers a member's first report on a link. A member needs nothing else.
+    /// Acknowledges a member's first report on a link. Unlike a fresh server, a member needs no
+    /// further steps.
     fn register_member(&mut self, folder: FolderId, link: LinkId) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
         if entry.is_fresh() || entry.told.is_some() {
@@ -305,7 +309,8 @@ impl Balancer {
         self.registered(link, None);
     }
 
-    /// Tells a server that it is registered, and with whom it should register, too.
+    /// Tells a server that it is registered, and which other load balancers it should register
+    /// with.
     fn registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
         let (lb, cluster) = (self.settings.name.clone(), self.cluster());
         self.send(link, ToServer::Registered { lb, cluster, waiting_for });
@@ -329,7 +334,8 @@ impl Balancer {
         let members: Vec<FolderId> = self.cluster().map_or(Vec::new(), |cluster| {
             self.registry.membership(cluster).iter().map(|member| member.info.folder).collect()
         });
-        // A live server now uses the address of the gone one, so the gone one will not come back.
+        // If a live server has taken over the address of a lost server, the lost server will not
+        // return.
         let live = self.registry.iter().filter(|entry| entry.is_live());
         let taken: Vec<_> = live.map(|entry| entry.report.info.peer).collect();
         self.registry.retain(|entry| {

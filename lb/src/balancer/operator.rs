@@ -1,5 +1,7 @@
-//! Operators. An operator's command proves that it has the cluster key, gives an order that only
-//! the leader can carry out, and gets the leader's answer.
+//! Relays operators' orders to the leader.
+//!
+//! An operator's command authenticates with the cluster key, sends an order that only the leader
+//! can carry out, and receives the leader's reply.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,17 +14,17 @@ use super::{Balancer, Output};
 use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::{Entry, LinkId};
 
-/// An operator's link is closed after this time. Its command has ended long before.
+/// The maximum lifetime of an operator's link. Commands normally finish much sooner.
 const OVERDUE: Duration = Duration::from_secs(30);
 
-/// After this time without an answer from the leader, the operator is told to ask again. Either the
-/// order or its answer was lost, on the way through a server that relays orders.
+/// How long to wait for the leader's reply before telling the operator to retry. The order or its
+/// reply can be lost when it passes through a relaying server.
 const UNANSWERED: Duration = Duration::from_secs(3);
 
-/// Most operators at the same time.
+/// The maximum number of concurrent operator links.
 const MAX_OPERATORS: usize = 64;
 
-/// The operators' links, and the orders that they wait for.
+/// The operators' links and their pending orders.
 #[derive(Debug, Default)]
 pub(super) struct Operators {
     links: BTreeMap<LinkId, Operator>,
@@ -30,15 +32,16 @@ pub(super) struct Operators {
     asked: BTreeMap<u64, PendingOrder>,
 }
 
-/// An operator's command.
+/// A connected operator command.
 #[derive(Debug)]
 struct Operator {
     /// The time when its link was opened.
     since: Duration,
-    /// Who runs it, as it says itself.
+    /// The operator's name, as reported by the command itself.
     who: String,
     from: SocketAddr,
-    /// Its last order. It repeats that until the order is carried out.
+    /// The most recently audited order. A command repeats its order until it is carried out, and
+    /// the repetitions are not audited.
     last: String,
 }
 
@@ -94,7 +97,8 @@ impl Balancer {
             return self.send(from, ToServer::Operated(outcome));
         }
         if let Some(why) = self.unable_to_lead(&wanted) {
-            // A refusal would say that nothing happens, but the leader goes on.
+            // A refusal would imply that nothing happens, but the leader continues a switchover
+            // that is already in progress.
             let outcome = match matches!(wanted, Order::Switchover { .. }) && self.is_switching() {
                 true => OrderOutcome::Pending(why),
                 false => OrderOutcome::Refused(why),
@@ -124,8 +128,8 @@ impl Balancer {
         self.send(over, ToServer::Operate { number, wanted, incarnations });
     }
 
-    /// Has all servers register with the load balancer at `lb`, too: those that are here, whose names
-    /// are the answer, and those that come.
+    /// Tells all current and future servers to also register with the load balancer at `lb`. The
+    /// outcome lists the names of the servers that are currently connected.
     fn introduce(&mut self, lb: SocketAddr) -> OrderOutcome {
         self.persistence.introduce(self.now, lb);
         let live = self.registry.iter().filter(|entry| entry.is_live());
@@ -139,8 +143,9 @@ impl Balancer {
         OrderOutcome::Done(names.join(", "))
     }
 
-    /// Why the server that is to lead cannot do so now. Clients would wait while the leader tries to
-    /// hand over.
+    /// Returns the reason why the target of a transfer or switchover cannot lead now, if there is
+    /// one. Rejecting the order here spares clients from waiting while the leader attempts the
+    /// handover.
     fn unable_to_lead(&self, wanted: &Order) -> Option<String> {
         match wanted {
             Order::Transfer { to } => self.trouble_of(to.as_ref()?),
@@ -159,7 +164,7 @@ impl Balancer {
         let id = to.strip_prefix('#').unwrap_or(to).parse().ok().map(ServerId);
         let live = || self.registry.iter().filter(|entry| entry.is_live());
         let has_id = |entry: &&Entry| id.is_some() && entry.report.member.map(|(_, id)| id) == id;
-        // As for the leader, a name comes before an id.
+        // Names take precedence over ids, as they do on the leader.
         live().find(|entry| entry.name() == to).or_else(|| live().find(has_id))
     }
 
@@ -194,8 +199,8 @@ impl Balancer {
         self.send(operator, ToServer::Operated(outcome));
     }
 
-    /// Logs what an operator changes. Commands repeat their orders until they are carried out, so
-    /// each change is logged once.
+    /// Logs a change made by an operator. Commands repeat their orders until they are carried out,
+    /// so recent duplicates are skipped.
     fn log_outcome(&mut self, wanted: &Order, outcome: &OrderOutcome) {
         let text = match (wanted, outcome) {
             (Order::Transfer { .. }, OrderOutcome::HandsOver(to)) => {
@@ -218,14 +223,15 @@ impl Balancer {
         }
     }
 
-    /// Handles the end of a link: an operator's, or one that orders were sent over.
+    /// Handles a closed link, which may belong to an operator or have carried orders to the leader.
     pub(super) fn operator_link_closed(&mut self, link: LinkId) {
         self.operators.links.remove(&link);
         let why = "the leader was lost before it answered";
         self.give_up(why, |asked| asked.operator == link || asked.over == link);
     }
 
-    /// Tells operators that are still connected that their orders have no answer.
+    /// Drops the pending orders that match `which`, and tells their operators, if still connected,
+    /// that no reply arrived.
     fn give_up(&mut self, why: &str, which: impl Fn(&PendingOrder) -> bool) {
         let lost = self.operators.asked.extract_if(.., |_, asked| which(asked));
         let waiting: Vec<_> = lost.map(|(_, asked)| asked.operator).collect();
@@ -252,7 +258,8 @@ impl Balancer {
     }
 }
 
-/// An order as it is typed. A removal first asks which server is meant, and then names its id.
+/// Formats an order as it would be typed on the command line. A removal appears first with the
+/// operator's argument, to look up the server, and then with the server's id.
 fn in_words(order: &Order) -> String {
     match order {
         Order::Remove { server, force, only_look: _ } => {

@@ -1,8 +1,9 @@
-//! The cluster of this load balancer, and how much of that knowledge is on disk.
+//! Tracks which cluster this load balancer belongs to, and whether that state is on disk yet.
 //!
-//! A cluster that the load balancer has *seen* counts at once, and is written as soon as the disk
-//! accepts it. So does another load balancer that it is to introduce to servers. A cluster that it
-//! *forms* exists only once it is durable. No server is told of it before.
+//! A cluster that a member has reported takes effect immediately and is written as soon as the disk
+//! allows. The same applies to another load balancer that is to be introduced to the servers. A
+//! cluster that this load balancer *forms* exists only once it is durable, and no server is told
+//! about it before then.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,45 +12,46 @@ use cluster::ids::ClusterId;
 
 use crate::cluster::saved_state::SavedState;
 
-/// After a failed write, the saved state is written again after this time.
+/// The delay before a failed write of the saved state is retried.
 const SAVE_AGAIN: Duration = Duration::from_millis(1000);
 
-/// Most load balancers that this one introduces.
+/// The maximum number of other load balancers that are introduced to servers.
 const MAX_INTRODUCED: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Persistence {
     known: SavedState,
-    /// The saved state that is being written right now.
+    /// The state that is currently being written.
     saving: Option<SavedState>,
-    /// The time of the next write. It is set if what is known is not durable yet, or if a new cluster
-    /// could not be written.
+    /// The time of the next write. Set if `known` is not durable yet, or if writing a new cluster
+    /// failed.
     save_at: Option<Duration>,
 }
 
 impl Persistence {
-    /// Starts with a saved state that is on disk.
+    /// Creates the tracker from a state that is already on disk.
     pub(super) fn new(known: SavedState) -> Self {
         Persistence { known, saving: None, save_at: None }
     }
 
-    /// The cluster, its first voters if it was formed here, and the introduced load balancers.
+    /// Returns the current state: the cluster, its initial voters if it was formed here, and the
+    /// introduced load balancers.
     pub(super) fn known(&self) -> &SavedState {
         &self.known
     }
 
-    /// Whether a write is under way.
+    /// Returns whether a write is in flight.
     pub(super) fn is_saving(&self) -> bool {
         self.saving.is_some()
     }
 
-    /// Whether a write may start now.
+    /// Returns whether a write may start now.
     pub(super) fn may_save(&self, now: Duration) -> bool {
         !self.is_saving() && self.save_at.is_none_or(|at| at <= now)
     }
 
-    /// Takes note of `cluster`, which a member has reported. Returns whether that is news. A
-    /// cluster that is being formed is then given up.
+    /// Records `cluster`, which a member has reported, and returns `true` if no cluster was known
+    /// before. In that case, any cluster that is being formed is abandoned.
     pub(super) fn see(&mut self, now: Duration, cluster: ClusterId) -> bool {
         let is_news = self.known.cluster.is_none();
         if is_news {
@@ -59,7 +61,7 @@ impl Persistence {
         is_news
     }
 
-    /// Takes note of another load balancer, which servers are to hear of.
+    /// Records another load balancer that servers should be told about.
     pub(super) fn introduce(&mut self, now: Duration, lb: SocketAddr) {
         let introduced = &mut self.known.introduced;
         if introduced.last() != Some(&lb) {
@@ -70,7 +72,7 @@ impl Persistence {
         }
     }
 
-    /// Starts to form a cluster. Returns the saved state to write first.
+    /// Starts forming a cluster. Returns the state that must be written before the cluster exists.
     pub(super) fn form(&mut self, formed: SavedState) -> SavedState {
         self.saving.insert(formed).clone()
     }
@@ -82,7 +84,7 @@ impl Persistence {
         is_due.then(|| self.saving.insert(self.known.clone()).clone())
     }
 
-    /// Handles the end of a write. Returns the cluster that is formed by it, if any.
+    /// Handles the completion of a write. Returns the new state if this write formed a cluster.
     pub(super) fn saved(&mut self, now: Duration, is_written: bool) -> Option<&SavedState> {
         let written = self.saving.take()?;
         if !is_written {
@@ -93,7 +95,7 @@ impl Persistence {
         if is_formed {
             (self.known.cluster, self.known.voters) = (written.cluster, written.voters.clone());
         }
-        // Otherwise something was seen during the write.
+        // If the state changed during the write, leave `save_at` set so that it is written again.
         if self.known == written {
             self.save_at = None;
         }

@@ -1,7 +1,8 @@
-//! The cluster's settings. Servers report their version, and the load balancer asks for a newer one.
+//! Keeps a copy of the cluster's settings. Servers report their settings version, and the load
+//! balancer fetches the settings when it sees a newer version.
 //!
-//! It forgets them when it ends. Until it has the newest ones that a server reports, it serves no
-//! data: it might let in a client that the cluster does not admit.
+//! The copy is not persisted. The load balancer serves no data until it has the newest reported
+//! settings, because it might otherwise admit a client that the cluster would reject.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,33 +13,33 @@ use model::settings::{ClusterSettings, Conflict, Options};
 use super::Balancer;
 use crate::cluster::registry::LinkId;
 
-/// A question without an answer is repeated after this time.
+/// The interval at which an unanswered request for the settings is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
-/// What a load balancer knows of the settings.
+/// The load balancer's copy of the cluster's settings.
 #[derive(Default, Debug)]
 pub(super) struct KnownSettings {
     settings: Arc<ClusterSettings>,
-    /// A server has reported settings that a leader has confirmed.
+    /// Whether a server has reported settings that a leader has confirmed.
     has_heard: bool,
-    /// A server that is alive has newer ones.
+    /// Whether a live server has newer settings.
     is_behind: bool,
     asked_at: Option<Duration>,
     options: Options,
 }
 
 impl Balancer {
-    /// The cluster's settings, and whether they are the newest.
+    /// Returns the cluster's settings, and whether they are up to date.
     pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
         (&self.known.settings, self.known.has_heard && !self.known.is_behind)
     }
 
-    /// Takes this load balancer's own options.
+    /// Sets this load balancer's own options.
     pub fn handle_options(&mut self, options: Options) {
         self.known.options = options;
     }
 
-    /// Those of its options that differ from the cluster's settings.
+    /// Returns this load balancer's options that differ from the cluster's settings.
     pub fn conflicts(&self) -> Vec<Conflict> {
         match self.known.has_heard {
             true => self.known.settings.conflicts(&self.known.options),
@@ -46,7 +47,7 @@ impl Balancer {
         }
     }
 
-    /// Asks for the settings if a member has newer ones.
+    /// Requests the settings from a member that has a newer version.
     pub(super) fn follow_settings(&mut self) {
         let members = || self.registry.iter().filter(|entry| entry.is_live() && !entry.is_fresh());
         let (known, now) = (&mut self.known, self.now);
@@ -63,7 +64,7 @@ impl Balancer {
         }
     }
 
-    /// Takes a member's answer.
+    /// Handles a member's reply to a request for the settings.
     pub(super) fn told_settings(&mut self, link: LinkId, settings: ClusterSettings) {
         let is_member = self.registry.iter().any(|it| it.link == Some(link) && !it.is_fresh());
         if is_member && settings.version() > self.known.settings.version() {

@@ -1,17 +1,17 @@
-//! When a cluster is formed, and of which servers.
+//! Decides when to form a new cluster, and from which servers.
 //!
-//! There must never be two clusters where there was one. Three rules ensure that:
+//! A second cluster must never be formed where one already exists. Three rules ensure this:
 //!
-//! 1. A server that holds data never becomes a first voter.
+//! 1. A server that holds data never becomes an initial voter.
 //! 2. A load balancer that has seen or remembers a cluster never forms another one.
-//! 3. A load balancer that knows nothing waits for [`BOOTSTRAP_WAIT`]. In this time, every live
-//!    member of an existing cluster reports to it several times. It need not wait if its cluster key
-//!    was made just now, as no member could report.
+//! 3. A load balancer that knows no cluster first waits for [`BOOTSTRAP_WAIT`], during which every
+//!    live member of an existing cluster reports to it several times. The wait is skipped if the
+//!    cluster key was just generated, because no existing member could have that key.
 //!
-//! Several load balancers know nothing of each other. So each server lists its load balancers, and
-//! only the one with the smallest address may form a cluster with that server. No load balancer may
-//! do so while a fresh server has heard of a cluster from another load balancer, or has not yet
-//! heard what one of them knows.
+//! Load balancers do not coordinate with each other. Instead, each server lists its load balancers,
+//! and only the one with the smallest address may form a cluster with that server. No load balancer
+//! may form a cluster while a fresh server has learned of a cluster from another load balancer, or
+//! is still waiting for a reply from one of its load balancers.
 
 use std::time::Duration;
 
@@ -19,27 +19,27 @@ use cluster::control::{MemberInfo, MemberRecord, Waiting};
 use cluster::ids::{ServerId, split_number};
 use model::limits::REPORT_INTERVAL;
 
-/// A load balancer that has just started listens this long for members of an existing cluster
-/// before it forms one.
+/// How long a newly started load balancer waits for members of an existing cluster to report before
+/// it forms a new cluster.
 pub const BOOTSTRAP_WAIT: Duration = Duration::from_millis(1000);
 
-// Long enough for a member whose first reports got lost while its link was rebuilt.
+// The wait must cover a member whose first reports were lost while it was reconnecting.
 const _: () = assert!(BOOTSTRAP_WAIT.as_millis() >= 4 * REPORT_INTERVAL.as_millis());
 
-/// The decision about a cluster that does not exist yet.
+/// Whether to form a new cluster now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// Not yet: the fresh servers wait for this.
+    /// Do not form a cluster yet. The value describes what the fresh servers are waiting for.
     Wait(Waiting),
-    /// Form a cluster of these first voters. The first of them campaigns.
+    /// Form a cluster with these initial voters. The first voter in the list campaigns.
     Form(Vec<MemberRecord>),
 }
 
-/// Decides whether to form a cluster, for a load balancer that neither sees nor remembers one.
+/// Decides whether a load balancer that knows no cluster should form one.
 ///
-/// `up_for` is the time since its start. `fresh` has the live fresh servers whose addresses answer,
-/// and that leave the founding to this load balancer, in the order of their registration. The first
-/// `expect` of them get the ids 1, 2, ... in the order of their names.
+/// `up_for` is the time since the load balancer started. `fresh` yields, in registration order, the
+/// live fresh servers that are reachable and that allow this load balancer to form a cluster. The
+/// first `expect` of them are assigned the ids 1, 2, ... in the order of their names.
 pub fn decide<'a>(
     up_for: Duration,
     expect: usize,
@@ -58,8 +58,8 @@ pub fn decide<'a>(
         ));
     }
     let first: Vec<_> = fresh.take(expect).collect();
-    // srv-1 becomes server 1, so that an id in a log means the server that an operator thinks of.
-    // Folders are unique, and so are the ids.
+    // Give srv-1 the id 1, so that ids in the logs match the names that operators know. The sort
+    // key includes the unique directory id, so the resulting ids are unique.
     let place = |info: &MemberInfo| {
         let key = |info: &MemberInfo| (split_number(&info.name).1, info.name.clone(), info.folder);
         1 + first.iter().filter(|other| key(other) < key(info)).count() as u64
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn the_first_ones_get_ids_in_the_order_of_their_names() {
-        // As they registered: srv-11, srv-10, srv-9, srv-8.
+        // The registration order is srv-11, srv-10, srv-9, srv-8.
         let registered = servers(11).into_iter().rev().take(4).collect::<Vec<_>>();
         let Decision::Form(voters) = decide(BOOTSTRAP_WAIT, 3, registered.iter()) else {
             panic!("did not form a cluster");

@@ -1,14 +1,16 @@
-//! The servers that clients are told to use: the answers to `get-servers` and `config get cluster`.
+//! Builds the server lists that clients receive from `get-servers` and `config get cluster`.
 //!
-//! `get-servers` lists live servers of the cluster, five at most, with those that still catch up
-//! last. Clients may use any of them, because every server accepts every command; the leader saves
-//! writes a hop. Without a leader, the list is empty. A leader that this load balancer cannot see
-//! is listed if a majority follows it, because clients may be able to reach it.
+//! `get-servers` lists up to five live servers of the cluster, with servers that are still catching
+//! up at the end. Clients may use any of them, because every server accepts every command, but
+//! writing to the leader saves a hop. The list is empty while there is no leader. A leader that
+//! this load balancer cannot reach is still listed if a majority follows it, because clients may be
+//! able to reach it.
 //!
-//! By default, the leader comes first, then the others by id. Under another [`Policy`], each answer
-//! is made for the client that asks, with slow servers behind the others ([`by_policy`]).
+//! By default, the leader comes first, followed by the other servers in id order. Under any other
+//! [`Policy`], the list is computed for each request and puts slow servers after the others
+//! ([`by_policy`]).
 //!
-//! `config get cluster` repeats the newest [`ServerList`] that a server has reported.
+//! `config get cluster` returns the newest [`ServerList`] that a server has reported.
 
 use std::net::SocketAddr;
 
@@ -21,22 +23,22 @@ use super::leader::{KnownLeader, known_leader};
 use super::registry::{Entry, Registry};
 use crate::config::Policy;
 
-/// The rotation as last published.
+/// The most recently published rotation, which is the list of servers that clients should use.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Rises with every change.
+    /// Incremented on every change.
     pub version: u64,
-    /// The servers' addresses for clients, leader first. Empty if there is no leader.
+    /// The servers' client addresses, with the leader first. Empty if there is no leader.
     pub servers: Vec<SocketAddr>,
 }
 
 impl View {
-    /// A view without servers.
+    /// Creates a view with no servers.
     pub fn empty(version: u64) -> View {
         View { version, servers: Vec::new() }
     }
 
-    /// Publishes `servers` if they differ from the current ones. Returns whether they do.
+    /// Publishes `servers` if they differ from the current list. Returns whether the list changed.
     pub(crate) fn update(&mut self, servers: Vec<SocketAddr>) -> bool {
         let changed = self.servers != servers;
         if changed {
@@ -46,14 +48,16 @@ impl View {
     }
 }
 
-/// The newest list that a server of `cluster` has reported. Servers of earlier releases report none.
+/// Returns the newest list that a server of `cluster` has reported. Servers of earlier releases
+/// report no list.
 pub(crate) fn newest_list(registry: &Registry, cluster: ClusterId) -> Option<ServerList> {
     let members = registry.iter().filter(|entry| entry.id_in(cluster).is_some());
     let newest = members.map(|entry| &entry.report).max_by_key(|report| report.list_version)?;
     (newest.list_version > 0).then(|| ServerList::of(newest.list_version, &newest.members))
 }
 
-/// The servers of `cluster`, in the order in which clients should try them. None without a leader.
+/// Returns the servers of `cluster` in the order in which clients should try them, or an empty list
+/// if there is no leader.
 pub(crate) fn in_order(
     registry: &Registry,
     cluster: ClusterId,
@@ -71,8 +75,8 @@ pub(crate) fn in_order(
     servers
 }
 
-/// The servers of `cluster` for one client, which uses the first of them. `turn` is the number of
-/// such answers so far.
+/// Returns the servers of `cluster`, ordered by `policy` for one client, which will use the first
+/// server. `turn` is the number of such replies so far.
 pub fn by_policy(
     registry: &Registry,
     cluster: ClusterId,
@@ -90,15 +94,15 @@ pub fn by_policy(
     let first = turn.checked_rem(up.len()).unwrap_or(0);
     up.rotate_left(first);
     if policy == Policy::LeastLoaded {
-        // Servers with the same load take turns.
+        // The sort is stable, so servers with equal load stay in round-robin order.
         up.sort_by_key(|entry| entry.load());
     }
     up.sort_by_key(|entry| entry.is_slow());
     addresses(up.into_iter().chain(learners))
 }
 
-/// The live members that serve clients, sorted by id: first those that have the leader's log, then those that still
-/// catch up.
+/// Returns the live members that serve clients as two lists sorted by id: those that have the
+/// leader's log, and those that are still catching up.
 fn rotation(registry: &Registry, cluster: ClusterId) -> (Vec<&Entry>, Vec<&Entry>) {
     let members = registry.membership(cluster);
     let serves = |entry: &&Entry| {

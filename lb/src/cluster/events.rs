@@ -1,34 +1,38 @@
-//! A bounded list of events, newest last, for `stats events`. It shows later why a server is not in
-//! the rotation.
+//! A bounded list of events, newest last, for `stats events`. It lets an operator find out later
+//! why a server left the rotation.
 //!
-//! A failover is one event. Its steps, such as "srv-2 went from follower to candidate", are in the
-//! log as they happen. In the list, they are parts of the event that names the next leader.
+//! A failover is listed as a single event. Its steps, such as "srv-2 went from follower to
+//! candidate", are logged as they happen, but the list nests them under the event that announces
+//! the new leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Most events that are kept. A server that comes and goes may fill the list, which never grows
-/// beyond this.
+/// The maximum number of events to keep. This bounds the list when a server repeatedly connects and
+/// disconnects.
 pub const MAX_EVENTS: usize = 256;
 
-/// An older step is no part of a failover. So a longer time without a leader stays in the list.
+/// The maximum age of a step that still counts as part of a failover. A longer period without a
+/// leader therefore remains a separate event in the list.
 const STEPS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Most steps of a failover. Those of an election that fails again and again are in the log.
+/// The maximum number of steps kept for one failover. If an election fails repeatedly, the older
+/// steps appear only in the log.
 const MAX_STEPS: usize = 16;
 
-/// What an event has to do with a change of the leader.
+/// How an event relates to a change of leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Nothing.
+    /// The event is unrelated to a change of leader.
     Other,
-    /// A step that is only listed as a part of the event that names the leader.
+    /// A step of a failover, which is listed only under the event that announces the new leader.
     Step,
-    /// There is no leader in contact. It is listed at once, and becomes a step if one follows soon.
+    /// No leader is in contact. This is listed immediately, and becomes a step of a failover if a
+    /// leader appears soon afterward.
     NoLeader,
     /// A leader is in contact.
     Leader {
-        /// Its term.
+        /// The leader's term.
         term: u64,
     },
 }
@@ -38,24 +42,25 @@ pub(crate) enum Kind {
 pub enum Severity {
     /// Normal operation.
     Info,
-    /// A server is gone or refused, or an action failed.
+    /// A server was lost or refused, or an action failed.
     Warning,
 }
 
-/// An event, as the load balancer has noted it.
+/// An event recorded by the load balancer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// The number, counted from 1 since the process started. A gap in the list shows.
+    /// The sequence number, starting at 1 when the process starts. It reveals gaps in the list.
     pub number: u64,
     /// The time since the load balancer started.
     pub at: Duration,
-    /// Whether it needs attention.
+    /// Whether the event needs attention.
     pub severity: Severity,
-    /// The event as a sentence for people.
+    /// A human-readable description.
     pub text: String,
-    /// Whether it names the leader of a later term than the last one did.
+    /// Whether the event announces a leader with a higher term than the previously announced
+    /// leader.
     pub is_failover: bool,
-    /// The events that have led to it, oldest first.
+    /// The steps that led to this event, oldest first.
     pub steps: Vec<Event>,
 }
 
@@ -64,9 +69,9 @@ pub struct Event {
 pub struct Events {
     list: VecDeque<Event>,
     count: u64,
-    /// The steps since a leader was named.
+    /// The steps recorded since a leader was last announced.
     steps: VecDeque<Event>,
-    /// The term of that leader.
+    /// The term of the most recently announced leader.
     term: Option<u64>,
 }
 
@@ -107,7 +112,7 @@ impl Events {
         event
     }
 
-    /// The events, oldest first.
+    /// Iterates over the events, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Event> {
         self.list.iter()
     }
@@ -128,7 +133,8 @@ mod tests {
         assert_eq!(events.iter().last().map(|event| event.number), Some(1000));
     }
 
-    /// The list after these events, each at its second: the text, whether it is a failover, the steps.
+    /// Records each `(second, kind, text)` event, then returns the text, failover flag and steps of
+    /// every listed event.
     fn listed(all: &[(u64, Kind, &str)]) -> Vec<(String, bool, Vec<String>)> {
         let mut events = Events::default();
         for (second, kind, text) in all {

@@ -1,11 +1,11 @@
-//! Which server leads, and how the load balancer reaches it.
+//! Determines which server is the leader and how the load balancer can reach it.
 //!
-//! Usually the leader reports here itself. But a network fault may cut this load balancer off from
-//! the leader alone. Then the reports of the followers name the leader, and a follower relays
-//! messages to it. Followers always relay clients' requests, but relay orders only when asked to.
+//! Usually the leader reports to the load balancer directly. If a network fault cuts only that
+//! link, the followers' reports still identify the leader, and a follower relays messages to it.
+//! Followers always relay client requests, but relay operators' orders only when asked to.
 //!
-//! Whether the leader is gone is another question. The followers answer that too: see
-//! `balancer/failover.rs`.
+//! See `balancer/failover.rs` for how the followers' reports are used to detect that the leader has
+//! exited.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -28,9 +28,10 @@ pub(crate) struct KnownLeader<'a> {
     members: &'a [MemberRecord],
 }
 
-/// Finds the leader of `cluster`. `None` if this load balancer knows of none.
+/// Finds the leader of `cluster`, or returns `None` if no leader is known.
 ///
-/// A server follows a leader only after hearing from it in that term, so the newest term counts.
+/// A server follows a leader only after hearing from it in that term, so the leader with the
+/// highest reported term is the current one.
 pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<KnownLeader<'_>> {
     let members = registry.membership(cluster);
     let follower = |entry: &&Entry| {
@@ -46,7 +47,7 @@ pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<Kn
         .max();
     let (term, id) = own.max(named)?;
     let seen = seen.filter(|leader| leader.id_in(cluster) == Some(id));
-    // One server has seen the leader's process end, and the others soon will.
+    // If one server has seen the leader's process exit, the others soon will too.
     let is_gone = |entry: &Entry| {
         entry.is_live() && entry.report.gone_leader.is_some_and(|gone| gone == (id, term))
     };
@@ -70,9 +71,9 @@ pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<Kn
 }
 
 impl<'a> KnownLeader<'a> {
-    /// The servers that can serve clients, and forward to the leader what only it can do, sorted by
-    /// id. They are the followers, and the leader once it reports itself as the leader. Slow
-    /// servers are included only if all are slow.
+    /// Returns the servers that can serve clients and forward requests to the leader, sorted by id.
+    /// These are the followers, plus the leader once it reports itself as the leader. Slow servers
+    /// are included only if all servers are slow.
     pub(crate) fn servers(&self) -> Vec<&'a Entry> {
         let says_so = |leader: &&Entry| leader.report.leader == Some(self.id);
         let leader = self.seen.filter(says_so).map(|leader| (self.id, leader));
@@ -85,25 +86,24 @@ impl<'a> KnownLeader<'a> {
         servers.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    /// The server that relays messages to a leader that this load balancer cannot see: the one with
-    /// the highest commit index.
+    /// Returns the server that relays messages to a leader that is not directly reachable. The
+    /// server with the highest commit index is chosen.
     pub(crate) fn relay(&self) -> Option<&'a Entry> {
         let others = if self.seen.is_some() { Vec::new() } else { self.servers() };
         // Ties go to the smallest id.
         others.into_iter().rev().max_by_key(|entry| entry.report.commit_index)
     }
 
-    /// The link for messages to the leader: its own, or that of the relay.
+    /// Returns the link for messages to the leader: the leader's own link, or the relay's.
     pub(crate) fn link(&self) -> Option<LinkId> {
         self.seen.or_else(|| self.relay())?.link
     }
 
-    /// The leader's record in the membership, if known.
+    /// Returns the leader's record in the membership, if it is known.
     fn record(&self) -> Option<&'a MemberRecord> {
         self.members.iter().find(|member| member.id == self.id)
     }
 
-    /// The leader's name.
     pub(crate) fn name(&self) -> String {
         match (self.seen, self.record()) {
             (Some(leader), _) => leader.name().to_owned(),
@@ -112,8 +112,8 @@ impl<'a> KnownLeader<'a> {
         }
     }
 
-    /// A description of why this server took over, as far as its report and the previous leader's
-    /// tell. `registry` is the one that the leader was found in.
+    /// Describes why this leader took over, based on its own report and the previous leader's.
+    /// `registry` must be the registry in which the leader was found.
     pub(crate) fn cause(&self, registry: &Registry, cluster: ClusterId) -> Option<String> {
         let name = |id| {
             let record = self.members.iter().find(|member| member.id == id);
@@ -137,8 +137,8 @@ impl<'a> KnownLeader<'a> {
         Some(format!("{} has handed over{why}", name(before)))
     }
 
-    /// The leader's address for clients, if this load balancer cannot see the leader but a majority
-    /// of the voters follows it. Clients may still reach it there.
+    /// Returns the leader's client address if this load balancer cannot reach the leader but a
+    /// majority of the voters follows it. Clients may still be able to reach that address.
     pub(crate) fn unseen_address(&self) -> Option<SocketAddr> {
         let voters = self.members.iter().filter(|member| member.voter);
         let says = |member: &&MemberRecord| {

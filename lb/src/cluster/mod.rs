@@ -1,4 +1,4 @@
-//! What a load balancer knows of its cluster, and what follows from that knowledge.
+//! The load balancer's view of its cluster, and the rules that it derives from that view.
 
 pub mod bootstrap;
 pub mod discovery;

@@ -1,14 +1,14 @@
-//! Whether a reporting server is accepted.
+//! Decides whether to accept a server's report.
 //!
-//! Two servers may claim the same name, address or id, or even the same folder if one is a copy.
-//! The earlier server keeps it as long as it is alive. To find out, the later server is held
-//! without an answer:
+//! Two servers may claim the same name, address or id, or even the same data directory if one
+//! directory is a copy. The earlier server keeps its claim as long as it is alive. To find out
+//! whether it is, the later server is put on hold and gets no reply:
 //!
-//! - If the earlier server reports again, the later one is refused.
-//! - If the earlier server falls silent, the later one is accepted.
+//! - If the earlier server reports again, the later server is refused.
+//! - If the earlier server falls silent, the later server is accepted.
 //!
-//! So a server that was killed and restarted a moment later is never refused because of its own
-//! earlier process.
+//! As a result, a server that is killed and immediately restarted is never refused because of its
+//! own previous process.
 
 use std::time::Duration;
 
@@ -20,25 +20,26 @@ use model::limits::REPORT_INTERVAL;
 use super::registry::{Entry, LinkId, MAX_SERVERS, Registry};
 use super::saved_state;
 
-/// Longest name of a server, in bytes. Names are words in stats lines and tables.
+/// The maximum length of a server name in bytes. Names appear as single words in stats lines and
+/// tables.
 const MAX_NAME_BYTES: usize = 64;
 
-/// A report that was on its way when its sender died may arrive this long after the first report of
-/// the sender's successor.
+/// How long after a restarted server's first report a report from its previous process may still
+/// arrive.
 const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("not divided by zero");
 
 /// The decision about a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
-    /// The report counts.
+    /// The report is accepted.
     Accept,
-    /// The report is ignored for now, because it contradicts a server that may be dead.
+    /// The report is ignored for now, because it conflicts with a server that may be dead.
     Hold,
-    /// The server must not register, for this reason.
+    /// The server is refused for the given reason.
     Refuse(String),
 }
 
-/// What the load balancer knows when it judges a report.
+/// The state against which a report is checked.
 pub(crate) struct Context<'a> {
     pub(crate) registry: &'a Registry,
     /// The cluster of this load balancer.
@@ -47,7 +48,7 @@ pub(crate) struct Context<'a> {
     pub(crate) first_report: Duration,
 }
 
-/// Decides about `report`, which came over `link`.
+/// Decides whether to accept `report`, which arrived on `link`.
 pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Admission {
     let registry = context.registry;
     if let Some(why) = malformed(&report.info) {
@@ -114,8 +115,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
     }
 }
 
-/// Decides between a new server and an older one. The older one proves that it is alive by
-/// reporting after the new one's first report.
+/// Resolves a conflict between a new server and the `older` one. The older server proves that it is
+/// alive by reporting after the new server's first report.
 fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Admission {
     if older.last_heard >= context.first_report + IN_FLIGHT {
         Admission::Refuse(why())
@@ -124,8 +125,9 @@ fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -
     }
 }
 
-/// Finds a live server that already has what `report` claims, and names the claim. For a member
-/// that returns, only its id counts, not its name or addresses.
+/// Finds a live server that already uses something that `report` claims, and returns it with a
+/// description of the conflict. For a returning member, only the id is checked, not the name or
+/// addresses.
 fn collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, String)> {
     let info = &report.info;
     let others = || registry.iter().filter(|e| e.is_live() && e.report.info.folder != info.folder);
@@ -148,8 +150,8 @@ fn collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, 
     })
 }
 
-/// Refuses an id that belongs to another folder, even if its owner is dead. The leader's membership
-/// is the authority on ids.
+/// Returns a reason for refusal if the reported id belongs to a different directory, even if the
+/// id's owner is dead. The leader's membership is the authority on ids.
 fn id_of_another(report: &Report, context: &Context<'_>) -> Option<String> {
     let (cluster, id) = report.member?;
     let members: &[MemberRecord] = &context.registry.leader(cluster)?.report.members;
@@ -163,10 +165,12 @@ fn id_of_another(report: &Report, context: &Context<'_>) -> Option<String> {
     })
 }
 
-/// Refuses a copy or an older state of a folder, even if the other server with that folder is dead.
-/// The membership records the last incarnation of each folder that the cluster has noted, and a
-/// stale folder does not have it. Servers report only committed memberships, so a follower's report
-/// will do while the leader is not seen from here.
+/// Returns a reason for refusal if the reported directory is a copy or an older state, even if the
+/// other server with that directory is dead.
+///
+/// The membership records the latest known incarnation of each directory, and a stale directory
+/// lacks that incarnation. Servers report only committed memberships, so a follower's report is
+/// sufficient while the leader is unreachable.
 fn stale_folder(report: &Report, context: &Context<'_>) -> Option<String> {
     let members = context.registry.membership(context.cluster?);
     let folder = report.info.folder;
@@ -176,7 +180,7 @@ fn stale_folder(report: &Report, context: &Context<'_>) -> Option<String> {
     )
 }
 
-/// Refuses names and addresses that are unusable.
+/// Returns a reason for refusal if the server's name or one of its addresses is unusable.
 fn malformed(info: &MemberInfo) -> Option<String> {
     let name = &info.name;
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -1,8 +1,8 @@
-//! What is known of each server, by its folder.
+//! The registry of known servers, keyed by the id of each server's data directory (`FolderId`).
 //!
-//! The folder identifies a server, because names, addresses and ids may be claimed by anyone. A
-//! folder's id is drawn at random once, and a wiped folder draws another one. So a server keeps its
-//! entry when it registers again, restarts, or returns over a new link.
+//! The directory id identifies a server because any server can claim a name, an address or a server
+//! id. It is generated at random once, and again only if the directory is wiped. A server therefore
+//! keeps its entry when it registers again, restarts or reconnects.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,116 +17,124 @@ use model::limits::{REPORT_INTERVAL, SILENT_AFTER};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u64);
 
-/// Most servers that are remembered. Each has proved that it has the cluster key. The bound is for
-/// a server that is wiped in a loop, which would otherwise grow the list forever.
+/// The maximum number of servers in the registry. Every server has authenticated with the cluster
+/// key, so the limit only guards against a server that is wiped in a loop and would grow the
+/// registry forever.
 pub const MAX_SERVERS: usize = 1024;
 
 /// Whether a server is in contact.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Contact {
-    /// It reports regularly.
+    /// The server reports regularly.
     Live,
-    /// It has not reported for too long, or its link broke.
+    /// The server has not reported for too long, or its link broke.
     Silent,
-    /// It said goodbye.
+    /// The server announced that it was stopping.
     Stopped,
 }
 
-/// What is known of one server.
+/// The load balancer's record of one server.
 #[derive(Debug)]
 pub struct Entry {
     /// The last report.
     pub report: Report,
-    /// What the server had counted at the last `stats reset` of this load balancer.
+    /// The server's counters at the time of this load balancer's last `stats reset`.
     pub(crate) counts_at_reset: Counts,
-    /// The link that it reports over; `None` once that is closed.
+    /// The link on which the server reports, or `None` once that link has closed.
     pub link: Option<LinkId>,
     /// The time of the last report.
     pub last_heard: Duration,
-    /// Whether it is in contact.
+    /// Whether the server is in contact.
     pub contact: Contact,
-    /// The position in the order of first registrations.
+    /// The server's position in the order of first registration.
     pub order: u64,
-    /// What the server waits for, as it was last told on this link; `None` before the first answer.
+    /// What the server was last told on this link that it is waiting for. The outer `None` means
+    /// that it has not received a reply yet.
     pub(crate) told: Option<Option<Waiting>>,
     /// The last request that was made for this server.
     pub(crate) asked: Option<RepeatedRequest>,
-    /// The address that was probed, and whether the server answers there. Only for fresh servers.
+    /// The address that was probed, and whether the server has replied there. Used only for fresh
+    /// servers.
     pub(crate) probed: Option<(SocketAddr, bool)>,
     /// The last probe, if it has failed since the server's link was opened.
     pub(crate) failed_probe: Option<FailedProbe>,
-    /// How many clients were sent to this server since its last report.
+    /// The number of clients directed to this server since its last report.
     pub(crate) sent_there: u64,
-    /// Whether the server was told the addresses of the others. It is then also told when they
-    /// change.
+    /// Whether the server has been sent the other servers' addresses. If so, it is also sent later
+    /// changes.
     pub(crate) told_whereabouts: bool,
     /// The leader's last reason for not admitting this server.
     pub(crate) leader_says: Option<String>,
 }
 
-/// When and why a server did not answer at its address.
+/// The time and cause of a failed probe of a server's address.
 #[derive(Debug)]
 pub(crate) struct FailedProbe {
     pub(crate) at: Duration,
     pub(crate) why: String,
 }
 
-/// A request that is repeated until it shows effect.
+/// A request that is repeated until its effect is visible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RepeatedRequest {
     /// The time of the last request.
     pub(crate) at: Duration,
-    /// The link that it was sent over. A new leader is asked at once.
+    /// The link on which the request was sent. If the link changes, as it does with a new leader,
+    /// the request is resent immediately.
     pub(crate) over: LinkId,
 }
 
 impl Entry {
-    /// Whether the server is in contact.
+    /// Returns whether the server is in contact.
     pub fn is_live(&self) -> bool {
         self.contact == Contact::Live
     }
 
-    /// Whether the server is slow, or was so a moment ago.
+    /// Returns whether the server is slow or recently was.
     pub(crate) fn is_slow(&self) -> bool {
         self.report.was_slow || self.report.trouble.is_some_and(Trouble::is_slowness)
     }
 
-    /// Whether a fresh server was found to answer at the address that it gives to others.
+    /// Returns whether a probe has confirmed that this fresh server replies at its advertised
+    /// address.
     pub(crate) fn is_reached(&self) -> bool {
         self.probed == Some((self.report.info.peer, true))
     }
 
-    /// The server's connections of clients: those it has reported, and those that were probably
-    /// opened since.
+    /// Estimates the server's number of client connections: those it last reported, plus the
+    /// clients directed to it since.
     pub(crate) fn load(&self) -> u64 {
         self.report.connections.saturating_add(self.sent_there)
     }
 
-    /// Whether the server is in no cluster yet.
+    /// Returns whether the server does not belong to any cluster yet.
     pub fn is_fresh(&self) -> bool {
         self.report.member.is_none()
     }
 
-    /// The server's id in `cluster`, if it is a member.
+    /// Returns the server's id in `cluster`, if it is a member.
     pub fn id_in(&self, cluster: ClusterId) -> Option<ServerId> {
         self.report.member.filter(|(of, _)| *of == cluster).map(|(_, id)| id)
     }
 
-    /// Whether the server is in `cluster` according to itself and to the leader. `members` is the
-    /// leader's membership, empty while that is unknown.
+    /// Returns whether both the server itself and the leader consider the server a member of
+    /// `cluster`. `members` is the leader's membership, or empty if that is unknown.
     pub(crate) fn is_member(&self, cluster: ClusterId, members: &[MemberRecord]) -> bool {
         let folder = self.report.info.folder;
         let is_listed = || members.iter().any(|member| member.info.folder == folder);
         self.id_in(cluster).is_some() && (members.is_empty() || is_listed())
     }
 
-    /// The server's name.
+    /// Returns the server's name.
     pub fn name(&self) -> &str {
         &self.report.info.name
     }
 
-    /// The request that the leader take this server in. If it returns by itself, it stays what it was,
-    /// as a switchover may have overruled its option. `dismissed` are those that operators have removed.
+    /// Builds the request that asks the leader to admit this server.
+    ///
+    /// A server that rejoins automatically keeps its previous standby status, because a switchover
+    /// may have overridden its option. That does not apply to the servers in `dismissed`, which
+    /// operators have removed.
     pub(crate) fn admission(&self, dismissed: &[MemberRecord]) -> ToServer {
         let Report { info, incarnations, members, .. } = &self.report;
         let before = members.iter().find(|member| member.info.folder == info.folder);
@@ -139,7 +147,7 @@ impl Entry {
     }
 }
 
-/// All servers that have registered, except forgotten ones.
+/// All servers that have registered and have not been pruned since.
 #[derive(Debug, Default)]
 pub struct Registry {
     entries: BTreeMap<FolderId, Entry>,
@@ -147,7 +155,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The server with this folder.
+    /// Returns the server with the given directory id.
     pub fn get(&self, folder: FolderId) -> Option<&Entry> {
         self.entries.get(&folder)
     }
@@ -156,7 +164,7 @@ impl Registry {
         self.entries.get_mut(&folder)
     }
 
-    /// All servers, in the order of folder ids.
+    /// Iterates over all servers in the order of their directory ids.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.values()
     }
@@ -165,17 +173,17 @@ impl Registry {
         self.entries.values_mut()
     }
 
-    /// How many servers are known.
+    /// Returns the number of known servers.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether no servers are known.
+    /// Returns whether no servers are known.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Records a report. Returns what has changed by it.
+    /// Records a report and returns what it changed.
     pub(crate) fn take(&mut self, now: Duration, link: LinkId, report: Report) -> Taken {
         let Some(entry) = self.entries.get_mut(&report.info.folder) else {
             self.registrations += 1;
@@ -199,7 +207,8 @@ impl Registry {
             return Taken { change: Some(Change::New), trouble_changed, replaced_link: None };
         };
 
-        // A server that was silent while it joined is a new member all the same.
+        // Check for a membership change first, so that a server that joined while it was silent is
+        // still reported as a new member.
         let change = if entry.report.member != report.member {
             Some(Change::Member)
         } else if entry.contact != Contact::Live {
@@ -227,12 +236,12 @@ impl Registry {
         Taken { change, trouble_changed, replaced_link }
     }
 
-    /// Forgets the entries for which `keep` returns false.
+    /// Removes the entries for which `keep` returns `false`.
     pub(crate) fn retain(&mut self, keep: impl Fn(&Entry) -> bool) {
         self.entries.retain(|_, entry| keep(entry));
     }
 
-    /// The live servers that are in no cluster, in the order of registration.
+    /// Returns the live servers that belong to no cluster, in registration order.
     pub fn fresh(&self) -> Vec<&Entry> {
         let mut fresh: Vec<_> =
             self.iter().filter(|entry| entry.is_live() && entry.is_fresh()).collect();
@@ -240,8 +249,8 @@ impl Registry {
         fresh
     }
 
-    /// The leader of `cluster`: of the live servers that say they lead, the one with the highest
-    /// term. An earlier leader may not have noticed its end yet.
+    /// Returns the live server of `cluster` that claims leadership with the highest term. A deposed
+    /// leader may not have noticed yet that it was replaced.
     pub fn leader(&self, cluster: ClusterId) -> Option<&Entry> {
         self.iter()
             .filter(|entry| entry.is_live() && entry.report.role == Role::Leader)
@@ -249,23 +258,25 @@ impl Registry {
             .max_by_key(|entry| entry.report.term)
     }
 
-    /// The membership of `cluster`, empty if unknown. It is the leader's if there is one. Otherwise
-    /// it is from the report with the highest commit index, even if its sender is gone.
+    /// Returns the membership of `cluster`, or an empty slice if it is unknown. The membership
+    /// comes from the leader's report if there is a leader. Otherwise it comes from the report with
+    /// the highest commit index, even if that server is no longer in contact.
     pub fn membership(&self, cluster: ClusterId) -> &[MemberRecord] {
         self.best(cluster).map_or(&[], |entry| &entry.report.members)
     }
 
-    /// The servers that operators have removed from `cluster`, according to the same report.
+    /// Returns the servers that operators have removed from `cluster`, taken from the same report
+    /// as the membership.
     pub(crate) fn dismissed(&self, cluster: ClusterId) -> &[MemberRecord] {
         self.best(cluster).map_or(&[], |entry| &entry.report.dismissed)
     }
 
-    /// Whether an operator has removed this process.
+    /// Returns whether an operator has removed this process from `cluster`.
     pub(crate) fn is_dismissed(&self, cluster: ClusterId, process: &MemberInfo) -> bool {
         self.dismissed(cluster).iter().any(|record| record.was(process))
     }
 
-    /// The server whose report is most up to date about `cluster`.
+    /// Returns the server with the most up-to-date report about `cluster`.
     fn best(&self, cluster: ClusterId) -> Option<&Entry> {
         self.leader(cluster).or_else(|| {
             self.iter()
@@ -275,12 +286,12 @@ impl Registry {
     }
 }
 
-/// What a report has changed.
+/// The changes caused by recording a report.
 #[derive(Debug)]
 pub(crate) struct Taken {
     /// The change, or `None` if only numbers changed.
     pub(crate) change: Option<Change>,
-    /// Whether the server has another trouble than before, or none any more.
+    /// Whether the server's reported trouble appeared, changed or cleared.
     pub(crate) trouble_changed: bool,
     /// The server's previous link, if the report came over a new one.
     pub(crate) replaced_link: Option<LinkId>,
@@ -295,22 +306,23 @@ pub(crate) enum Change {
     Returned,
     /// The server became a member, or its id changed.
     Member,
-    /// The server had this role before.
+    /// The server's role changed. The value is the previous role.
     Role(Role),
 }
 
-// Which servers are in contact with this load balancer.
+// Detection of servers that have lost contact with this load balancer.
 //
-// A server leaves the rotation at once when its link closes or it says goodbye. Otherwise it
-// leaves after `SILENT_AFTER` without a report. This concerns contact with one load balancer
-// only. Whether a silent server still votes is the cluster's decision, made by a committed change.
+// A server leaves the rotation immediately when its link closes or it announces that it is
+// stopping. Otherwise it leaves after `SILENT_AFTER` without a report. This affects only this load
+// balancer. Whether a silent server remains a voter is decided by the cluster, through a committed
+// membership change.
 
-/// A longer gap between two ticks means that this process itself stood still: stopped, swapped out
-/// or starved.
+/// A gap between two ticks that is longer than this means that this process stalled, because it was
+/// stopped, swapped out or starved of CPU.
 const STALL: Duration = Duration::from_millis(500);
 
-/// After such a stall, no server counts as silent for this time, because the reports that arrived
-/// meanwhile must be handled first. Otherwise one stall of the load balancer would empty the
+/// How long after a stall no server is marked as silent, so that the reports queued during the
+/// stall are handled first. Without this, a single stall of the load balancer would empty the
 /// rotation.
 const GRACE: Duration = REPORT_INTERVAL;
 

@@ -1,12 +1,13 @@
-//! What a load balancer remembers over a restart: its cluster, the first voters if it formed that
-//! cluster, and the load balancers that it introduces to servers.
+//! The state that a load balancer keeps across restarts: its cluster, the initial voters if it
+//! formed that cluster, and the load balancers that it introduces to servers.
 //!
-//! This saved state is a cache, because the servers' own disks decide. Losing it is safe if a
-//! member of the cluster reports within [`BOOTSTRAP_WAIT`](super::bootstrap::BOOTSTRAP_WAIT).
+//! This state is only a cache, since the servers' own disks are authoritative. Losing it is safe as
+//! long as a member of the cluster reports within
+//! [`BOOTSTRAP_WAIT`](super::bootstrap::BOOTSTRAP_WAIT).
 //!
-//! The saved state is written before the first voter hears of its membership. So a load balancer
-//! that dies between two `Adopt` messages completes the same bootstrap later, with the same ids,
-//! instead of starting another one.
+//! The state is written before any initial voter learns of its membership. A load balancer that
+//! crashes between two `Adopt` messages therefore completes the same bootstrap after a restart,
+//! with the same ids, instead of starting a new one.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,32 +19,32 @@ use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, FolderId};
 use serde::{Deserialize, Serialize};
 
-/// The version of the file's format. Files with a newer one are refused.
+/// The version of the file format. Files with a newer version are rejected.
 const FORMAT: u32 = 1;
 
-/// The file's name in the load balancer's folder.
+/// The name of the file in the load balancer's directory.
 pub const FILE_NAME: &str = "lb-memory";
 
-/// The remembered cluster.
+/// The state that a load balancer persists across restarts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedState {
     /// The cluster that this load balancer has formed or seen.
     pub cluster: Option<ClusterId>,
-    /// The first voters, in the order of their registration, if this load balancer formed the
-    /// cluster. Empty if it has only seen it.
+    /// The initial voters in registration order, if this load balancer formed the cluster. Empty if
+    /// it learned about the cluster from a member.
     pub voters: Vec<MemberRecord>,
-    /// The load balancers that servers hear of when they register, the latest one last.
+    /// The other load balancers that servers are told about when they register, oldest first.
     pub introduced: Vec<SocketAddr>,
 }
 
 impl SavedState {
-    /// The record of `folder` among the first voters.
+    /// Returns the initial voter with the given directory id.
     pub(crate) fn voter(&self, folder: FolderId) -> Option<&MemberRecord> {
         self.voters.iter().find(|voter| voter.info.folder == folder)
     }
 }
 
-/// The file's content.
+/// The JSON layout of the file.
 #[derive(Serialize, Deserialize)]
 struct Document {
     format: u32,
@@ -53,43 +54,44 @@ struct Document {
     introduced: Vec<SocketAddr>,
 }
 
-/// Only the version, because the rest of a newer format may have another shape.
+/// The format version alone. It is parsed first, because the rest of a newer format may have a
+/// different shape.
 #[derive(Deserialize)]
 struct Version {
     format: u32,
 }
 
-/// The path of the saved state of the load balancer in `dir`.
+/// Returns the path of the saved state for the load balancer in `dir`.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
-/// Reads the saved state at a start. Without a file, it is empty. If one of the two copies is
-/// damaged or missing, both are written again.
+/// Loads the saved state at startup, or returns an empty state if there is no file. If one of the
+/// two copies is damaged or missing, both are rewritten.
 ///
 /// # Errors
-/// Neither copy can be read: they are damaged, or of a newer format.
+/// Fails if neither copy can be read, because they are damaged or have a newer format.
 pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
     let path = path(dir);
     let Some(saved) = either(&path, read)? else { return Ok(SavedState::default()) };
     let says_so = |path: &Path| matches!(read(path), Ok(Some(found)) if found == saved);
     if !says_so(&path) || !says_so(&copy_of(&path)) {
-        // The copy that was read is enough for now.
+        // A failed repair is not fatal, because one copy is still readable.
         let _ = save(dir, &saved).inspect_err(|error| tracing::warn!("{error:#}"));
     }
     Ok(saved)
 }
 
-/// Reads the saved state and changes nothing, so the load balancer may run. `None` if there is
-/// none.
+/// Reads the saved state without modifying any file, so this is safe while the load balancer is
+/// running. Returns `None` if there is no readable state.
 pub fn peek(dir: &Path) -> Option<SavedState> {
     either(&path(dir), read).ok().flatten()
 }
 
-/// Checks that a start could read it, and changes nothing.
+/// Checks that the saved state could be loaded at startup, without modifying any file.
 ///
 /// # Errors
-/// As [`load`].
+/// Fails in the same cases as [`load`].
 pub fn check(dir: &Path) -> anyhow::Result<()> {
     either(&path(dir), read).map(drop)
 }
@@ -123,11 +125,11 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
     Ok(Some(SavedState { cluster, voters, introduced }))
 }
 
-/// Writes the saved state durably, in two copies. A load balancer that forgot its cluster might
-/// form another one.
+/// Durably writes two copies of the saved state. The second copy matters because a load balancer
+/// that lost its state might form another cluster.
 ///
 /// # Errors
-/// The disk refused; the error names the file.
+/// Fails if a file cannot be written. The error includes the path.
 pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
     let SavedState { cluster, voters, introduced } = saved.clone();
     let document = Document { format: FORMAT, cluster, voters, introduced };

@@ -1,4 +1,4 @@
-//! A client's batch of requests on its way through the load balancer.
+//! Tracks a client's batch of requests as it passes through the load balancer.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use model::request::{Kind, Left, Request};
 use model::response::Response;
 use protocol::Relayed;
 
-/// A batch with its progress. It is answered in slices: first what the load balancer answers
-/// itself, then a slice that a server answers, and so on.
+/// A batch and its progress. The batch is processed in slices, which alternate between requests
+/// that the load balancer answers itself and requests that are routed to a server.
 #[derive(Debug)]
 pub struct Job {
     batch: Batch,
@@ -23,27 +23,28 @@ pub struct Job {
     /// Whether the slice contains writes.
     is_write: bool,
     deadline: Duration,
-    /// Until then its client waits through an outage.
+    /// The time until which the client is willing to wait out an outage.
     paused_until: Duration,
     /// See [`Batch::lapses_at`].
     lapses_at: Duration,
-    /// The ids of the slice's requests, and whether they were sent before.
+    /// The ids of the slice's requests, and whether the slice has been sent before.
     pub(super) attempt: Attempt,
-    /// What the batch waits for, for the log of slow requests.
+    /// What the batch has waited for, for the slow request log.
     pub(super) waits: Waits,
-    /// Whether there was a server for it when it was parked, but no room.
+    /// Whether the job was parked because its server had no capacity, rather than because no server
+    /// was available.
     pub(super) lacks_room: bool,
-    /// How its slice was last sent.
+    /// How the slice was last sent.
     pub(super) way: Way,
 }
 
-/// How a slice was sent. Plain reads for the leader keep the number of their frame.
+/// How a slice was sent. For plain reads sent to the leader, the variant holds the frame number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Way {
     Usual,
-    /// The load balancer confirms the leader for these reads.
+    /// The load balancer must confirm the leader before it accepts the reply to these reads.
     Mandated(u64),
-    /// These reads need no confirmation by the load balancer, or no further one.
+    /// These reads need no confirmation by the load balancer, or have already been confirmed.
     Unmandated(u64),
 }
 
@@ -57,11 +58,12 @@ impl Pending for Job {
     }
 }
 
-/// Continues `next` until it is answered, then all other jobs that have become ready meanwhile.
+/// Advances `next` as far as possible, followed by all other jobs that have become ready in the
+/// meantime.
 ///
-/// `own` answers requests that only a load balancer can answer. `exchange` gives the router a job
-/// whose next slice must be routed, if there is one, and takes a job whose slice has been answered.
-/// The router is used only within `exchange`, so it needs to be locked only there.
+/// `own` answers the requests that only a load balancer can answer. `exchange` hands the router a
+/// job whose next slice must be routed, if there is one, and returns a job whose slice has been
+/// answered. The router is used only inside `exchange`, so it needs to be locked only there.
 pub fn proceed(
     mut next: Option<Job>,
     mut own: impl FnMut(&mut Responder<'_>),
@@ -77,7 +79,7 @@ pub fn proceed(
     }
 }
 
-/// Whether a server has to answer the request.
+/// Returns whether the request must be answered by a server.
 fn is_routed(request: &Request) -> bool {
     match request.kind() {
         Kind::Read | Kind::Write => true,
@@ -85,7 +87,7 @@ fn is_routed(request: &Request) -> bool {
     }
 }
 
-/// Whether only the load balancer itself can answer the request.
+/// Returns whether only the load balancer can answer the request.
 fn is_own(request: &Request) -> bool {
     match request.kind() {
         Kind::Cluster => true,
@@ -113,8 +115,9 @@ impl Job {
         }
     }
 
-    /// Answers the requests before the next slice that needs a server. `own` answers those that
-    /// only a load balancer can answer. Returns false if the whole batch is answered.
+    /// Answers the requests that precede the next routed slice, and selects that slice. `own`
+    /// answers the requests that only a load balancer can answer. Returns `false` if the batch is
+    /// complete.
     fn next_slice(&mut self, mut own: impl FnMut(&mut Responder<'_>)) -> bool {
         while let Some(request) = self.batch.requests.get(self.cursor)
             && !is_routed(request)
@@ -129,21 +132,22 @@ impl Job {
         }
         let rest = &self.batch.requests[self.cursor..];
         let slice = &rest[..rest.iter().position(is_own).unwrap_or(rest.len())];
-        // The slice ends with its last routed request. The load balancer answers the ones after it.
+        // End the slice at its last routed request. The load balancer answers the requests after
+        // it.
         self.end = self.cursor + slice.iter().rposition(is_routed).map_or(0, |last| last + 1);
         self.is_write = slice.iter().any(Request::is_write);
-        // The session is 0 unless the client has named its writes itself.
+        // The session is 0 unless the client has assigned its own write ids.
         let first_sequence = self.batch.ids.first_sequence + self.cursor as u64;
         self.attempt = Attempt::named(WriteIds { first_sequence, ..self.batch.ids });
         self.end > self.cursor
     }
 
-    /// Sends the answers to the client.
+    /// Sends the replies to the client.
     fn finish(self) {
         self.batch.finish_after(self.waits);
     }
 
-    /// The requests of the routed slice.
+    /// Returns the requests of the routed slice.
     pub(super) fn slice(&self) -> &[Request] {
         &self.batch.requests[self.cursor..self.end]
     }
@@ -152,18 +156,20 @@ impl Job {
         (self.end - self.cursor) as u64
     }
 
-    /// Whether a server of this version would take the slice for a malformed one.
+    /// Returns whether the slice contains a request that a server of this `version` would consider
+    /// malformed.
     pub(super) fn exceeds(&self, version: u32) -> bool {
         self.slice().iter().any(|it| it.least_version() > version)
     }
 
-    /// Whether the slice is a poll, which waits at its server on purpose.
+    /// Returns whether the slice is a poll, which the server deliberately holds until it has a
+    /// result.
     pub(super) fn is_poll(&self) -> bool {
         self.poll().is_some()
     }
 
-    /// Whether the slice only reads, and its replies can be dropped without harm. Polls, listings and
-    /// commands such as `SAVE` or `SCRIPT KILL` do more.
+    /// Returns whether the slice only reads, so that its replies can safely be discarded. Polls,
+    /// listings and commands such as `SAVE` or `SCRIPT KILL` do not qualify.
     pub(super) fn is_plain_read(&self) -> bool {
         let is_plain = |request: &Request| match request.transaction() {
             Some(it) => !(it.is_standalone() || it.lists_keys() || it.needs_leader()),
@@ -172,12 +178,12 @@ impl Job {
         !self.is_write && self.slice().iter().all(is_plain)
     }
 
-    /// Whether the slice must stay behind the jobs that are parked.
+    /// Returns whether the slice must not overtake parked jobs.
     pub(super) fn keeps_its_place(&self) -> bool {
         self.poll().and_then(Poll::waiter_stage) == Some(WaiterStage::Leaves)
     }
 
-    /// Whether only the leader can answer the slice.
+    /// Returns whether only the leader can answer the slice.
     pub(super) fn needs_leader(&self) -> bool {
         self.is_write || self.poll().is_some_and(Poll::needs_leader)
     }
@@ -196,7 +202,7 @@ impl Job {
         self.batch.needs_outcome()
     }
 
-    /// Whether the outcome of its writes is worth waiting for after its deadline.
+    /// Returns whether to keep waiting for the outcome of the job's writes after its deadline.
     pub(super) fn awaits_outcome(&self, now: Duration) -> bool {
         self.needs_outcome() || (now < self.paused_until && self.is_write && !self.is_abandoned())
     }
@@ -205,35 +211,37 @@ impl Job {
         self.is_write
     }
 
-    /// The router gets the job.
+    /// Called when the job is handed to the router.
     pub(super) fn arrive(&mut self, now: Duration) {
         self.lapses_at = self.batch.lapses_at(now);
     }
 
-    /// Whether it is the request of a waiter that must wait for no leader any more.
+    /// Returns whether this is a blocked client's request that may not wait any longer for a
+    /// leader.
     pub(super) fn has_lapsed(&self, now: Duration) -> bool {
         now >= self.lapses_at && !self.lacks_room
     }
 
-    /// Its server has reported progress, so there was no outage until then.
+    /// Records that the job's server reported progress at `at`, which shows that there was no
+    /// outage until then.
     pub(super) fn note_progress(&mut self, at: Duration) {
         self.renew(at);
         self.lapses_at = self.lapses_at.max(at + LONGEST_FAILOVER);
     }
 
-    /// Its server has reported that the leader waits for slow disks.
+    /// Records that the job's server reported that the leader is waiting for slow disks.
     pub(super) fn note_syncing(&mut self, at: Duration) {
         if self.batch.waits_for_disk {
             self.note_progress(at);
         }
     }
 
-    /// Extends the deadline of a batch that has waited long behind others.
+    /// Extends the deadline of a batch that was queued behind others for a long time.
     pub(super) fn allow_late_chance(&mut self, now: Duration) {
         self.deadline = self.deadline.max(now + self.batch.late_chance());
     }
 
-    /// Gives the batch its whole time again, from the last progress of its server on.
+    /// Restarts the batch's full time limit from the moment its server last made progress.
     pub(super) fn renew(&mut self, progressed_at: Duration) {
         self.deadline = self.deadline.max(progressed_at + self.batch.time_limit());
     }
@@ -242,14 +250,15 @@ impl Job {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// Completes the slice with a server's answer. If that leaves requests for later, so does the
-    /// batch, with everything behind them.
+    /// Completes the slice with a server's replies. If the server deferred some requests, those and
+    /// all later requests of the batch are deferred.
     pub(super) fn done(&mut self, replies: Relayed, left: Left) {
         self.batch.relay(replies);
         self.end_slice(left);
     }
 
-    /// The same with the answer of a server in this process.
+    /// Completes the slice with the replies of a server in this process. Deferred requests are
+    /// handled as in `done`.
     pub(super) fn done_directly(&mut self, answer: BatchAnswer) {
         self.batch.relay_direct(answer.replies);
         self.end_slice(answer.left);

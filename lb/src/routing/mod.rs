@@ -1,32 +1,32 @@
-//! The way of a client's requests to the servers and back.
+//! Routes client requests to the servers, and the replies back to the clients.
 //!
-//! Servers dial the load balancer to register, and the same links carry the requests
-//! ([`cluster::forward`]). One read from a client becomes one frame to a server, and the answer
-//! becomes one write to the client. Frames from several connections share packets if they are sent
-//! in the same turn of the runtime.
+//! Servers connect to the load balancer to register, and the same links carry the requests
+//! ([`cluster::forward`]). The requests from one read of a client's socket become one frame to a
+//! server, and the reply becomes one write to the client. Frames from different connections share
+//! packets if they are sent in the same turn of the runtime.
 //!
-//! - **Writes** go to the leader. So does every slice of requests that contains a write.
-//! - **Reads** go where the [`Policy`] says. Followers confirm with the leader before they answer
-//!   (ReadIndex), so all reads are linearizable. For a read at the leader, the router itself asks the
-//!   followers meanwhile (`reads.rs`).
-//! - **If the leader is not seen from here**, writes go to one of its followers. Every server
-//!   accepts every request, and passes on what only the leader can do. If that follower is lost, or
-//!   does not pass requests on, another one takes its place.
+//! - **Writes** go to the leader, as does every slice of requests that contains a write.
+//! - **Reads** go to the server that the [`Policy`] selects. Followers check with the leader before
+//!   they reply (ReadIndex), so all reads are linearizable. For a read sent to the leader, the
+//!   router itself asks the followers to confirm the leader in parallel (`reads.rs`).
+//! - **If the leader is not directly reachable**, writes go to one of its followers. Every server
+//!   accepts every request and forwards those that only the leader can handle. If that follower is
+//!   lost or stops forwarding, another follower takes its place.
 //! - **If a server is lost** or does not execute a slice, the table in
-//!   `common/cluster/src/forward/attempt.rs` decides. Servers and the client library use the same table.
-//!   Repeated writes keep their ids, so they take effect once. The ids are the client's own, or
-//!   from a [`Session`] of this process.
-//! - **If there is no way to a server**, requests are parked, within bounds and until their
-//!   deadline.
-//! - **The pop of a waiter** is repeated until its outcome is known, its client has left, or it lapses.
-//!   So are the writes of a client that waits through an outage, for as long as it does.
-//! - **While a server reports progress** of long work, or that it waits for slow disks, the deadlines of
-//!   its requests begin anew.
+//!   `common/cluster/src/forward/attempt.rs` decides what happens. Servers and the client library
+//!   use the same table. Retried writes keep their ids, so they take effect only once. The ids come
+//!   from the client, or from a [`Session`] of this process.
+//! - **If no server is reachable**, requests are *parked* in a bounded queue until their deadline.
+//! - **The pop of a blocked client** is retried until its outcome is known, the client disconnects,
+//!   or the pop may no longer wait for a leader. The writes of a client that is waiting out an
+//!   outage are likewise retried for as long as it waits.
+//! - **While a server reports progress** on long-running work, or reports that it is waiting for
+//!   slow disks, the deadlines of its requests are reset.
 //!
-//! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
-//! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs, and
-//! [`Router::poll_timeout`] may be earlier. It knows links and routes.
-//! The servers behind them are the balancer's business.
+//! [`Router`] performs no IO other than queueing frames, and the caller supplies the time. Its
+//! inputs are the `handle_*` methods. After each of them, [`Router::poll_answered`] may have jobs
+//! to return, and [`Router::poll_timeout`] may return an earlier time. The router knows only links
+//! and routes; the balancer tracks the servers behind them.
 
 mod job;
 mod path;
@@ -64,46 +64,47 @@ pub(crate) use routes::Quorum;
 pub use routes::Routes;
 pub use wire::Wire;
 
-/// A load balancer that stops answers everything within this time, before its port closes the
-/// connections.
+/// The time within which a stopping load balancer replies to all requests, before its port closes
+/// the connections.
 const ANSWER_WITHIN: Duration = Duration::from_millis(600);
 
-/// A busy server reports progress several times within this time.
+/// How long a progress report remains valid. A busy server reports several times within this
+/// period.
 const PROGRESS_HOLDS_FOR: Duration = Duration::from_secs(1);
 
-/// Routes requests; see the [module's page](self).
+/// Routes client requests to servers. See the [module documentation](self).
 pub struct Router<W> {
     links: BTreeMap<LinkId, W>,
     routes: Routes,
-    /// How many followers were given up because they did not pass writes on to the leader.
+    /// The number of followers that were skipped because they did not forward writes to the leader.
     followers_skipped: usize,
     chooser: Chooser,
-    // Boxed, because the map moves its values at each answer.
+    // The jobs are boxed because the map moves its values on every reply.
     sent: InFlight<LinkId, Box<Job>>,
-    /// How many of those are polls. They are no load for their servers.
+    /// The number of polls in `sent`. Polls do not count toward a server's load.
     sent_polls: usize,
-    /// How many of them have writes.
+    /// The number of jobs in `sent` that contain writes.
     sent_writes: usize,
     reads: Reads,
     parked: ParkingLot<Job>,
-    /// The links that have reported progress since the last tick, and when.
+    /// The links that have reported progress since the last tick, with the time of the report.
     progress: BTreeMap<LinkId, Duration>,
-    /// When any server last reported progress, or that it waits for slow disks.
+    /// The last time at which any server reported progress or a wait for slow disks.
     progressed_at: Option<Duration>,
-    /// The size of all jobs in the router.
+    /// The total size of all jobs in the router, in bytes.
     bytes: usize,
     session: Session<LinkId>,
     /// Jobs whose slice has been answered.
     ready: Vec<Job>,
-    /// Set once the router stops: everything is answered by this time.
+    /// The deadline for replying to all requests. Set once the router is stopping.
     stops_by: Option<Duration>,
-    /// The counts. Those of waiting jobs are filled in by [`Router::routing`].
+    /// The routing counters. [`Router::routing`] fills in the numbers of waiting jobs.
     routed: Routing,
 }
 
 impl<W: Wire> Router<W> {
-    /// Creates a router without links. Its session ids are derived from `session_seed`, which must
-    /// be drawn at random, because no two sessions may have the same id.
+    /// Creates a router with no links. Session ids are derived from `session_seed`, which must be
+    /// random so that no two sessions get the same id.
     pub fn new(policy: Policy, session_seed: u64) -> Self {
         Router {
             links: BTreeMap::new(),
@@ -125,8 +126,8 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Takes a job whose next slice must be routed. [`Router::poll_answered`] returns it once the
-    /// slice is answered.
+    /// Accepts a job whose next slice must be routed. [`Router::poll_answered`] returns the job
+    /// once that slice has been answered.
     pub fn handle_job(&mut self, now: Duration, mut job: Job) {
         job.arrive(now);
         if self.for_writes().is_some() {
@@ -143,7 +144,8 @@ impl<W: Wire> Router<W> {
             job.attempt = Attempt::named(self.session.name_reads());
         }
         if self.bytes + bytes > MAX_ROUTED_BYTES {
-            // Its client may have sent it before.
+            // The client may have sent these writes before, so let the attempt decide whether the
+            // outcome is known.
             let failure = job.attempt.give_up(Refusal::Busy);
             job.fail(failure);
             return self.ready.push(job);
@@ -157,12 +159,12 @@ impl<W: Wire> Router<W> {
         self.ready.pop()
     }
 
-    /// How many jobs wait for an answer, and how many are parked.
+    /// Returns the number of jobs in flight and the number of parked jobs.
     pub fn waiting(&self) -> (usize, usize) {
         (self.sent.len(), self.parked.len())
     }
 
-    /// What was routed so far, and what waits.
+    /// Returns the routing counters, including the numbers of waiting jobs.
     pub fn routing(&self) -> Routing {
         let (sent, waiting_parked) = self.waiting();
         Routing { waiting_sent: sent - self.sent_polls, waiting_parked, ..self.routed }
@@ -173,7 +175,7 @@ impl<W: Wire> Router<W> {
         self.links.insert(id, link);
     }
 
-    /// Removes a closed link. Its pending answers will not come any more.
+    /// Removes a closed link, and treats the jobs in flight on it as unanswered.
     pub fn handle_link_closed(&mut self, now: Duration, id: LinkId) {
         self.links.remove(&id);
         self.chooser.forget(id);
@@ -194,8 +196,8 @@ impl<W: Wire> Router<W> {
         self.follow_quorum(now);
         if let Some(over) = self.for_writes() {
             self.session.ask_only(over);
-            // Servers that follow the new leader report themselves what they have not executed.
-            // Other servers may never answer, so their jobs are taken back.
+            // Servers that follow the new leader reject the requests they have not executed. Other
+            // servers may never reply, so take their jobs back.
             let routes = self.routes.clone();
             for job in self.take_sent(|over| !routes.has(over)) {
                 self.ended(now, job, Ended::Unanswered, None);
@@ -205,16 +207,17 @@ impl<W: Wire> Router<W> {
         self.unpark(now);
     }
 
-    /// The link that writes go to at the moment.
+    /// Returns the link to which writes are currently sent.
     fn for_writes(&self) -> Option<LinkId> {
         self.routes.for_writes(self.followers_skipped)
     }
 
-    /// Handles the answer to frame `number`, which came over link `over`.
+    /// Handles the reply to frame `number`, which arrived on link `over`.
     pub fn handle_reply(&mut self, now: Duration, over: LinkId, number: u64, reply: ForwardReply) {
         if self.session.is_opening(over, number) {
             self.session.opened(now, reply.is_ok());
-            // After a refusal, the same server is not asked again at once.
+            // Do not retry immediately after a refusal, because that would ask the same server
+            // again.
             match reply.is_ok() {
                 true => self.unpark(now),
                 false => self.leave(over),
@@ -233,7 +236,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Handles the answer to a sending that went [directly](Wire::send_directly).
+    /// Handles the reply to a slice that was sent [directly](Wire::send_directly).
     pub fn handle_direct_reply(&mut self, over: LinkId, number: u64, answer: BatchAnswer) {
         let Some(mut job) = self.sent.take(over, number) else { return };
         self.count_back(over, &job);
@@ -269,22 +272,23 @@ impl<W: Wire> Router<W> {
             }
             ForwardReply::Refused(why) => {
                 self.leave(over);
-                // The server has lost its leader, or leadership. The load balancer may know the new
-                // leader.
+                // The server has lost its leader or its own leadership, but the load balancer may
+                // already know the new leader.
                 let other = self.routes.leader.filter(|leader| *leader != over);
                 self.ended(now, job, why.into(), other);
             }
         }
     }
 
-    /// Notes that the server behind `over` is busy with long work, and that its queue moves.
+    /// Records that the server on link `over` is busy with long-running work but is making
+    /// progress.
     pub fn handle_progress(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
         self.progress.insert(over, now);
         self.progressed_at = Some(now);
     }
 
-    /// Notes that the requests at the server behind `over` wait for slow disks.
+    /// Records that the requests at the server on link `over` are waiting for slow disks.
     pub fn handle_syncing(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
         self.progressed_at = Some(now);
@@ -293,12 +297,12 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Whether a server has just said that its replies are merely late.
+    /// Returns whether a server has recently reported that its replies are only delayed.
     pub(crate) fn expects_late_replies(&self, now: Duration) -> bool {
         self.progressed_at.is_some_and(|at| now < at + PROGRESS_HOLDS_FOR)
     }
 
-    /// Puts off the deadlines of the jobs that wait for servers with progress.
+    /// Extends the deadlines of jobs whose servers have reported progress.
     fn renew_deadlines(&mut self) {
         while self.stops_by.is_none()
             && let Some((over, at)) = self.progress.pop_first()
@@ -307,7 +311,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Calls `renew` for each job that waits for the server behind `over`.
+    /// Calls `renew` for each job that is waiting for the server on link `over`.
     fn renew_at(&mut self, over: LinkId, renew: impl Fn(&mut Job)) {
         self.sent.sent_to(over).for_each(|job| renew(job));
         if self.for_writes() == Some(over) {
@@ -315,15 +319,16 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Gives up `server`, which has not passed writes on to the leader. The next follower will be
-    /// tried, but not at once: otherwise all of them would be asked in turn without a pause.
+    /// Stops sending writes to `server`, a follower that failed to forward them to the leader. The
+    /// next follower is not tried immediately, because that would cycle through all followers
+    /// without a pause.
     fn leave(&mut self, server: LinkId) {
         if self.routes.leader.is_none() && self.for_writes() == Some(server) {
             self.followers_skipped += 1;
         }
     }
 
-    /// Answers overdue jobs, and tries again with parked ones.
+    /// Handles overdue jobs and retries parked jobs.
     pub fn handle_tick(&mut self, now: Duration) {
         self.renew_deadlines();
         self.reads.tick();
@@ -337,12 +342,12 @@ impl<W: Wire> Router<W> {
         self.unpark(now);
     }
 
-    /// Prepares for the end of the process. Jobs that wait for a leader are refused, and jobs that
-    /// were sent get an answer soon.
+    /// Prepares for the process to exit. Jobs that are waiting for a leader are refused, and jobs
+    /// in flight get a short deadline.
     pub fn handle_stop(&mut self, now: Duration) {
         let by = now + ANSWER_WITHIN;
         self.stops_by = Some(by);
-        // The deadline also counts if the job is parked later because its link is lost.
+        // The shortened deadline still applies if the job's link is lost and the job is parked.
         self.sent.jobs_mut().for_each(|job| job.hurry(by));
         for mut job in self.parked.take_all() {
             job.hurry(by);
@@ -421,8 +426,8 @@ impl<W: Wire> Router<W> {
             Err(SendError::TooLong { .. }) if !job.attempt.is_exposed() => {
                 self.give_up(job, Refusal::TooLarge);
             }
-            // A full link will have room in a moment. The end of a closed one will be reported soon,
-            // and the routes will change.
+            // A full link will have capacity again shortly. A closed link will soon be reported as
+            // closed, which changes the routes.
             Err(why) => {
                 job.lacks_room = matches!(why, SendError::Full);
                 self.park(now, job);
@@ -430,8 +435,8 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Handles an attempt that ended without replies. `other` is a server that probably knows
-    /// better than the one that was asked, so it is asked at once, without a pause.
+    /// Handles an attempt that ended without replies. `other` is a server that is likely to be a
+    /// better target, so a retry goes to it immediately instead of being parked.
     fn ended(&mut self, now: Duration, mut job: Job, how: Ended, other: Option<LinkId>) {
         let is_write = job.is_write();
         let next = self.session.ended(&mut job.attempt, how, is_write);
@@ -445,7 +450,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Asks the leader to open a session, unless there is one.
+    /// Asks the leader to open a session, unless one already exists.
     fn open_session(&mut self, now: Duration) {
         let Some(over) = self.for_writes() else { return };
         let Some(link) = self.links.get(&over) else { return };
@@ -456,7 +461,8 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Parks a job until there is a leader, and room, within bounds.
+    /// Parks a job until there is a leader with capacity for it. Fails the job if it is overdue or
+    /// the queue is full.
     fn park(&mut self, now: Duration, mut job: Job) {
         job.waits.begin(Wait::Leader, now);
         if self.is_overdue(now, &job) {
@@ -468,7 +474,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Tries again with the parked jobs, in order of arrival. Overdue ones are answered.
+    /// Retries the parked jobs in arrival order, and fails those that are overdue.
     fn unpark(&mut self, now: Duration) {
         for job in self.parked.take_all() {
             match self.is_overdue(now, &job) {
@@ -478,7 +484,8 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Whether a job waits for a leader beyond its deadline.
+    /// Returns whether a job keeps waiting for a leader past its deadline, in order to learn the
+    /// outcome of its writes.
     fn persists(&self, now: Duration, job: &Job) -> bool {
         job.attempt.is_exposed() && job.awaits_outcome(now) && self.stops_by.is_none()
     }
@@ -489,7 +496,7 @@ impl<W: Wire> Router<W> {
             || (job.deadline() <= now && !self.persists(now, job))
     }
 
-    /// Answers a job whose time is up with what it has waited for.
+    /// Fails a job that has timed out, with a refusal that names what it was waiting for.
     fn expire(&mut self, job: Job) {
         let why = if job.lacks_room { Refusal::Busy } else { Refusal::NoLeader };
         self.give_up(job, why);
@@ -505,14 +512,15 @@ impl<W: Wire> Router<W> {
         self.conclude(job);
     }
 
-    /// Finishes the job's slice, which has been answered.
+    /// Marks the job's slice as answered and queues the job for `poll_answered`.
     fn conclude(&mut self, mut job: Job) {
         job.attempt = Attempt::default();
         self.bytes -= job.bytes();
         self.ready.push(job);
     }
 
-    /// Counts a job that no longer waits for an answer over this link.
+    /// Updates the in-flight counters for a job that is no longer waiting for a reply on link
+    /// `over`.
     fn count_back(&mut self, over: LinkId, job: &Job) {
         self.sent_writes -= usize::from(job.is_write());
         if let Way::Mandated(number) | Way::Unmandated(number) = job.way {

@@ -1,24 +1,26 @@
-//! Whether a batch needs the router.
+//! Decides whether a batch must go through the router.
 
 use frontend::Batch;
 use model::request::{Kind, Request};
 
-/// Where a batch goes from the client port.
+/// The destination of a batch that arrives at the client port.
 pub enum Path<S> {
-    /// To this server, which is in the same process and the only member of its cluster. What it does not
-    /// execute [comes again](Batch::is_direct), and then goes to the router.
+    /// Send the batch to this server, which runs in the same process and is the only member of its
+    /// cluster. Requests that the server does not execute are [resubmitted](Batch::is_direct) and
+    /// then go to the router.
     Direct(S, Batch),
-    /// To the router.
+    /// Send the batch to the router.
     Routed(Batch),
-    /// Back to its connection, which sends it again after the batch that it follows.
+    /// The batch was returned to its connection, which resubmits it once the preceding batch has
+    /// finished.
     Back,
 }
 
 impl<S> Path<S> {
-    /// Chooses the path of a batch.
+    /// Chooses the path for `batch`.
     #[inline]
     pub fn of(mut batch: Batch, lone_server: Option<S>) -> Self {
-        // The router keeps polls, as they outlast a restart of the server.
+        // Polls go through the router because they must survive a restart of the server.
         let needs_router = |it: &Request| it.kind() == Kind::Cluster || it.poll().is_some();
         if let Some(server) = lone_server
             && !batch.is_halved()
@@ -28,7 +30,7 @@ impl<S> Path<S> {
             batch.is_direct = true;
             return Path::Direct(server, batch);
         }
-        // The router could repeat it before the batch that it follows.
+        // The router could retry this batch ahead of the batch that it must follow.
         if batch.follows.is_some() {
             batch.give_back();
             return Path::Back;

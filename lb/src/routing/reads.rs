@@ -1,12 +1,13 @@
-//! Plain reads at the leader, in one round trip.
+//! Serves plain reads from the leader in a single round trip.
 //!
-//! Reads are sent under the leader's *mandate*: its term and its voters. At the end of the turn,
-//! the router sends the followers one *question* for all these reads: does the mandate still hold?
-//! It holds the replies until a majority confirms that. `common/cluster/src/forward/mandate.rs`
-//! says why that is linearizable. A reply is computed twice only if the mandate ends first.
+//! Reads are sent under the leader's *mandate*, which consists of its term and its set of voters.
+//! At the end of the runtime's turn, the router sends the followers a single *question* that covers
+//! all these reads: does the mandate still hold? The router holds the leader's replies until a
+//! majority has confirmed the mandate. `common/cluster/src/forward/mandate.rs` explains why this is
+//! linearizable. A read is executed twice only if the mandate ends before it is confirmed.
 //!
-//! A *lone* read has no others to share a packet with. It goes as a datagram, and so does its
-//! reply.
+//! A *lone* read has no other requests to share a packet with. Both the read and its reply are sent
+//! as datagrams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,23 +24,24 @@ use super::wire::send_slice;
 use super::{Router, Wire};
 use crate::cluster::registry::LinkId;
 
-/// If a reply has been held for this long, all servers are asked.
+/// How long a reply may be held before the question is sent to all servers.
 pub(super) const ASK_ALL_AFTER: Duration = Duration::from_millis(3);
 
-/// A lone read without a reply is retried after this time.
+/// How long to wait for the reply to a lone read before retrying it.
 pub(super) const REPEAT_AFTER: Duration = Duration::from_millis(10);
 
-/// The router's state for plain reads, apart from their jobs.
+/// The router's state for plain reads, other than the jobs themselves.
 #[derive(Default)]
 pub(super) struct Reads {
     questions: Option<Questions>,
-    /// The replies that wait for a confirmation, by read number. Their jobs still count as sent.
+    /// The replies that are awaiting confirmation, keyed by read number. Their jobs still count as
+    /// in flight.
     held: BTreeMap<u64, Held>,
     /// The number of the last question that went to all servers. Each tick resets it to 0.
     asked_all: u64,
     /// Whether the leader has refused a read under its mandate since the last tick.
     is_refused: bool,
-    /// Whether nothing else was under way when the last read left.
+    /// Whether nothing else was in flight when the previous read was sent.
     was_alone: bool,
     /// The lone read that may need a retry, and its frame.
     lone: Option<Lone>,
@@ -59,8 +61,8 @@ struct Lone {
 }
 
 impl Reads {
-    /// Sends a job's plain reads to the leader. `is_alone`: nothing else is under way, except
-    /// polls.
+    /// Sends a job's plain reads to the leader. `is_alone` is `true` if nothing other than polls is
+    /// in flight.
     pub(super) fn send(
         &mut self,
         now: Duration,
@@ -78,8 +80,8 @@ impl Reads {
             Some(mandate) => forward::encode_reads_head(number, &ids, mandate, out),
             None => forward::encode_requests_head(number, &ids, out),
         };
-        // The first read of a burst also finds nothing under way. So a read counts as lone only if
-        // the read before it was alone, too.
+        // Nothing is in flight for the first read of a burst either, so a read counts as lone only
+        // if the previous read was also alone.
         let is_lone = std::mem::replace(&mut self.was_alone, is_alone) && is_alone;
         let frame = &mut self.lone_frame;
         let mut fits = || {
@@ -100,14 +102,14 @@ impl Reads {
         Ok(())
     }
 
-    /// Forgets a read whose reply is no longer awaited.
+    /// Discards the state of a read whose reply is no longer awaited.
     pub(super) fn forget(&mut self, number: u64) {
         self.held.remove(&number);
         self.lone.take_if(|lone| lone.number == number);
     }
 
-    /// Retries the mandate after a refusal, and lets slow followers and lost questions be asked
-    /// again.
+    /// Re-enables the mandate after a refusal, includes slow followers in the next question, and
+    /// allows lost questions to be resent.
     pub(super) fn tick(&mut self) {
         self.is_refused = false;
         self.asked_all = 0;
@@ -121,7 +123,8 @@ impl Reads {
 }
 
 impl<W: Wire> Router<W> {
-    /// When [`Router::handle_timeout`] is due. Zero means at the end of this turn.
+    /// Returns the time at which [`Router::handle_timeout`] must be called. Zero means at the end
+    /// of the current turn.
     #[inline]
     pub fn poll_timeout(&self) -> Option<Duration> {
         let Reads { questions, held, lone, .. } = &self.reads;
@@ -163,7 +166,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Handles the answer to a question, which came over link `over`.
+    /// Handles a server's reply to a question, which arrived on link `over`.
     pub fn handle_confirmation(&mut self, now: Duration, over: LinkId, answer: Confirmation) {
         let Some(questions) = &mut self.reads.questions else { return };
         questions.handle_confirmation(over, answer);
@@ -175,7 +178,8 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Handles the reply to reads under a mandate: passes it on, or holds it until it is confirmed.
+    /// Handles the reply to reads that were sent under a mandate. The reply is delivered if the
+    /// mandate has been confirmed, and held otherwise.
     pub(super) fn take_mandated_reply(
         &mut self,
         now: Duration,
@@ -187,7 +191,8 @@ impl<W: Wire> Router<W> {
         let confirming = self.reads.questions.as_ref().filter(|it| it.confirm(number));
         match (reply, confirming) {
             (ForwardReply::Refused(Rejection::NotLeader), _) => {
-                // The server may still lead, and answer the reads without a mandate.
+                // The server may still be the leader, in which case it can serve the reads without
+                // a mandate.
                 self.reads.is_refused = true;
                 self.count_back(over, &job);
                 self.place(now, job);
@@ -211,7 +216,7 @@ impl<W: Wire> Router<W> {
     }
 
     /// Adopts the quorum of the current routes. If the mandate has ended, its unconfirmed reads are
-    /// retried, because a confirmation of the next mandate says nothing about them.
+    /// retried, because a confirmation of the next mandate does not cover them.
     pub(super) fn follow_quorum(&mut self, now: Duration) {
         let quorum = self.routes.quorum.as_ref();
         if let (Some(questions), Some(quorum)) = (&mut self.reads.questions, quorum)
@@ -233,19 +238,21 @@ impl<W: Wire> Router<W> {
     }
 }
 
-// Whom the router asks about the leader's mandate, and which reads their answers confirm.
+// Tracks which servers the router asks about the leader's mandate, and which reads their replies
+// confirm.
 //
-// | when | a question goes to |
+// | situation | recipients of the question |
 // | --- | --- |
-// | usually | the followers that were the first to confirm the last one |
-// | once per tick, and while writes keep followers at their disks | all followers |
-// | a reply has waited too long | all followers, and the leader |
-// | the leader was the first to confirm | all followers and the leader, until followers are first |
+// | normally | the followers that confirmed the previous question first |
+// | once per tick, and while followers are busy persisting writes | all followers |
+// | a reply has been held for too long | all followers and the leader |
+// | the leader confirmed first | all followers and the leader, until followers confirm first again |
 //
-// So a follower that fails delays only the reads that are under way at that moment. Later reads
-// take at most as long as if the leader confirmed them by itself.
+// A failed follower therefore delays only the reads that are in flight at that moment. Later reads
+// take no longer than if the leader had confirmed them itself.
 
-/// The questions about one mandate. Each question carries the number of the last read before it.
+/// The state of the questions about one mandate. Each question carries the number of the last read
+/// that was sent before it.
 pub(super) struct Questions {
     pub(super) mandate: Mandate,
     leader: (ServerId, LinkId),
@@ -268,7 +275,7 @@ struct Follower {
     is_quick: bool,
 }
 
-/// The minimum set of servers to which a question goes.
+/// The minimum set of servers to which a question is sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Circle {
     Quick,
@@ -293,7 +300,7 @@ impl Questions {
         questions
     }
 
-    /// Whether `quorum` has the same mandate and leader as these questions.
+    /// Returns whether `quorum` has the same mandate and leader as these questions.
     fn are_about(&self, quorum: &Quorum) -> bool {
         (self.mandate, self.leader) == (quorum.mandate, quorum.leader)
     }
@@ -306,29 +313,29 @@ impl Questions {
         self.followers = quorum.followers.iter().map(follower).collect();
     }
 
-    /// Whether asking the followers saves a round trip: the leader needs some for a majority, and
-    /// enough of them can be asked.
+    /// Returns whether asking the followers saves a round trip. It does if the leader needs
+    /// followers for a majority and enough of them are reachable.
     fn save_a_trip(&self) -> bool {
         (1..=self.followers.len()).contains(&self.needed)
     }
 
-    /// Notes a read that was sent under the mandate.
+    /// Records a read that was sent under the mandate.
     pub(super) fn add_read(&mut self, number: u64) {
         self.newest = number;
     }
 
-    /// Whether reads were sent since the last question.
+    /// Returns whether any reads have been sent since the last question.
     pub(super) fn is_due(&self) -> bool {
         self.asked < self.newest
     }
 
-    /// Lets all followers compete for the next question.
+    /// Includes all followers in the next question, so that the fastest are selected again.
     fn forget_quick(&mut self) {
         self.followers.iter_mut().for_each(|follower| follower.is_quick = true);
     }
 
-    /// Starts a question that covers all reads so far. Returns its number, and the links over which
-    /// it must be sent.
+    /// Starts a question that covers all reads so far. Returns its number and the links on which it
+    /// must be sent.
     pub(super) fn ask(&mut self, circle: Circle) -> (u64, impl Iterator<Item = LinkId>) {
         self.asked = self.newest;
         let circle = if self.is_by_leader { Circle::All } else { circle };
@@ -338,8 +345,8 @@ impl Questions {
         (self.asked, followers.map(|follower| follower.server.1).chain(leader))
     }
 
-    /// Handles the answer to a question. An answer about an earlier mandate confirms nothing: its
-    /// number is lower than those of all reads under this mandate.
+    /// Handles a server's reply to a question. A reply about an earlier mandate confirms nothing,
+    /// because its number is lower than that of every read under this mandate.
     pub(super) fn handle_confirmation(&mut self, over: LinkId, answer: Confirmation) {
         let Confirmation { number, by } = answer;
         if number > self.asked {
@@ -363,12 +370,12 @@ impl Questions {
         numbers().filter(|number| support(*number) >= self.needed).max().unwrap_or(0)
     }
 
-    /// Whether the reply to this read may go to its client.
+    /// Returns whether this read is confirmed, so that its reply may be delivered to the client.
     pub(super) fn confirm(&self, read: u64) -> bool {
         read <= self.confirmed
     }
 
-    /// Whether the last confirmation has taken one round trip.
+    /// Returns whether the most recent confirmation took a single round trip.
     fn took_one_trip(&self) -> bool {
         !self.is_by_leader
     }

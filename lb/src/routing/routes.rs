@@ -1,4 +1,4 @@
-//! The servers that requests may go to.
+//! The set of servers to which requests may be routed.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use crate::cluster::leader::KnownLeader;
 use crate::cluster::registry::{Entry, LinkId};
 use crate::config::Policy;
 
-/// The links that requests may go over.
+/// The links on which requests may be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Routes {
     /// The leader's own link, if it is open.
     pub(crate) leader: Option<LinkId>,
-    /// The links of the followers and the leader, in a fixed order. Empty without a leader. Each of
-    /// these servers passes on to the leader what only the leader can do.
+    /// The links of the followers and the leader, in a fixed order. Empty if there is no leader.
+    /// Each of these servers forwards requests that only the leader can handle.
     pub(crate) servers: Vec<LinkId>,
-    /// The newest version that all these servers speak.
+    /// The newest version that all of these servers support.
     pub(crate) version: u32,
-    /// Set if the leader's own link is open, and it knows mandates.
+    /// Set if the leader's own link is open and the leader supports mandates.
     pub(crate) quorum: Option<Quorum>,
 }
 
@@ -29,14 +29,15 @@ pub struct Routes {
 pub(crate) struct Quorum {
     pub(super) mandate: Mandate,
     pub(super) leader: (ServerId, LinkId),
-    /// The other voters that are in contact, and know mandates.
+    /// The other voters that are in contact and support mandates.
     pub(super) followers: Vec<(ServerId, LinkId)>,
-    /// How many of them make a majority with the leader.
+    /// The number of followers that form a majority together with the leader.
     pub(super) needed: usize,
 }
 
 impl Quorum {
-    /// A leader with leases needs nobody to confirm it, so its quorum has no followers.
+    /// Builds the quorum for a leader that is directly reachable and supports mandates. A leader
+    /// that uses leases needs no confirmation, so its quorum has no followers.
     pub(crate) fn of(leading: &KnownLeader<'_>, has_leases: bool) -> Option<Quorum> {
         let link_of = |entry: &Entry| entry.link.filter(|_| entry.report.newest_format >= MANDATES);
         let leader = leading.seen?;
@@ -63,22 +64,22 @@ impl Default for Routes {
 }
 
 impl Routes {
-    /// Routes on which all requests take this link.
+    /// Creates routes that send all requests over `link`.
     pub fn to_leader(link: LinkId) -> Self {
         Routes { leader: Some(link), servers: vec![link], ..Routes::default() }
     }
 
-    /// Whether the server at the end of `link` is the leader or a follower.
+    /// Returns whether `link` leads to the leader or one of its followers.
     pub(super) fn has(&self, link: LinkId) -> bool {
         self.leader == Some(link) || self.servers.contains(&link)
     }
 
-    /// Whether `link` is that of a leader with a quorum.
+    /// Returns whether there is a quorum and `link` leads to its leader.
     pub(super) fn has_quorum_of(&self, link: LinkId) -> bool {
         self.quorum.as_ref().is_some_and(|quorum| quorum.leader.1 == link)
     }
 
-    /// The link that writes go to: the leader's or, while that is not open, the link of a follower.
+    /// Returns the link for writes: the leader's link if it is open, and otherwise a follower's.
     /// `skipped` selects the follower.
     pub(super) fn for_writes(&self, skipped: usize) -> Option<LinkId> {
         let follower = || self.servers.get(skipped % self.servers.len().max(1));
@@ -95,12 +96,12 @@ impl Routes {
     }
 }
 
-/// Chooses a server for each slice of reads, by the policy.
+/// Chooses a server for each slice of reads according to the policy.
 #[derive(Debug)]
 pub(super) struct Chooser {
     policy: Policy,
     cursor: usize,
-    /// How many slices each server has not answered yet.
+    /// The number of slices in flight to each server.
     unanswered: BTreeMap<LinkId, usize>,
 }
 
@@ -118,8 +119,8 @@ impl Chooser {
         if self.policy == Policy::RoundRobin {
             return Some(readers[self.cursor]);
         }
-        // Servers with equal load take turns. So an idle load balancer does not send everything to
-        // the first one.
+        // Start the search at the cursor so that servers with equal load take turns. Otherwise an
+        // idle load balancer would send everything to the first server.
         let load = |id: &LinkId| self.unanswered.get(id).copied().unwrap_or(0);
         let (before, from) = readers.split_at(self.cursor);
         from.iter().chain(before).copied().min_by_key(load)

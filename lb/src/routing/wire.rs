@@ -1,4 +1,4 @@
-//! What the router needs of a link.
+//! The interface through which the router sends frames on a link.
 
 use bytes::{BufMut, BytesMut};
 use cluster::forward::{Pending, encode_requests, share_requests};
@@ -9,42 +9,43 @@ use transport::SendError;
 
 use super::Job;
 
-/// A link that frames are sent over.
+/// A link to a server on which frames can be sent.
 pub trait Wire {
     /// Queues a frame. Never blocks.
     ///
     /// # Errors
-    /// The reason why the frame will not be sent.
+    /// Fails if the frame cannot be queued, in which case it will not be sent.
     fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError>;
 
-    /// Queues a frame with large values, or of many megabytes. Never blocks.
+    /// Queues a frame that contains large values or is many megabytes long. Never blocks.
     ///
     /// # Errors
-    /// The reason why the frame will not be sent.
+    /// Fails if the frame cannot be queued, in which case it will not be sent.
     fn send_long(&self, frame: Replies) -> Result<(), SendError> {
         self.send(|out| out.put(frame))
     }
 
-    /// Sends a short frame by the quickest way, on which it may be lost. Never blocks.
+    /// Sends a short frame by the fastest available means, which may lose it. Never blocks.
     ///
     /// # Errors
-    /// The reason why the frame will not be sent.
+    /// Fails if the frame cannot be queued, in which case it will not be sent.
     fn send_unreliably(&self, encode: impl Fn(&mut BytesMut)) -> Result<(), SendError> {
         self.send(encode)
     }
 
-    /// Repeats a read that was sent in that way, unless this link loses nothing. The server executes
-    /// only one of the two.
+    /// Resends a read that was sent with `send_unreliably`. Does nothing on a link that never loses
+    /// frames. The server executes only one of the two copies.
     fn repeat(&self, _frame: &[u8]) {}
 
-    /// Hands these requests of so many bytes to the server, if that is in this process. Returns whether it
-    /// is. [`Router::handle_direct_reply`](super::Router::handle_direct_reply) takes the answer.
+    /// Hands the requests, whose total size is `_bytes`, to the server if it runs in this process,
+    /// and returns whether it does. The reply is delivered to
+    /// [`Router::handle_direct_reply`](super::Router::handle_direct_reply).
     fn send_directly(&self, _number: u64, _: WriteIds, _: &[Request], _bytes: usize) -> bool {
         false
     }
 }
 
-/// Sends the slice of a job in a frame that begins with `head`.
+/// Sends a job's slice in a frame whose header is written by `head`.
 #[inline]
 pub(super) fn send_slice(
     link: &impl Wire,

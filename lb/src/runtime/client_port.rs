@@ -1,5 +1,5 @@
-//! The client port. It answers questions about the cluster at once, from the balancer's state, and
-//! routes requests that need the keystore.
+//! The load balancer's client port. It answers queries about the cluster immediately from the
+//! balancer's state, and routes requests that need the keystore.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -38,14 +38,16 @@ pub(crate) struct ClientPort {
     pub(crate) balancer: Arc<Mutex<Balancer>>,
     router: Mutex<Router<ServerLink>>,
     pub(super) direct: Option<Arc<Direct>>,
-    /// The reads and the writes that have gone to a lone server in this process, without the router.
+    /// The numbers of reads and of writes that bypassed the router and went to a lone server in
+    /// this process.
     unrouted: [AtomicU64; 2],
-    /// When the router's timer rings, in microseconds. It changes only while the router is locked.
+    /// The time at which the router's timer fires, in microseconds. Modified only while the router
+    /// is locked.
     rings_at_us: AtomicU64,
-    /// Makes it ring at the end of this turn of the runtime.
+    /// Makes the router's timer fire at the end of the runtime's current turn.
     bell: Notify,
     policy: Policy,
-    /// The balancer's time zero.
+    /// The instant from which the balancer's times are measured.
     started: Instant,
     counters: Arc<Counters>,
     /// The TCP port for clients.
@@ -77,7 +79,8 @@ impl ShardSource for ClientPort {
     }
 }
 
-/// The servers that this load balancer knows, with the endpoint that has its key.
+/// The servers that this load balancer knows, and the endpoint that holds the cluster key needed to
+/// contact them.
 pub(super) struct KnownServers(pub(super) Weak<ClientPort>, pub(super) Endpoint);
 
 impl Servers for KnownServers {
@@ -121,12 +124,13 @@ impl ClientPort {
         }
     }
 
-    /// The same port in a process that may have a server, too.
+    /// Sets the direct channel to a server that may run in the same process.
     pub(crate) fn with_direct(self, direct: Option<Arc<Direct>>) -> Self {
         ClientPort { direct, ..self }
     }
 
-    /// Whether nothing waits for a tick: the only server is in this process, and no request is parked.
+    /// Returns whether ticks may be slowed down, which is the case if the only server runs in this
+    /// process and no request is parked.
     pub(crate) fn may_rest(&self) -> bool {
         self.direct.as_deref().and_then(Direct::lone_server).is_some()
             && self.routing().waiting_parked == 0
@@ -145,7 +149,7 @@ impl ClientPort {
         routing
     }
 
-    /// Whether it can honour the cluster's settings, and so serves clients.
+    /// Returns whether the port can honor the cluster's settings, and is therefore serving clients.
     pub(crate) fn is_open(&self) -> bool {
         self.counters.closed_because().is_none()
     }
@@ -161,7 +165,7 @@ impl ClientPort {
         }
     }
 
-    /// Answers `SYNC` from a follower if it can, as `store backup` does.
+    /// Returns a source that serves `SYNC` from a follower when possible, as `store backup` does.
     pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> RdbSource {
         let relay =
             RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default());
@@ -177,7 +181,7 @@ impl ClientPort {
         self.started.elapsed()
     }
 
-    /// Changes the router by `act`, then sends the answers that have become ready.
+    /// Runs `act` on the locked router, then sends the replies that have become ready.
     pub(crate) fn with_router(&self, act: impl FnOnce(Duration, &mut Router<ServerLink>)) {
         let now = self.now();
         let mut router = locked(&self.router);
@@ -188,7 +192,7 @@ impl ClientPort {
         self.proceed(now, ready);
     }
 
-    /// Wakes the timer if it would ring too late for the router.
+    /// Wakes the timer task if the router's timeout is earlier than the timer.
     #[inline]
     fn mind_timer(&self, router: &Router<ServerLink>) {
         if let Some(due) = router.poll_timeout()
@@ -199,8 +203,8 @@ impl ClientPort {
         }
     }
 
-    /// Runs the router's timer. It is never put off: to ring in vain every few milliseconds costs
-    /// less than to set it for each read.
+    /// Runs the router's timer. The timer is never postponed, because a spurious wakeup every few
+    /// milliseconds is cheaper than resetting it for every read.
     pub(crate) async fn run_timer(self: Arc<Self>) {
         let mut sleep = std::pin::pin!(sleep_until(self.started));
         let mut set_for = None;
@@ -222,8 +226,8 @@ impl ClientPort {
         }
     }
 
-    /// Continues `next`, then all other jobs whose slices have been answered meanwhile. Answers are
-    /// sent to clients outside the lock.
+    /// Advances `next`, then all other jobs whose slices have been answered in the meantime.
+    /// Replies are sent to clients without holding the router's lock.
     fn proceed(&self, now: Duration, next: Option<Job>) {
         let own = |to: &mut Responder<'_>| self.answer(to);
         proceed(next, own, |job| {
@@ -264,7 +268,8 @@ impl ClientPort {
         }
     }
 
-    /// Clients reach the server of a single host through this port.
+    /// Returns the addresses that clients should use. If the only server runs in this process
+    /// behind an internal port, clients must reach it through this port instead.
     fn reachable(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
         if let [only] = &mut servers[..]
             && self
@@ -306,7 +311,8 @@ impl ClientPort {
                     evicted_idle_s: items.map_or(0, |report| report.evicted_idle_s),
                 };
                 drop(balancer);
-                // The servers are in `stats cluster`: some tools read at most 4,096 bytes.
+                // The servers are listed only in `stats cluster`, because some tools read at most
+                // 4,096 bytes of plain `stats`.
                 let own = |out: &mut Statistics| {
                     out.put("client_buffer_bytes", self.counters.buffer_bytes());
                     out.put("clients_cut_off", self.counters.cut_off_connections());
@@ -329,17 +335,17 @@ fn micros(time: Duration) -> u64 {
 
 // Tells the client port when its clients should look for another load balancer.
 
-/// After this time without a way to a leader, other load balancers are worth a try. An election is
-/// shorter.
+/// How long the leader must be unreachable before clients should try another load balancer. This is
+/// longer than an election takes.
 const ISOLATED_AFTER: Duration = Duration::from_secs(3);
 
-/// The other load balancers that this one knows of.
+/// The kind of other load balancers that this one knows about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Others {
     None,
-    /// Its clients may or may not have their addresses.
+    /// Other load balancers exist, but clients may not know their addresses.
     Plain,
-    /// They are sentinels, as this one is. So clients find them.
+    /// The others are sentinels like this load balancer, so clients can discover them.
     Sentinels,
 }
 
@@ -347,7 +353,7 @@ pub(super) struct ReachWatch {
     isolation: Isolation,
     counters: Arc<Counters>,
     had_leader_at: Duration,
-    /// The other load balancers, as they were listed at `had_leader_at`.
+    /// The other load balancers, as listed at the time `had_leader_at`.
     others: Others,
 }
 
@@ -361,7 +367,7 @@ impl ReachWatch {
         }
     }
 
-    /// Takes what the balancer and its sentinel know now.
+    /// Updates the port's isolation state from the current state of the balancer and its sentinel.
     pub(super) fn update(
         &mut self,
         now: Duration,
@@ -395,7 +401,8 @@ impl ReachWatch {
         match self.others {
             Others::Sentinels if is_cut_off => Reach::OthersMay,
             Others::Plain if is_cut_off => Reach::Nothing,
-            // Until then they would only come back, and a subscriber could miss messages meanwhile.
+            // If clients were sent away earlier, they would only reconnect here, and a subscriber
+            // could miss messages in between.
             _ if without_leader >= MAX_PAUSE => Reach::Nothing,
             Others::Sentinels | Others::Plain | Others::None => Reach::Leader,
         }

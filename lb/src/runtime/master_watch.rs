@@ -1,7 +1,8 @@
-//! Notices at once that the master's process has ended, by an idle connection to its Sentinel port,
-//! or else to its client port.
+//! Detects immediately when the master load balancer's process exits, by keeping an idle connection
+//! to its Sentinel port, or to its client port if it has none.
 //!
-//! Its clients ask another sentinel at the same moment. That must not send them back.
+//! The master's clients ask another sentinel as soon as it exits, and that sentinel must not direct
+//! them back to the dead master.
 
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
 use std::net::SocketAddr;
@@ -16,15 +17,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::balancer::Input;
 
-/// The least time between two attempts to connect.
+/// The minimum time between two connection attempts.
 const REDIAL_PAUSE: Duration = Duration::from_millis(50);
 
-/// An attempt without an answer for this long proves nothing.
+/// The timeout of a connection attempt. A timeout is not evidence that the master has exited.
 const DIAL_WITHIN: Duration = Duration::from_millis(500);
 
-/// Watches one master, until this is dropped.
+/// Watches one master until dropped.
 pub(super) struct MasterWatch {
-    /// The master's address for clients.
+    /// The master's client address.
     pub(super) client: SocketAddr,
     _task: AbortOnDropHandle<()>,
 }
@@ -42,24 +43,28 @@ impl MasterWatch {
 }
 
 async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
-    // This fails only when the load balancer stops.
+    // Sending fails only when the load balancer is stopping.
     let tell = |is_gone| inputs.send(Input::MasterWatched { client: master.client, is_gone });
-    // A firewall may refuse, too. So a refusal counts only after a connection has ended.
+    // A firewall can also refuse connections, so a refusal counts only after an established
+    // connection has closed.
     let (mut has_connected, mut is_gone) = (false, false);
     loop {
         let began = Instant::now();
         let dialled = timeout(DIAL_WITHIN, TcpStream::connect(master.sentinel)).await;
-        // A dying process may close its port after its connections, which resets a dial in between.
+        // An exiting process may close its listener after its connections, which resets a
+        // connection attempt made in between.
         let is_refused = has_connected
             && matches!(&dialled, Ok(Err(it)) if matches!(it.kind(), ConnectionRefused | ConnectionReset));
         if std::mem::replace(&mut is_gone, is_refused) != is_refused {
             let _ = tell(is_gone).await;
         }
         if let Ok(Ok(mut socket)) = dialled {
-            // A sentinel says nothing unasked, so this waits for the end.
+            // A sentinel never sends unsolicited data, so this read waits until the connection
+            // closes.
             let _ = socket.read_u8().await;
             has_connected = true;
-            // A client port also closes idle connections, so there only a refusal counts.
+            // A client port also closes idle connections, so for a client port only a refused
+            // connection counts.
             if master.sentinel != master.client {
                 is_gone = true;
                 let _ = tell(true).await;
@@ -89,7 +94,7 @@ mod tests {
         };
         assert!(matches!(first, Some(Input::MasterWatched { is_gone: true, .. })));
         tokio::time::sleep(2 * REDIAL_PAUSE).await;
-        // This begins the next dial.
+        // Polling once starts the next connection attempt.
         assert!(poll_fn(|cx| Poll::Ready(watch.as_mut().poll(cx))).await.is_pending());
         drop(port);
         assert!(timeout(4 * REDIAL_PAUSE, watch).await.is_err());

@@ -1,7 +1,7 @@
 //! Connects the [`Balancer`] to links, a clock, a disk and the client port.
 //!
-//! Everything runs as tasks on one runtime. One loop owns the links and feeds the balancer. The
-//! client port reads the balancer's state in between, on the tasks of its connections.
+//! Everything runs as tasks on a single runtime. One event loop owns the links and feeds inputs to
+//! the balancer. Between inputs, the client port's connection tasks read the balancer's state.
 
 mod client_port;
 mod master_watch;
@@ -51,38 +51,40 @@ use crate::config::LbConfig;
 use client_port::{ClientPort, ReachWatch};
 use sentinel::Sentinel;
 
-/// The interval of the balancer's ticks. It is well below the one second after which a server
+/// The interval between the balancer's ticks. It is well below the one second after which a server
 /// counts as silent.
 const TICK: Duration = Duration::from_millis(50);
 
-/// While the client port [may rest](ClientPort::may_rest), the balancer ticks at each report of the
-/// server, or after this time without a report. So both nodes wake their shared process at the same
-/// moments.
+/// The tick interval while the client port [may rest](ClientPort::may_rest). The balancer then
+/// ticks on each report from the server, or after this long without one, so that both nodes wake
+/// their shared process at the same time.
 const RESTING_TICK: Duration = REPORT_INTERVAL.saturating_add(TICK);
 
-/// The most messages that may wait for the balancer. Further ones are dropped, because their
-/// senders retry.
+/// The capacity of the balancer's input queue. Messages that do not fit are dropped, which is safe
+/// because their senders retry.
 const MAX_INPUTS: usize = 1024;
 
-/// The most administrators at the HTTP port that may wait for the balancer.
+/// The maximum number of administrators from the HTTP port that may be queued for the balancer.
 const MAX_ADMINISTRATORS: usize = 16;
 
-/// How long a load balancer that stops waits, at most, for the leader to learn of the stop.
+/// The maximum time that a stopping load balancer waits for the leader to learn that it has
+/// stopped.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Runs a load balancer until `shutdown` is cancelled. Calls `ready` once it serves. Must be called
-/// within a runtime that has IO and time enabled.
+/// Runs a load balancer until `shutdown` is cancelled, calling `ready` once it is serving. Must be
+/// called within a runtime that has IO and time enabled.
 ///
 /// # Errors
-/// The load balancer cannot start. The error names the cause (another process in its directory, the
-/// key, the saved state, a socket) and the remedy.
+/// Fails if the load balancer cannot start. The error gives the cause (another process using its
+/// directory, the key, the saved state or a socket) and the remedy.
 pub fn run<'a>(
     config: LbConfig,
     sockets: Sockets,
     ready: Box<dyn FnOnce() + Send + 'a>,
     shutdown: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>> {
-    // Boxing makes the future compile in this crate, which is optimised more than its caller.
+    // Boxing causes the future to be compiled in this crate, which is built with more optimization
+    // than the caller.
     Box::pin(serve(config, sockets, ready, shutdown))
 }
 
@@ -136,8 +138,8 @@ async fn serve(
         http: sockets.http_address,
         expect: config.expect,
         cluster_to_form: ClusterId(rand::random()),
-        // Above the versions of all earlier runs, unless the rotation changed more than once per
-        // second during a whole run.
+        // This exceeds the versions of all earlier runs, unless the rotation changed more than once
+        // per second on average during a run.
         config_version: unix_ms() / 1000,
     };
     let balancer =
@@ -190,8 +192,8 @@ async fn serve(
         endpoint: endpoint.clone(),
         inputs: sender,
     };
-    // Spawn the loop on the runtime's thread. The caller may be on another thread, so that the
-    // start can block on files.
+    // Spawn the loop so that it runs on the runtime's thread. The caller may be on another thread,
+    // so that startup can block on file IO.
     let serving = tokio::spawn(async move {
         let listening = tokio::spawn(listening);
         let ended = event_loop.serve(&mut inputs, administrators, &shutdown, listening).await;
@@ -208,7 +210,7 @@ struct EventLoop {
     /// Watches the master load balancer. Used only without a sentinel, which has its own watch.
     master_watch: Option<MasterWatch>,
     state: LbState,
-    /// The random id of this process, as in its hello.
+    /// The random id of this process, as sent in its `Hello`.
     process: u64,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
@@ -217,13 +219,14 @@ struct EventLoop {
     dir: Option<PathBuf>,
     access: Arc<Access>,
     options: Options,
-    /// The task that passes the options to the balancer. Starts once the cluster is known.
+    /// The task that passes option changes to the balancer. It is started once the cluster is
+    /// known.
     follows_options: Option<AbortOnDropHandle<()>>,
-    /// The last write of the saved state. The balancer asks for one at a time.
+    /// The most recent write of the saved state. The balancer requests only one write at a time.
     saving: Option<JoinHandle<()>>,
     links: HashMap<LinkId, Link>,
-    /// The administrators at the HTTP port. The balancer sees each as a link, like that of an
-    /// operator's command.
+    /// The administrators connected through the HTTP port. The balancer treats each as the link of
+    /// an operator's command.
     administrators: HashMap<LinkId, mpsc::Sender<OrderOutcome>>,
     opened: u64,
     endpoint: Endpoint,
@@ -231,8 +234,8 @@ struct EventLoop {
 }
 
 impl EventLoop {
-    /// Serves until the client port has closed. After a shutdown, the replies to pending requests
-    /// still arrive over the links.
+    /// Runs the event loop until the client port has closed. The loop continues after a shutdown
+    /// signal, because replies to pending requests still arrive over the links.
     async fn serve(
         &mut self,
         inputs: &mut mpsc::Receiver<Input>,
@@ -247,8 +250,8 @@ impl EventLoop {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                // Messages come before the clock. After a stall of this process, the waiting
-                // reports must count first.
+                // Poll messages before the timer, so that after a stall of this process the queued
+                // reports are handled before any server is marked as silent.
                 biased;
                 ended = &mut client_port => return ended,
                 () = shutdown.cancelled(), if !stopping => {
@@ -283,8 +286,8 @@ impl EventLoop {
         }
     }
 
-    /// How long the router keeps working as usual after a shutdown. A restart waits for late
-    /// replies.
+    /// Returns how long the router keeps working normally after a shutdown signal. On a restart, it
+    /// waits longer if a server has announced delayed replies.
     fn drain_time(&self) -> Duration {
         let waits = handover::has_successor() && self.port.expects_late_replies();
         if waits { LATE_REPLIES_WITHIN } else { DRAIN_WITHIN }
@@ -295,15 +298,16 @@ impl EventLoop {
         self.port.with_router(|now, router| router.handle_tick(now));
     }
 
-    /// Tells the servers the `state` of the shutdown, or that another process will take over.
+    /// Reports the shutdown `state` to the servers, or `Restarting` if another process will take
+    /// over the port.
     fn announce_end(&mut self, state: LbState) {
         let port = locked(&self.balancer).settings().client.port();
         self.state = if handover::stays_open(port) { LbState::Restarting } else { state };
         self.handle(Input::Tick);
     }
 
-    /// Leaves the cluster after the client port has closed. Waits for the leader to name the next
-    /// master, so that the sentinel's clients hear of it.
+    /// Leaves the cluster after the client port has closed. Waits for the leader to choose the next
+    /// master, so that the sentinel can tell its clients.
     async fn leave(mut self, mut inputs: mpsc::Receiver<Input>) {
         self.announce_end(LbState::Stopped);
         let listed = async {
@@ -341,7 +345,7 @@ impl EventLoop {
         }
     }
 
-    /// Passes the orders of an administrator to the balancer.
+    /// Registers an HTTP administrator as an operator and forwards their orders to the balancer.
     fn administer(&mut self, Administrator { from, mut orders, outcomes }: Administrator) {
         self.opened += 1;
         let link = LinkId(self.opened);
@@ -407,7 +411,7 @@ impl EventLoop {
         }
     }
 
-    /// Writes the saved state on another thread; [`Input::Persisted`] follows.
+    /// Writes the saved state on a blocking thread, then sends [`Input::Persisted`].
     fn persist(&mut self, saved: SavedState) {
         let dir = self.dir.clone();
         let inputs = self.inputs.clone();
@@ -429,7 +433,8 @@ impl EventLoop {
         AbortOnDropHandle::new(tokio::spawn(following))
     }
 
-    /// Dials a server at the address that it gives to others.
+    /// Checks that a server is reachable at its advertised address, then sends the result to the
+    /// balancer.
     fn probe(&self, folder: FolderId, peer: SocketAddr) {
         let (endpoint, inputs) = (self.endpoint.clone(), self.inputs.clone());
         tokio::spawn(async move {
@@ -462,7 +467,7 @@ impl EventLoop {
         if let Some(administrator) = self.administrators.get(&link)
             && let ToServer::Operated(outcome) = message
         {
-            // The send fails if the administrator no longer waits.
+            // The send fails if the administrator has stopped waiting.
             let _ = administrator.try_send(outcome.clone());
         }
         let Some(link) = self.links.get(&link) else { return };
@@ -489,7 +494,7 @@ struct Receiver {
 }
 
 impl Receiver {
-    /// Passes a server's answer to the router at once. It does not go through the balancer.
+    /// Passes a server's reply straight to the router, bypassing the balancer.
     fn answer(&self, frame: &Bytes) {
         let why = match forward::decode_forward(frame) {
             Ok(ForwardFrame::Reply { number, reply }) => {

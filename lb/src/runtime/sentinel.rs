@@ -1,10 +1,11 @@
-//! What a load balancer tells Sentinel's clients.
+//! Decides what a load balancer tells Redis Sentinel clients.
 //!
-//! All sentinels name the [master](Master) that the leader has chosen.
+//! All sentinels report the [master](Master) that the leader has chosen.
 //!
-//! Some clients close their connections as soon as they hear of another master, and repeat what was
-//! under way. So the master changes only once its client port has drained. Until then, no sentinel
-//! answers: the old master refuses new connections, and the next one must not be named yet.
+//! Some clients close their connections as soon as they learn of a new master, and resend the
+//! requests that were in flight. The master therefore changes only after its client port has
+//! drained. Until then no sentinel replies, because the old master refuses new connections and the
+//! new master must not be announced yet.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,8 +24,11 @@ use super::master_watch::MasterWatch;
 use crate::balancer::{Balancer, Input, Master};
 use crate::cluster::registry::Contact;
 
-/// Clients ask their sentinel right after the drain has closed their connections. A port that closed
-/// just then would reset their TLS handshakes, and redis-rb passes that error on to its program.
+/// How long the Sentinel port stays open after the client port has drained.
+///
+/// Clients query their sentinel right after the drain closes their connections. Closing the port at
+/// that moment would reset their TLS handshakes, and redis-rb passes that error on to the
+/// application.
 const LISTENS_AFTER_DRAIN: Duration = Duration::from_millis(500);
 
 pub(super) struct Sentinel {
@@ -33,7 +37,7 @@ pub(super) struct Sentinel {
     port: AbortOnDropHandle<()>,
     name: String,
     others: BTreeSet<SentinelInfo>,
-    /// The master that it has named last.
+    /// The most recently announced master.
     named: SocketAddr,
     shard: Shard,
     master_watch: Option<MasterWatch>,
@@ -41,7 +45,8 @@ pub(super) struct Sentinel {
 }
 
 impl Sentinel {
-    /// Serves `socket` for the load balancer whose client port is at `client`, and has this `config`.
+    /// Starts serving Sentinel's protocol on `socket`. `client` and `config` are the address and
+    /// configuration of this load balancer's client port.
     pub(super) fn start(
         socket: TcpListener,
         client: SocketAddr,
@@ -77,16 +82,17 @@ impl Sentinel {
         self.own.sentinel
     }
 
-    /// Takes what the balancer knows now. What it sees of the master goes to `inputs`.
+    /// Updates the sentinel from the balancer's current state. Observations about the master's
+    /// process are sent to `inputs`.
     pub(super) fn update(&mut self, balancer: &Balancer, inputs: &mpsc::Sender<Input>) {
         let name = balancer.cluster_settings().0.get(SENTINEL_NAME);
         self.name = name.unwrap_or_else(|| default_of(SENTINEL_NAME).to_owned());
         self.shard = balancer.shard();
         let live = || balancer.registry().iter().filter(|entry| entry.contact == Contact::Live);
-        // While it is cut off, it remembers that there are others.
+        // While no server is in contact, keep the last known list of other sentinels.
         if live().next().is_some() {
             let reported = live().flat_map(|entry| &entry.report.sentinels);
-            // One that serves only its own host is of no use to the clients of another.
+            // A sentinel that is bound to loopback is useless to clients on other hosts.
             let is_reached =
                 |at: SocketAddr| !at.ip().is_loopback() || self.own.client.ip().is_loopback();
             let others =
@@ -105,38 +111,42 @@ impl Sentinel {
             _ if self.is_draining => {}
             Master::At(_) => self.tell(false, false),
             Master::Undecided => self.hold(),
-            // Lettuce ignores `s_down`. It asks the next sentinel only if this one turns it away.
+            // Lettuce ignores `s_down`, and moves on to the next sentinel only if this one turns it
+            // away.
             Master::Unknown => self.tell(true, !self.others.is_empty()),
         }
     }
 
-    /// The client port begins to drain.
+    /// Called when the client port starts to drain.
     pub(super) fn handle_drain(&mut self) {
         self.is_draining = true;
         self.hold();
     }
 
-    /// The client port has drained. Its clients move, unless the next process waits for them.
+    /// Shuts the sentinel down after the client port has drained. Clients are redirected to another
+    /// master, unless a successor process takes over the port.
     pub(super) async fn end(mut self) {
         if handover::stays_open(self.own.client.port()) {
             self.tell(false, false);
         } else {
             self.shard.replicas.remove(&self.own.client);
-            // No leader has named another one. It would be the first, too.
+            // No leader has chosen a new master, so pick the first of the others, as the leader
+            // would.
             if self.named == self.own.client {
                 self.named = self.others.first().map_or(self.named, |other| other.client);
             }
-            // Redisson takes no close for an answer: it waits for its timeout, and only then asks
-            // another sentinel. So this one answers as long as it listens, if it knows a master.
+            // Redisson does not react to a closed connection: it waits for its timeout before it
+            // asks another sentinel. So keep replying while the port is open, provided that a
+            // master is known.
             self.tell(false, self.shard.is_down || self.named == self.own.client);
             tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);
-        // The process ends, whatever has become of the port.
+        // The process is exiting, so the result of the port's task does not matter.
         let _ = self.port.await;
     }
 
-    /// Lets clients wait for the next view.
+    /// Withdraws the current view, so that clients wait for the next one.
     fn hold(&self) {
         self.views.send_if_modified(|view| view.take().is_some());
     }

@@ -1,4 +1,5 @@
-//! The router's end of a link. If the server is in this process, requests go [around](frontend::Direct) it.
+//! The router's end of a link to a server. If the server runs in this process, requests
+//! [bypass](frontend::Direct) the link.
 
 use std::sync::{Arc, Weak};
 
@@ -19,7 +20,8 @@ use crate::routing::Wire;
 pub(crate) struct ServerLink {
     id: LinkId,
     link: Link,
-    /// Set if this process has a server, too. With it is the folder at the other end of the link.
+    /// The direct channel to this process's own server, if there is one, and the directory id of
+    /// the server at the other end of the link.
     direct: Option<(Arc<Direct>, FolderId)>,
     port: Weak<ClientPort>,
 }
@@ -49,7 +51,8 @@ impl Wire for ServerLink {
     }
 
     fn repeat(&self, frame: &[u8]) {
-        // Nothing else uses this lane towards a server, so it fails only with the link.
+        // Nothing else uses this lane toward a server, so the send fails only if the link has
+        // failed.
         let _ = self.link.send(Lane::Large, frame);
     }
 
@@ -71,7 +74,7 @@ impl Wire for ServerLink {
     }
 }
 
-/// Takes the replies of the server in this process to the router.
+/// Delivers the replies of the in-process server to the router.
 struct DirectOrigin {
     link: LinkId,
     number: u64,
@@ -80,7 +83,7 @@ struct DirectOrigin {
 
 impl Finish for DirectOrigin {
     fn finish(&self, finished: Finished) {
-        // If the batch was dropped, a rejection comes over the link, or the link ends.
+        // If the batch was dropped, either a rejection arrives over the link or the link closes.
         if finished.complete
             && let Some(port) = self.port.upgrade()
         {

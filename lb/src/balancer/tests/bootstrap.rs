@@ -5,7 +5,7 @@ fn expected_servers_become_the_first_voters_and_the_first_to_register_campaigns(
     let mut world = World::new(2);
     let mut one = Server::fresh(1);
     let mut two = Server::fresh(2);
-    // Their names decide about the ids, and the order of registration about who campaigns.
+    // The names determine the ids, and the registration order determines which server campaigns.
     world.connect(&mut two);
     assert_eq!(world.waiting_for(&two).as_deref(), Some("1 more server"));
     world.pass(250, &[&two]);
@@ -109,8 +109,8 @@ fn a_restart_in_the_middle_finishes_the_same_bootstrap() {
         formats.retain(|(id, _)| *id == ServerId(2));
     }
 
-    // Neither adoption arrived. The other server returns first, and a third one is faster than
-    // both.
+    // Neither adoption arrived. After the restart, server 2 reconnects before server 1, and a third
+    // server connects before both.
     let mut world = world.restart(2);
     let mut three = Server::fresh(3);
     world.connect(&mut three);

@@ -1,5 +1,5 @@
-//! Links break, messages are lost, and servers and the load balancer restart, in a random order.
-//! There is never more than one cluster, and at the end all servers are in it.
+//! A randomized test in which links break, messages are lost, and servers and the load balancer
+//! restart. There must never be more than one cluster, and all servers must end up in it.
 
 use super::*;
 
@@ -31,7 +31,7 @@ struct Churn {
     members: Vec<MemberRecord>,
     term: u64,
     incarnation: u128,
-    /// Servers that connect again after a restart of the load balancer.
+    /// The servers that will reconnect after a restart of the load balancer.
     returning: Vec<usize>,
     lossy: bool,
 }
@@ -99,13 +99,13 @@ impl Churn {
         }
     }
 
-    /// Restarts the load balancer, with or without its saved state. Without it, this is safe if
-    /// members report within a second, so they connect again, one in each round.
+    /// Restarts the load balancer, with or without its saved state. Losing the state is safe only
+    /// if a member reports within a second, so in that case the members reconnect, one per round.
     fn restart(&mut self) {
         let forget = self.random.one_in(2);
         let (links, settings) = (self.world.links, self.world.balancer.settings().clone());
         self.world = self.world.restart(EXPECT);
-        // Link ids are never used again.
+        // Link ids must never be reused.
         self.world.links = links;
         if forget {
             self.world.disk = SavedState::default();
@@ -122,7 +122,8 @@ impl Churn {
         }
     }
 
-    /// 50 ms in which servers report, messages arrive or are lost, and the cluster elects.
+    /// Simulates 50 ms in which servers report, messages are delivered or lost, and elections
+    /// happen.
     fn round(&mut self) {
         self.world.now += Duration::from_millis(50);
         self.elect();
@@ -192,8 +193,8 @@ impl Churn {
         }
     }
 
-    /// Stands in for Raft: once both first voters are members, one leads, sometimes another one,
-    /// and all members know the membership.
+    /// Simulates Raft. Once both initial voters are members, one of them is the leader, leadership
+    /// occasionally changes, and all members know the membership.
     fn elect(&mut self) {
         let voters: Vec<usize> = (0..self.servers.len())
             .filter(|server| self.servers[*server].report.role != Role::Learner)

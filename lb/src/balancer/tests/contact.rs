@@ -48,7 +48,7 @@ fn a_restarted_server_is_the_same_one() {
     let old = three.clone();
     three.report.pid = 999;
     three.report.role = Role::Follower;
-    // The new process registers before the end of the old one is noticed.
+    // The new process registers before the old process's exit is noticed.
     world.connect(&mut three);
     assert_eq!(world.closed, [old.link]);
     let registered =

@@ -1,4 +1,5 @@
-//! Servers that an operator has removed stop, and stay removed until they are started again.
+//! Tests that a server that an operator has removed is stopped, and stays removed until it is
+//! restarted.
 
 use cluster::control::{Order, OrderOutcome};
 
@@ -7,8 +8,8 @@ use super::*;
 const INCARNATION: Incarnation = Incarnation { count: 3, nonce: 7 };
 const NEXT: Incarnation = Incarnation { count: 4, nonce: 9 };
 
-/// Server 1 leads a cluster from which server 3 was removed during its incarnation `RUN`. Server 3
-/// is now in `incarnation`.
+/// Returns the leader (server 1) and server 3, which was removed while it ran as `INCARNATION` and
+/// now runs as `incarnation`.
 fn after_the_removal(incarnation: Incarnation) -> (Server, Server) {
     let members = voters(2);
     let mut leader = Server::leader(1, 3, &members);
@@ -30,7 +31,7 @@ fn admissions(world: &mut World, leader: &Server, folder: FolderId) -> usize {
 #[test]
 fn every_load_balancer_tells_it_to_stop_whether_it_remembers_or_not() {
     let (leader, third) = after_the_removal(INCARNATION);
-    // No server passed the order to the leader.
+    // Neither of these load balancers relayed the removal order to the leader.
     for _ in 0..2 {
         let (mut world, mut leader, mut third) = (World::new(2), leader.clone(), third.clone());
         world.connect(&mut leader);
@@ -47,7 +48,7 @@ fn every_load_balancer_tells_it_to_stop_whether_it_remembers_or_not() {
     }
 }
 
-/// The load balancer cannot reach the leader, but the followers report the removal, too.
+/// The load balancer cannot reach the leader, but the followers also report the removal.
 #[test]
 fn it_is_told_to_stop_though_the_leader_is_not_seen() {
     let (leader, mut third) = after_the_removal(INCARNATION);
@@ -119,7 +120,7 @@ fn a_fresh_server_that_was_removed_stops_too() {
     }
 }
 
-/// Asks for the removal of server 3. The leader answers `says`.
+/// Orders the removal of server 3, and has the leader reply with `says`.
 fn ask(
     world: &mut World,
     leader: &Server,
@@ -152,7 +153,8 @@ fn ask_for(
     (incarnations, outcome)
 }
 
-/// The order contains the incarnations, because the membership may not have the newest ones.
+/// The order includes the servers' incarnations, because the membership may not have the newest
+/// ones.
 #[test]
 fn operators_hear_when_the_process_is_gone() {
     let (mut after, mut third) = after_the_removal(INCARNATION);

@@ -1,8 +1,8 @@
-//! The leader's process ends, and the followers report that.
+//! Tests failover when the followers report that the leader's process has exited.
 
 use super::*;
 
-/// Server 1 leads, the others follow.
+/// Connects a cluster of `count` servers that is led by server 1.
 fn led(world: &mut World, count: u16) -> Vec<Server> {
     let members = voters(count);
     let mut servers = vec![Server::leader(1, 3, &members)];
@@ -21,7 +21,7 @@ fn loses_its_leader(world: &mut World, server: &mut Server) {
     world.report(server);
 }
 
-/// The campaign hints since the last call, with their receivers.
+/// Returns the campaign hints sent since the last call, as pairs of server number and term.
 fn hints(world: &mut World, servers: &[Server]) -> Vec<(u16, u64)> {
     let mut hints = Vec::new();
     for (number, server) in (1..).zip(servers) {
@@ -91,7 +91,7 @@ fn neither_the_dead_nor_learners_nor_the_silent_count() {
             server
         })
         .collect();
-    // Only the reports from its time as leader are left of the dead server.
+    // For the dead server, the load balancer has only the reports from its time as leader.
     loses_its_leader(&mut world, &mut servers[1]);
     loses_its_leader(&mut world, &mut servers[4]);
     loses_its_leader(&mut world, &mut servers[2]);
@@ -195,7 +195,8 @@ fn the_events_say_why_another_server_leads() {
             handed_over(3, HandOver::Operator),
             ", because srv-1 has handed over: an operator has asked for it",
         ),
-        // It did so earlier, and has not said yet why it does so now.
+        // The recorded handover is from an earlier term, and the reason for this one has not been
+        // reported yet.
         (handed_over(2, slow), ", because srv-1 has handed over"),
     ] {
         assert_eq!(event, format!("srv-2 leads in term 4{cause}"));

@@ -1,4 +1,4 @@
-//! What a sentinel says of the master, and what its load balancer reports.
+//! Tests which master a sentinel announces, and what its load balancer reports to the servers.
 
 use cluster::control::{LbList, LbState, ListedLb, SentinelInfo};
 
@@ -8,7 +8,8 @@ fn at(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// A list of this version, whose master has this port and state. This load balancer has port 1.
+/// Builds a list with version `changes` whose master has the given port and state. The load
+/// balancer under test has port 1.
 fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
     let (name, client) = (format!("lb-{port}"), at(port));
     let master = ListedLb {
@@ -24,7 +25,7 @@ fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
     Some(LbList { version: (1, changes), epoch: changes, balancers: vec![master] })
 }
 
-/// A sentinel, and a leader and a follower that report `list` to it.
+/// Creates a sentinel, with a leader and a follower that report `list` to it.
 fn start(list: &Option<LbList>) -> (World, [Server; 2]) {
     let mut world = World::new(3);
     world.balancer.handle_state(LbState::Live, true);
@@ -38,7 +39,8 @@ fn start(list: &Option<LbList>) -> (World, [Server; 2]) {
     (world, servers)
 }
 
-/// For so many milliseconds, only these servers report. Returns what the sentinel says then.
+/// Advances time by `ms` while only `servers` report, and returns the master that the sentinel then
+/// announces.
 fn hear(world: &mut World, ms: u64, servers: &[Server]) -> Master {
     for _ in 0..ms / 250 {
         world.now += Duration::from_millis(250);

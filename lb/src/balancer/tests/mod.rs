@@ -1,4 +1,4 @@
-//! Tests of the balancer on virtual time. A server consists only of its reports, and the test
+//! Tests the balancer in virtual time. A server is represented only by its reports, and each test
 //! decides which messages are lost.
 
 mod bootstrap;
@@ -45,7 +45,7 @@ fn record(id: u64, number: u16, voter: bool) -> MemberRecord {
     MemberRecord { id: ServerId(id), voter, info: info(number) }
 }
 
-/// The first `count` members of a cluster.
+/// Returns a membership of `count` voters.
 fn voters(count: u16) -> Vec<MemberRecord> {
     (1..=count).map(|number| record(u64::from(number), number, true)).collect()
 }
@@ -56,7 +56,7 @@ impl Server {
         Server { link: LinkId(0), report }
     }
 
-    /// Server `number` with the id `number`, in a cluster of `members`.
+    /// Creates server `number`, with the same id, as a member of a cluster of `members`.
     fn member(number: u16, role: Role, term: u64, members: &[MemberRecord]) -> Server {
         let mut server = Server::fresh(number);
         server.report.member = Some((CLUSTER, ServerId(u64::from(number))));
@@ -75,7 +75,7 @@ impl Server {
         Server::member(number, Role::Follower, term, members)
     }
 
-    /// Becomes a member, as an `Adopt` says.
+    /// Makes the server a member, as instructed by an `Adopt` message.
     fn adopt(&mut self, message: &ToServer) {
         let ToServer::Adopt { cluster, id, voters, .. } = message else {
             panic!("not an adoption: {message:?}");
@@ -97,7 +97,7 @@ struct World {
     /// Messages that the test has not examined yet.
     sent: Vec<(LinkId, ToServer)>,
     closed: Vec<LinkId>,
-    /// Addresses that do not answer.
+    /// The addresses at which probes fail.
     unreachable: Vec<SocketAddr>,
 }
 
@@ -198,7 +198,7 @@ impl World {
         self.handle(Input::Closed { link: server.link, reason: "reset".to_owned() });
     }
 
-    /// Lets time pass, in which `servers` report every 250 ms.
+    /// Advances time by `ms`, during which `servers` report every 250 ms.
     fn pass(&mut self, ms: u64, servers: &[&Server]) {
         let end = self.now + Duration::from_millis(ms);
         while self.now < end {
@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// The messages to `server` since the last call.
+    /// Returns the messages sent to `server` since the last call.
     fn received(&mut self, server: &Server) -> Vec<ToServer> {
         let mut received = Vec::new();
         self.sent.retain(|(link, message)| {
@@ -238,7 +238,7 @@ impl World {
         })
     }
 
-    /// What the server waits for, according to the last message to it.
+    /// Returns what `server` is waiting for, according to the last `Registered` message sent to it.
     fn waiting_for(&mut self, server: &Server) -> Option<String> {
         self.received(server)
             .into_iter()

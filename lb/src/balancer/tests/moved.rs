@@ -1,4 +1,4 @@
-//! Members that return at other addresses.
+//! Tests members that reconnect from a different address.
 
 use super::*;
 

@@ -2,7 +2,7 @@ use cluster::control::Incarnation;
 
 use super::*;
 
-/// A change that makes a server invalid, and words of the refusal.
+/// A change that makes a server invalid, and text that the refusal must contain.
 type Case = (fn(&mut MemberInfo), &'static str);
 
 /// Checks that the server is refused with a reason, is not counted, and loses its link.
@@ -183,7 +183,7 @@ fn a_folder_that_is_a_copy_or_older_than_what_has_run() {
         world.connect(&mut copy);
         assert_refused(&mut world, &copy, &[words, "server 2 (srv-2)", "move this directory away"]);
     }
-    // A restart of the noted incarnation is accepted, and causes no request to the leader.
+    // A restart of the recorded incarnation is accepted, and causes no request to the leader.
     let mut world = World::new(3);
     let mut leader = Server::leader(1, 3, &members);
     world.connect(&mut leader);

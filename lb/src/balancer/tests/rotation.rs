@@ -27,7 +27,7 @@ fn the_leader_comes_first_then_the_others_and_learners_last() {
     assert_eq!(world.balancer.view().version, 102, "nothing new, no new version");
 }
 
-/// The numbers of the servers that a client gets.
+/// Returns the numbers of the servers that `get-servers` lists for one client.
 fn told(world: &mut World, policy: Policy) -> Vec<u16> {
     world.balancer.get_servers(policy).iter().map(|server| server.port() - 7000).collect()
 }
@@ -73,7 +73,7 @@ fn the_least_loaded_is_named_first() {
         world.connect(server);
     }
     assert_eq!(told(&mut world, Policy::LeastLoaded), [2, 1, 3]);
-    // Until the next report, the clients that were sent to each server count.
+    // Until the next report, clients directed to a server count toward its load.
     let first: Vec<_> = (0..5).map(|_| told(&mut world, Policy::LeastLoaded)[0]).collect();
     assert_eq!(first[..2], [2, 2]);
     let later = [first[2], first[3], first[4]];
@@ -168,7 +168,7 @@ fn stats_tell_all_there_is_to_know() {
         ("server.srv-2.client", "127.0.0.1:7002"),
         ("server.srv-2.peer", "127.0.0.1:6002"),
         ("server.srv-2.folder", "00000000000000000000000000000002"),
-        // Known only from the leader's membership.
+        // This server is known only from the leader's membership.
         ("server.srv-3.state", "silent"),
         ("server.srv-3.id", "3"),
         ("server.srv-3.role", "-"),
@@ -191,7 +191,7 @@ fn stats_about_the_items_are_those_of_the_leader() {
     let mut leader = Server::leader(1, 3, &voters(2));
     let mut follower = Server::follower(2, 3, &voters(2));
     leader.report.evicted_idle_s = 40;
-    // Its report is newer.
+    // The follower's report is more recent than the leader's.
     follower.report.applied_index = 9;
     for server in [&mut leader, &mut follower] {
         server.report.counts.add(Counted::Evictions, 2);
@@ -230,7 +230,7 @@ fn stats_tell_voters_learners_and_removed_servers_apart() {
     let mut members = voters(3);
     members[2].voter = false;
     let mut one = Server::leader(1, 1, &members);
-    // The server was away, and does not know that it was removed.
+    // This server was absent and does not know that it has been removed.
     let mut four = Server::follower(4, 1, &voters(4));
     let mut fresh = Server::fresh(5);
     for server in [&mut one, &mut four, &mut fresh] {

@@ -1,11 +1,11 @@
-//! Several load balancers with the same servers.
+//! Tests several load balancers that share the same servers.
 
 use cluster::control::{Order, OrderOutcome};
 
 use super::unseen::{operator, outcome};
 use super::*;
 
-/// Passes on what a server has heard from one load balancer to the other one, by its report.
+/// Makes the server's report say that it has learned of the cluster from the `other` load balancer.
 fn hear(server: &mut Server, other: &World) {
     server.report.heard_of = other.balancer.cluster();
 }
@@ -73,7 +73,8 @@ fn one_that_has_just_started_does_not_say_yet_that_it_knows_no_cluster() {
     });
     assert_eq!(cluster, Some(Some(CLUSTER)));
 
-    // No member has connected in time. The load balancer that may found a cluster waits itself.
+    // No member has connected in time. A load balancer that may form a cluster replies immediately,
+    // because it does the bootstrap wait itself.
     let mut alone = World::new(1);
     alone.connect(&mut fresh);
     alone.pass(1100, &[&fresh]);
@@ -89,8 +90,8 @@ fn one_without_memory_founds_nothing_where_another_knows_a_cluster() {
     let mut knows = World::new(1);
     let mut one = Server::leader(1, 1, &voters(1));
     knows.connect(&mut one);
-    // The only member does not know the load balancer without saved state, so no leader can be
-    // asked. The fresh server waits, and is told the reason.
+    // The only member does not know the load balancer that lost its state, so that load balancer
+    // has no leader to ask. The fresh server waits and is told why.
     let mut forgot = World::new(1);
     let mut fresh = Server::fresh(5);
     hear(&mut fresh, &knows);
@@ -133,8 +134,8 @@ fn two_that_register_the_same_server_give_it_one_place() {
         let admit = ToServer::Admit { info: late.report.info.clone(), incarnations: Vec::new() };
         assert!(world.received(&leader).contains(&admit));
     }
-    // The place does not depend on which load balancer asks, because admission is idempotent for
-    // each folder.
+    // The assigned id does not depend on which load balancer asks, because admission is idempotent
+    // for each directory.
     leader.report.members.push(record(2, 2, false));
     let mut adoptions = Vec::new();
     for world in [&mut first, &mut second] {
@@ -165,7 +166,7 @@ fn a_fresh_server_that_nobody_can_reach_is_refused() {
     assert!(why.contains("127.0.0.9:6002") && why.contains("--sip"), "{why}");
     assert!(world.received(&one).iter().all(|told| !matches!(told, ToServer::Admit { .. })));
 
-    // The server returns with an address that answers.
+    // The server reconnects with a reachable address.
     hidden.report.info.peer = "127.0.0.1:6999".parse().unwrap();
     world.connect(&mut hidden);
     world.pass(2000, &[&one, &hidden]);

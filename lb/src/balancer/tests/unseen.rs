@@ -1,10 +1,10 @@
-//! The link to the leader is lost, but other servers still follow it.
+//! Tests the case in which the link to the leader is lost but other servers still follow it.
 
 use cluster::control::{Order, OrderOutcome, Trouble};
 
 use super::*;
 
-/// Server 1 leads, but only the others report.
+/// Sets up a cluster that is led by server 1, in which only the other servers report.
 fn unseen(world: &mut World, count: u16) -> Vec<Server> {
     let members = voters(count);
     let mut servers = vec![Server::leader(1, 3, &members)];
@@ -65,7 +65,7 @@ fn followers_hand_on_to_it_and_it_is_listed_first() {
         last.text
     );
 
-    // One of two remaining voters is no majority, but can relay.
+    // A single remaining follower is not a majority, but can still relay.
     world.break_link(&servers[0]);
     assert_eq!(world.balancer.routes().servers, links(&[&servers[1]]));
     assert_eq!(world.rotation(), [3]);
@@ -88,7 +88,7 @@ fn nobody_hands_on_to_a_leader_whose_end_somebody_has_seen() {
     world.report(&servers[0]);
     assert_eq!(world.balancer.routes(), Routes::default());
     assert!(world.rotation().is_empty());
-    // The report was wrong.
+    // The report turns out to be a false alarm.
     servers[0].report.leader = Some(ServerId(1));
     servers[0].report.gone_leader = None;
     world.report(&servers[0]);
@@ -103,8 +103,7 @@ fn the_newest_term_counts() {
     old.report.leader = Some(ServerId(1));
     world.connect(&mut old);
     assert_eq!(world.balancer.routes().leader, Some(old.link));
-    // The old leader does not know that nobody follows it any more, and the new one cannot be
-    // reached.
+    // The old leader does not know that it has been replaced, and the new leader is unreachable.
     let mut follower = Server::follower(2, 4, &members);
     follower.report.leader = Some(ServerId(3));
     world.connect(&mut follower);
@@ -134,12 +133,12 @@ fn orders_reach_it_over_a_server_that_follows() {
     world.message(&servers[0], answer);
     assert_eq!(outcome(&mut world, asks), Some(done));
 
-    // The answer is lost between the servers.
+    // The reply is lost between the servers.
     let asks = operator(&mut world, &wanted);
     world.pass(3_100, &[&servers[0], &servers[1]]);
     assert!(matches!(outcome(&mut world, asks), Some(OrderOutcome::Pending(_))));
 
-    // A fresh server.
+    // The admission of a fresh server is relayed too.
     let mut fresh = Server::fresh(4);
     world.connect(&mut fresh);
     let asked = world.received(&servers[0]);

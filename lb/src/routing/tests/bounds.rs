@@ -1,4 +1,4 @@
-//! What happens when there is no room.
+//! Tests the router's behavior when it runs out of capacity.
 
 use model::limits::{MAX_PARKED_BATCHES, MAX_UNANSWERED_WRITES};
 

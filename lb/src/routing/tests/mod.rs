@@ -1,4 +1,4 @@
-//! Tests of the router, with links that record the queued frames.
+//! Tests the router with fake links that record the queued frames.
 
 mod bounds;
 mod fake_link;
@@ -26,7 +26,7 @@ use protocol::memcached::Parser;
 use super::*;
 use fake_link::FakeLink;
 
-/// The answer to a client.
+/// A fake client, which stores the reply that it receives.
 #[derive(Clone, Default)]
 struct Client(Arc<Mutex<Option<(String, Left)>>>);
 
@@ -73,7 +73,7 @@ const NOT_LEADER: ForwardReply = ForwardReply::Refused(Rejection::NotLeader);
 const SESSION_UNKNOWN: ForwardReply = ForwardReply::Refused(Rejection::SessionUnknown);
 const LOST: ForwardReply = ForwardReply::Refused(Rejection::Lost);
 
-/// The session that a frame opens, and the number of the frame.
+/// If `frame` opens a session, returns the frame's number and the session id.
 fn opens(frame: &ForwardFrame) -> Option<(u64, u64)> {
     let ForwardFrame::Requests { number, requests, .. } = frame else { return None };
     match decode_requests(requests.clone()).unwrap()[..] {
@@ -89,7 +89,7 @@ fn done(text: &'static str) -> ForwardReply {
 }
 
 impl World {
-    /// Three servers. The first one leads, and opens a session.
+    /// Creates a router with three servers. The first is the leader and has opened a session.
     fn new(policy: Policy) -> World {
         let router = Router::new(policy, 77);
         let now = Duration::from_secs(1);
@@ -115,7 +115,8 @@ impl World {
         self.router.handle_routes(self.now, Routes::default());
     }
 
-    /// Answers the request to open a session at `server`. Each one has another session.
+    /// Replies to the request to open a session at `server`, and checks that each request uses a
+    /// new session id.
     fn open(&mut self, server: u64, reply: ForwardReply) {
         let asked = self.links[server as usize].frames.borrow_mut().remove(0);
         let Some((number, session)) = opens(&asked) else { panic!("{asked:?}") };
@@ -153,7 +154,7 @@ impl World {
     }
 
     fn proceed(&mut self, job: Option<Job>) {
-        // Its answer stands for whatever a load balancer says itself.
+        // This reply stands in for any reply that a load balancer generates itself.
         let own = |to: &mut Responder<'_>| to.send(Response::Servers(&[]));
         proceed(job, own, |job| {
             if let Some(job) = job {
@@ -192,7 +193,7 @@ impl World {
         seen.collect()
     }
 
-    /// The only request that `server` has received.
+    /// Takes the requests that `server` has received, and asserts that there is exactly one.
     fn only(&self, server: u64) -> Seen {
         let seen = self.seen(server);
         assert_eq!(seen.len(), 1, "{seen:?}");
@@ -319,8 +320,8 @@ fn under_a_session_a_write_goes_to_the_new_leader_with_the_same_ids() {
     let second = world.seen(1);
     assert_eq!((second[0].ids, second[1].ids), (ids(1, 1, true), ids(4, 1, true)));
     world.reply(1, second[0].number, done("1\r\nEND\r\n2\r\n"));
-    // The leader in between is deposed before it answers. It follows the next one, and reports
-    // that.
+    // The intermediate leader is deposed before it replies. It follows the next leader and reports
+    // the write as lost.
     world.leads(2);
     assert!(world.seen(2).is_empty());
     world.reply(1, second[1].number, LOST);

@@ -1,4 +1,4 @@
-//! Answers in parts.
+//! Tests partial replies.
 
 use super::*;
 

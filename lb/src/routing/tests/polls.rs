@@ -1,4 +1,4 @@
-//! The polls of watches wait at their servers on purpose.
+//! Tests the polls of watches, which servers hold on purpose.
 
 use model::request::poll::EventsPoll;
 

@@ -1,4 +1,4 @@
-//! The pop of a waiter has no deadline once it is sent.
+//! Tests that a blocked client's pop has no deadline once it has been sent.
 
 use frontend::{Waiter, WaiterStep};
 use model::limits::SESSION_RENEWED_AFTER;
@@ -15,7 +15,8 @@ fn blocking() -> Blocking {
     Blocking::of(&pop).unwrap().unwrap()
 }
 
-/// Sends a pop to the first server, which is then lost, and no other leads for a minute.
+/// Sends a pop to the first server, lets a minute pass without a leader, and then loses that
+/// server.
 fn stranded(world: &mut World) -> (Waiter, Client, Seen) {
     let mut waiter = Waiter::new(world.now, blocking(), true, REQUEST_DEADLINE);
     let WaiterStep::Call(call) = waiter.poll(world.now) else { panic!("it is eager") };

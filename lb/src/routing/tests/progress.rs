@@ -1,9 +1,9 @@
-//! Deadlines while a server is busy with long work.
+//! Tests deadlines while a server is busy with long-running work.
 
 use super::*;
 
 impl World {
-    /// The server reports progress for twice the time of a deadline.
+    /// Has `server` report progress for twice the request deadline.
     fn works(&mut self, server: u64) {
         for _ in 0..40 {
             self.router.handle_progress(self.now, LinkId(server));

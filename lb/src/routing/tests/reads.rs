@@ -1,4 +1,4 @@
-//! Reads for which the router confirms the leader.
+//! Tests reads for which the router confirms the leader.
 
 use cluster::forward::{Confirmation, Mandate};
 use cluster::ids::ServerId;
@@ -7,7 +7,8 @@ use super::super::reads::{ASK_ALL_AFTER, REPEAT_AFTER};
 use super::*;
 
 impl World {
-    /// Server 0 leads in term 1, and needs this many of the other two.
+    /// Creates a world in which server 0 leads in term 1 and needs `needed` of the two followers
+    /// for a majority.
     fn with_quorum(needed: usize) -> World {
         let mut world = World::new(Policy::Leader);
         world.set_quorum(1, needed);
@@ -21,7 +22,8 @@ impl World {
         self.router.handle_routes(self.now, Routes { quorum, ..self.router.routes.clone() });
     }
 
-    /// The number of the only frame to the leader, which has reads under a mandate.
+    /// Takes the only frame sent to the leader, which must hold reads under a mandate, and returns
+    /// its number.
     fn mandated(&self) -> u64 {
         match &self.links[0].frames.take()[..] {
             [ForwardFrame::Reads { number, .. }] => *number,
@@ -29,7 +31,7 @@ impl World {
         }
     }
 
-    /// A read that the leader answers at once.
+    /// Sends a read that the leader answers immediately.
     fn read(&mut self) -> (Client, u64) {
         let client = self.ask("get k\r\n");
         let number = self.mandated();
@@ -44,7 +46,8 @@ impl World {
         }
     }
 
-    /// The servers that get a question after this time. They get nothing else.
+    /// Advances time and returns the servers that were sent a question. Panics if a server was sent
+    /// anything else.
     fn asked_after(&mut self, time: Duration) -> Vec<usize> {
         self.ring_after(time);
         let is_asked = |server: &usize| match &self.links[*server].frames.take()[..] {

@@ -1,4 +1,4 @@
-//! Requests while a load balancer stops.
+//! Tests requests while the load balancer is stopping.
 
 use super::*;
 

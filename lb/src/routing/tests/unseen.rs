@@ -5,14 +5,14 @@ use super::*;
 /// The interval of the ticks.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Only `servers` are connected; they follow the leader.
+/// Sets routes on which only `servers`, which follow the leader, are reachable.
 fn unseen(world: &mut World, servers: &[u64]) {
     let servers = servers.iter().copied().map(LinkId).collect();
     world.router.handle_routes(world.now, Routes { servers, ..Routes::default() });
     world.settle();
 }
 
-/// The leader has a link again.
+/// Restores the link to the leader.
 fn is_back(world: &mut World) {
     world.links[0].closed.set(false);
     world.router.handle_link_opened(LinkId(0), world.links[0].clone());

@@ -1,4 +1,4 @@
-//! Servers with an older program.
+//! Tests routing to servers that run an older release.
 
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 use model::version::{HIGH_DATABASES, LONG_WORK, TRANSACTIONS};
