@@ -1,4 +1,4 @@
-//! What a connection's handler needs of the decoder of its protocol.
+//! The interface between a connection's handler and the decoder for its protocol.
 
 use bytes::{Bytes, BytesMut};
 use model::commands::acl::Denial;
@@ -7,152 +7,156 @@ use model::request::{Request, WriteIds};
 use model::response::Refusal;
 use model::transaction::Scope;
 
-/// Turns the bytes of one client into [`Request`]s. The node that executes a request
-/// [encodes](crate::Protocol::encode) its responses, and needs nothing but the request for that.
+/// Decodes one client's byte stream into [`Request`]s. The node that executes a request
+/// [encodes](crate::Protocol::encode) its responses, and needs only the request to do so.
 pub trait Decoder {
-    /// Whether a client loses its rights when another login of it fails.
+    /// Whether a failed login attempt logs out a client that was already logged in.
     const FAILED_LOGIN_LOGS_OUT: bool;
 
-    /// The decoder of a new connection. It accepts only what a login needs, until [`Decoder::admit`].
+    /// Creates the decoder for a new connection. Until [`Decoder::admit`] is called, it accepts
+    /// only what is needed to log in.
     fn before_login() -> Self;
 
-    /// From now on, the client may send any request, with values of up to `max_value_bytes`.
+    /// Allows the client to send any request from now on, with values of up to `max_value_bytes`.
     fn admit(&mut self, max_value_bytes: usize);
 
-    /// Whether the client is not admitted yet.
+    /// Returns whether the client has not been admitted yet.
     fn awaits_login(&self) -> bool;
 
-    /// Notes the rights of who has logged in. The port checks each request all the same.
+    /// Records the permissions of the user who logged in. The port still checks every request.
     fn set_user(&mut self, _scope: Scope) {}
 
-    /// Notes that the port needs no login any more.
+    /// Records that the port no longer requires a login.
     fn clear_user(&mut self) {}
 
-    /// Puts a decoded request under a new limit for values, if this protocol can do that.
+    /// Applies a new value size limit to an already decoded request, if the protocol supports that.
     fn apply_limit(_request: &mut Request, _max_value_bytes: usize) {}
 
-    /// Takes the next request from the front of `input`. Call it with the same `input`, with new
-    /// bytes appended to the rest.
+    /// Decodes the next request and removes it from the front of `input`. Every call must pass the
+    /// same buffer, with any new bytes appended.
     fn decode(&mut self, input: &mut BytesMut) -> Parsed;
 
-    /// Whether [`Parsed::Incomplete`] only meant that the next request must begin a batch.
+    /// Returns whether the last [`Parsed::Incomplete`] only meant that the next request must start
+    /// a new batch.
     #[inline]
     fn is_paused(&self) -> bool {
         false
     }
 
-    /// Why nothing may be decoded until the last request is answered, if that is so.
+    /// If nothing more may be decoded until the last request has been answered, returns the reason.
     #[inline]
     fn ends_batch(&self) -> Option<BatchEnd> {
         None
     }
 
-    /// The ids of the last request, if it is a write that has any.
+    /// Returns the write ids of the last request, if it is a write that has them.
     #[inline]
     fn ids(&self) -> Option<WriteIds> {
         None
     }
 
-    /// How many bytes of the current value are still missing. `input` already has room for them.
+    /// Returns the number of bytes still missing from the current value. `input` already has
+    /// capacity for them.
     fn missing_bytes(&self, input: &BytesMut) -> usize;
 
-    /// The memory for requests that are still incomplete, besides the input.
+    /// Returns the memory held for incomplete requests, not counting the input buffer.
     #[inline]
     fn held_bytes(&self) -> usize {
         0
     }
 
-    /// What a request means if its client has not logged in: a login, or a request without effect
-    /// that takes its place.
+    /// Interprets a request from a client that has not logged in, either as a login or by replacing
+    /// it with a request that has no effect.
     fn as_login(request: Request) -> Unauthenticated;
 
-    /// The request whose answer tells the client of the port's decision. `silent`: the client
-    /// wants no answer.
+    /// Returns a request whose reply informs the client of `notice`. If `silent` is set, the client
+    /// has asked for no reply.
     fn answer(&mut self, notice: Notice, silent: bool) -> Request;
 
-    /// The same for a request that exceeds the user's rights.
+    /// Returns a request whose reply tells the client that its user lacks permission. If `silent`
+    /// is set, the client has asked for no reply.
     fn deny(&mut self, _denial: &Denial, silent: bool) -> Request {
         self.answer(Notice::NotPermitted, silent)
     }
 }
 
-/// The result of a step of decoding.
+/// The result of one decoding step.
 #[derive(Debug)]
 pub enum Parsed {
     /// A complete request.
     Request(Request),
-    /// A client logs in.
+    /// The client sent a login step.
     Login(Login),
-    /// A client wants this process to end.
+    /// The client asked this process to shut down.
     Shutdown {
-        /// Whether the words after `shutdown` are valid.
+        /// Whether the arguments of `shutdown` are valid.
         understood: bool,
     },
     /// More bytes are needed.
     Incomplete,
-    /// The start of the next request is unknown: close the connection.
+    /// The start of the next request cannot be found, so the connection must be closed.
     Broken,
 }
 
 /// Why a request is the last of its batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchEnd {
-    /// The next requests depend on its reply.
+    /// Later requests depend on this request's reply.
     AwaitsReply,
-    /// The connection closes after its reply.
+    /// The connection closes after this request's reply.
     Closes,
 }
 
 /// The RDB file that a client asks for with `SYNC`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RdbRequest {
-    /// How its end is shown.
+    /// How the end of the file is indicated.
     pub framing: RdbFraming,
-    /// Whether it has the libraries of functions, and no keys.
+    /// Whether the file contains only the function libraries and no keys.
     pub has_only_functions: bool,
 }
 
-/// How a client knows that it has a whole RDB file.
+/// How a client recognizes the end of an RDB file.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum RdbFraming {
-    /// `$LENGTH` comes before the file.
+    /// The file is preceded by `$LENGTH`.
     #[default]
     Length,
-    /// `$EOF:MARK` comes before the file, and the mark behind it.
+    /// The file is preceded by `$EOF:MARK` and followed by the mark.
     Mark,
 }
 
-/// What a client that has not logged in has sent.
+/// The meaning of a request from a client that has not logged in.
 #[derive(Debug)]
 pub enum Unauthenticated {
     /// A step of a login.
     Login(Login),
-    /// Anything else. This request answers it.
+    /// Anything other than a login. The contained request produces the reply.
     Other(Request),
 }
 
 /// A step of a login.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Login {
-    /// The client asks how it can log in.
+    /// The client asks which login methods are supported.
     Methods,
-    /// The client says who it is.
+    /// The client presents a user name and a password.
     Password {
         /// The user's name.
         name: Bytes,
         /// The user's password.
         password: Bytes,
     },
-    /// The client tries another method, or its message is malformed.
+    /// The client tried an unsupported method, or sent a malformed message.
     Unsupported,
     /// The client logs out.
     End,
 }
 
-/// What a port tells a client by itself.
+/// A reply that the port generates itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// The ways to log in.
+    /// The list of supported login methods.
     LoginMethods,
     /// The login has succeeded.
     LoggedIn,
@@ -162,20 +166,22 @@ pub enum Notice {
     LoginFailed,
     /// This port has no users.
     NoLogins,
-    /// The user does not have the right to do this.
+    /// The user does not have permission for this request.
     NotPermitted,
-    /// Clients may not end this process.
+    /// Clients are not allowed to shut down this process.
     NoShutdown,
-    /// The words after `shutdown` are wrong.
+    /// The arguments of `shutdown` are invalid.
     BadShutdown,
-    /// The request is not passed on.
+    /// The port refused the request without forwarding it.
     Refused(Refusal),
 }
 
-/// Makes room in `input` for an announced request of so many `bytes`, so that it is not moved again
-/// and again. A client must send a part of a huge one before it gets all of that memory.
+/// Reserves capacity in `input` for a request whose announced size is `bytes`, to avoid repeated
+/// reallocation. For a very large request, the full size is reserved only after the client has sent
+/// part of it.
 pub(crate) fn make_room(bytes: usize, input: &mut BytesMut) {
-    /// The last read then comes back short, which shows that the socket is empty.
+    /// Extra capacity, so that the last read is a short read, which shows that the socket is
+    /// drained.
     const SLACK_BYTES: usize = 256;
     let bytes = if input.len() < MAX_ITEM_BYTES / 2 { bytes.min(MAX_ITEM_BYTES) } else { bytes };
     input.reserve(bytes - input.len() + SLACK_BYTES);

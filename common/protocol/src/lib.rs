@@ -1,9 +1,8 @@
-//! The protocols of clients. Each has a folder of its own, and only translates between bytes and
-//! requests or responses.
-//! Pure: no IO, no clock.
+//! The client protocols. Each protocol has its own directory and only translates between bytes and
+//! requests or responses. This crate performs no IO and reads no clock.
 //!
-//! A new protocol needs its folder, a variant of [`Protocol`], and a handler in the crate
-//! `frontend`.
+//! To add a protocol, add its directory, a variant of [`Protocol`], and a handler in the `frontend`
+//! crate.
 
 mod decoder;
 pub mod memcached;
@@ -32,7 +31,8 @@ pub use tracking::{Invalidation, TrackingMode, TrackingOptions};
 /// The protocol of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Protocol {
-    /// memcached's protocols: text, meta and binary. Nodes answer each other in it, too.
+    /// memcached's text, meta and binary protocols. Nodes also use this encoding for replies to
+    /// each other.
     #[default]
     Memcached,
     /// Redis's protocol, RESP2 and RESP3.
@@ -40,14 +40,15 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The protocol of a client that has begun with `input`. `None` if more bytes must tell.
+    /// Detects a client's protocol from the first bytes that it sent. Returns `None` if more bytes
+    /// are needed.
     pub fn of_client(input: &[u8]) -> Option<Protocol> {
         resp::is_resp(input)
             .map(|is_resp| if is_resp { Protocol::Resp } else { Protocol::Memcached })
     }
 
-    /// The protocol in which these requests of one client have come. A [`Request::Replied`] does
-    /// not tell, and is answered alike in all protocols.
+    /// Returns the protocol in which one client sent these requests. A [`Request::Replied`] is
+    /// ignored, because it carries no protocol and is answered identically in all of them.
     #[inline]
     pub fn of_requests(requests: &[Request]) -> Protocol {
         let first = requests.iter().find(|request| !matches!(request, Request::Replied(_)));
@@ -57,8 +58,8 @@ impl Protocol {
         }
     }
 
-    /// The line that turns away a client that has begun with `input`, for the reason in memcached's
-    /// `error`.
+    /// Formats the error line that rejects a client whose first bytes were `input`. `error` is the
+    /// reason in memcached's format, and is converted for a Redis client.
     pub fn turning_away(input: &[u8], error: &str) -> String {
         match input.first() {
             Some(&resp::ARRAY) => format!("{}\r\n", error.replacen("CLIENT_ERROR", "-ERR", 1)),
@@ -66,7 +67,7 @@ impl Protocol {
         }
     }
 
-    /// Appends a response to `request`.
+    /// Encodes a response to `request` and appends it to `out`.
     #[inline(always)]
     pub fn encode(self, request: &Request, response: Response<'_>, out: &mut Replies) {
         match self {
@@ -75,13 +76,13 @@ impl Protocol {
         }
     }
 
-    /// The most bytes that an item with this key takes on a page of `list`. Only memcached's clients send
-    /// such lists.
+    /// Returns the maximum number of bytes that an item with this key occupies on a page of `list`.
+    /// Only memcached clients send such list requests.
     pub fn listed_bytes(self, list: &List, key: &[u8]) -> usize {
         Memcached::listed_bytes(list, key)
     }
 
-    /// How many of these framed replies say that the store has failed, or that a limit is reached.
+    /// Counts the framed replies that report a failure of the store or a reached limit.
     #[inline]
     pub fn count_refusals(self, replies: &Replies) -> u64 {
         match self {
@@ -90,8 +91,9 @@ impl Protocol {
         }
     }
 
-    /// The same for the replies to these requests. Replies without a refusal are final, so their errors
-    /// are added to `stats`, if the protocol has codes for them.
+    /// Counts the refusals among the replies to `requests`, like `count_refusals`. If there are
+    /// none, the replies are final, and their errors are recorded in `stats` if the protocol has
+    /// error codes.
     #[inline]
     pub fn inspect(self, replies: &Replies, requests: &[Request], stats: &ErrorStats) -> u64 {
         let refusals = self.count_refusals(replies);
@@ -101,7 +103,7 @@ impl Protocol {
         refusals
     }
 
-    /// Whether the first of these encoded replies is a refusal.
+    /// Returns whether the first of these encoded replies is a refusal.
     #[inline]
     pub fn begins_with_refusal(self, replies: &Replies) -> bool {
         match self {
@@ -110,14 +112,15 @@ impl Protocol {
         }
     }
 
-    /// Another node has answered the first half of a request as if it were whole. Returns that answer
-    /// without its end, or `None` if it is a refusal. Only memcached's requests are halved.
+    /// Strips the terminator from another node's reply to the first half of a split request, which
+    /// that node answered as a complete request. Returns `None` if the reply is a refusal. Only
+    /// memcached requests are split.
     pub fn without_end(self, relayed: &Bytes) -> Option<Bytes> {
         Memcached::without_end(relayed)
     }
 
-    /// Appends the replies of another node. If that speaks a format before 6, their texts tell the
-    /// causes of their errors.
+    /// Appends replies relayed from another node. If that node uses a format older than 6, the
+    /// causes of errors are inferred from the error texts.
     #[inline]
     pub fn relay(self, Relayed { bytes, causes }: Relayed, out: &mut Replies) {
         if self == Protocol::Resp {

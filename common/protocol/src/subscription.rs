@@ -1,4 +1,4 @@
-//! What a codec tells its port about the subscriptions of a client.
+//! Types through which a codec tells its port about a client's Pub/Sub subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,31 @@ use model::operation::TopicKind;
 /// A channel or a pattern.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Topic {
-    /// Which of these it is.
+    /// The kind of topic.
     pub kind: TopicKind,
-    /// Its name.
+    /// The channel name or the pattern.
     pub name: Bytes,
 }
 
 impl Topic {
-    /// What a subscription to it counts towards the limits.
+    /// Returns the number of bytes that a subscription to this topic counts toward the limits.
     pub fn bytes(&self) -> usize {
         SUBSCRIPTION_OVERHEAD_BYTES + self.name.len()
     }
 }
 
-/// A change of a client's subscriptions. It takes effect at one place among all messages.
+/// A change to a client's subscriptions. It takes effect atomically at one point in the sequence of
+/// messages.
 #[derive(Clone, Default, Debug)]
 pub struct Change {
-    /// Whether the client is subscribed to each of these topics afterwards.
+    /// The affected topics, each with whether the client is subscribed after the change.
     pub topics: BTreeMap<Topic, bool>,
-    /// Whether it speaks RESP3 afterwards.
+    /// Whether the client speaks RESP3 after the change.
     pub is_resp3: bool,
-    /// The prefix of the user who has asked for it.
+    /// The key prefix of the user who requested the change.
     pub prefix: Bytes,
-    /// The encoded replies, which the client gets at that place.
+    /// The encoded replies, which the client receives at the point where the change takes effect.
     pub replies: BytesMut,
-    /// The number of commands that these answer.
+    /// The number of commands that `replies` answers.
     pub commands: usize,
 }

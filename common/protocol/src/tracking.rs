@@ -1,4 +1,4 @@
-//! What a codec and its port tell each other about a client with a cache.
+//! Types that a codec and its port exchange for client-side caching (`CLIENT TRACKING`).
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
@@ -10,64 +10,66 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrackingOptions {
-    /// Of which keys the client hears.
+    /// Which keys the client receives invalidations for.
     pub mode: TrackingMode,
-    /// Those of [`TrackingMode::Broadcast`]. None of them begins with another.
+    /// The prefixes for [`TrackingMode::Broadcast`]. No prefix starts with another one.
     pub prefixes: BTreeSet<Vec<u8>>,
-    /// `NOLOOP`: it does not hear of its own changes.
+    /// Whether to skip invalidations for the client's own changes (`NOLOOP`).
     pub skips_own: bool,
-    /// The id of the connection that hears in its place.
+    /// The id of the connection that receives the invalidations instead of this client.
     pub redirect: Option<u64>,
 }
 
 impl TrackingOptions {
-    /// Its prefix with which `key` begins.
+    /// Returns the tracked prefix that `key` starts with, if any.
     pub fn prefix_of(&self, key: &[u8]) -> Option<&[u8]> {
         let before = self.prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back()?;
         key.starts_with(before).then_some(&before[..])
     }
 
-    /// One of its prefixes that has keys in common with `prefix`.
+    /// Returns a tracked prefix that matches some of the same keys as `prefix`, if any.
     pub fn overlap(&self, prefix: &[u8]) -> Option<&[u8]> {
         let after = self.prefixes.range::<[u8], _>((Included(prefix), Unbounded)).next();
         after.map(Vec::as_slice).filter(|it| it.starts_with(prefix)).or(self.prefix_of(prefix))
     }
 
-    /// The memory for its prefixes.
+    /// Estimates the memory used by the prefixes, in bytes.
     pub fn bytes(&self) -> usize {
         self.prefixes.iter().map(|prefix| 2 * prefix.len() + 256).sum()
     }
 }
 
-/// Of which keys a client hears.
+/// Selects the keys for which a client receives invalidations.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub enum TrackingMode {
-    /// Those that it has read.
+    /// All keys that the client has read.
     #[default]
     Reads,
-    /// Those that it has read right after `CLIENT CACHING YES`.
+    /// The keys that the client read immediately after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it has read, except right after `CLIENT CACHING NO`.
+    /// All keys that the client has read, except immediately after `CLIENT CACHING NO`.
     OptOut,
-    /// All that begin with one of its prefixes.
+    /// All keys that start with one of the client's prefixes.
     Broadcast,
 }
 
-/// A message for a client with a cache.
+/// An invalidation message for a client that caches keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Invalidation {
     /// These keys have changed.
     Keys(Vec<Bytes>),
     /// Any key may have changed.
     Everything,
-    /// The connection with this id should have got a message, but is gone.
+    /// A message could not be delivered, because the connection with this id has closed.
     Undeliverable(u64),
 }
 
 impl Invalidation {
-    /// The memory for a key that waits for its client, besides its bytes.
+    /// The memory overhead of each key that is queued for a client, in addition to the key's own
+    /// bytes.
     pub const KEY_BYTES: usize = 64;
 
-    /// If more bytes wait for one client, [`Invalidation::Everything`] replaces them.
+    /// The maximum number of bytes queued for one client. Beyond this, the queue is replaced by
+    /// [`Invalidation::Everything`].
     pub const MOST_UNREAD_BYTES: usize = 4 * 1024 * 1024;
 }

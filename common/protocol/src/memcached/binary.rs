@@ -1,9 +1,10 @@
 //! memcached's binary protocol. Its first byte, 0x80, distinguishes it from the text protocol.
 //!
-//! A frame becomes the same [`Request`] as the text command would. The server that executes it
-//! answers with an item or an [`Outcome`](model::operation::Outcome), and in rare cases with the
-//! lines of the text protocol. [`write_replies`] converts these answers into frames, at the server
-//! that the client has asked. So the rest of the program does not know which protocol a client uses.
+//! A frame is decoded into the same [`Request`] as the equivalent text command. The server that
+//! executes it replies with an item or an [`Outcome`](model::operation::Outcome), or in rare cases
+//! with lines of the text protocol. On the node that the client is connected to, [`write_replies`]
+//! converts these replies into frames. The rest of the program therefore does not need to know
+//! which protocol a client uses.
 //!
 //! ```text
 //! request  0x80 opcode:u8 key length:u16 extras length:u8 0x00 vbucket:u16
@@ -11,10 +12,10 @@
 //! reply    0x81 and the same, with a status in place of the vbucket
 //! ```
 //!
-//! Integers are big-endian. Keys may hold any bytes. Source: memcached 1.6,
-//! `protocol_binary.h`, and the replies of a running memcached 1.6.18.
+//! Integers are big-endian, and keys may contain any bytes. Sources: `protocol_binary.h` of
+//! memcached 1.6, and the replies of a running memcached 1.6.18.
 //!
-//! If a write is a repeat that was applied before, its answer has no cas token (0).
+//! The reply to a retried write that had already been applied has no cas token (0).
 
 use std::ops::Range;
 
@@ -42,32 +43,33 @@ use crate::replies::Replies;
 
 /// The first byte of a request.
 pub(super) const REQUEST: u8 = 0x80;
-/// With this time, `incr` and `decr` do not create a missing item.
+/// The expiry time that tells `incr` and `decr` not to create a missing item.
 const NO_INITIAL: u32 = u32::MAX;
-/// Extra room after a frame. If the read that completes the frame does not fill it, the socket is
-/// empty.
+/// Extra capacity reserved after a frame. If the read that completes the frame does not fill this
+/// space, the socket is drained.
 const READ_SLACK_BYTES: usize = 256;
 
-/// Turns frames into requests.
+/// Decodes binary frames into requests.
 #[derive(Default, Debug)]
 pub(super) struct Frames {
-    /// The requests whose answers are still to come.
+    /// The headers of the requests decoded since the last `take_asked`, needed to frame their
+    /// replies.
     asked: Vec<RequestHead>,
-    /// Remaining bytes of a body to skip.
+    /// The number of body bytes that remain to be skipped.
     pub(super) swallow: usize,
-    /// Number of bytes that the next step needs.
+    /// The input length required for the next step.
     needed: usize,
 }
 
 impl Frames {
-    /// Takes the next request off the front of `input`: see `Parser::next`.
+    /// Decodes the next request and removes it from the front of `input`. See `Parser::next`.
     pub(super) fn next(&mut self, max_value_bytes: usize, input: &mut BytesMut) -> Parsed {
         let swallowed = self.swallow.min(input.len());
         input.advance(swallowed);
         self.swallow -= swallowed;
         match input.first() {
             Some(&REQUEST) => {}
-            // The start of the next frame is unknown.
+            // Without the magic byte, the start of the next frame cannot be found.
             Some(_) => return Parsed::Broken,
             None => return Parsed::Incomplete,
         }
@@ -77,7 +79,7 @@ impl Frames {
         let header = Header::read(input);
         let mut asked = RequestHead::new(&header);
         let refused = match asked.command {
-            // The lengths contradict each other, so the start of the next frame is unknown, too.
+            // The lengths are inconsistent, so the start of the next frame cannot be found either.
             _ if header.key().end > header.frame_bytes() => Some((ERROR, true)),
             _ if header.key_bytes > MAX_KEY_BYTES => Some((BAD_FORMAT, true)),
             None => Some((ERROR, false)),
@@ -116,7 +118,7 @@ impl Frames {
         parsed.unwrap_or(Parsed::Broken)
     }
 
-    /// Answers a frame with `request`, and skips its body.
+    /// Returns `request` in place of a rejected frame, and skips the frame's body.
     fn refuse(
         &mut self,
         header: &Header,
@@ -130,17 +132,17 @@ impl Frames {
         Parsed::Request(request)
     }
 
-    /// The requests since the last call, for their answers.
+    /// Returns the headers of the requests decoded since the last call, for framing their replies.
     pub(super) fn take_asked(&mut self) -> Vec<RequestHead> {
         std::mem::take(&mut self.asked)
     }
 
-    /// Whether no body is being skipped.
+    /// Returns `false` while the body of a rejected frame is being skipped.
     pub(super) fn is_between_requests(&self) -> bool {
         self.swallow == 0
     }
 
-    /// Number of bytes still missing of the current frame.
+    /// Returns the number of bytes still missing from the current frame.
     pub(super) fn missing_bytes(&self, input: &BytesMut) -> usize {
         self.needed.saturating_sub(input.len())
     }
@@ -152,11 +154,11 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
     let mut copy = [0; MAX_EXTRAS_BYTES];
     copy[..header.extras_bytes].copy_from_slice(&frame[HEADER_BYTES..key.start]);
     let mut extras = &copy[..header.extras_bytes];
-    // The fewest references to the frame.
+    // Split the frame in place, to create as few references to it as possible.
     let value = frame.split_off(key.end);
     frame.advance(key.start);
     let key = frame;
-    // The token that the item must have. Commands without an item have none.
+    // The cas token that the item must have. Commands that address no item ignore it.
     let terms = Terms { compare: Some(header.cas).filter(|cas| *cas != 0), ..Terms::default() };
     let operation = match command {
         Command::Get => {
@@ -197,7 +199,7 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
         Command::Touch | Command::GetAndTouch => {
             let mut keys = BytesMut::new();
             pack_key(&key, &mut keys);
-            // Even the answer to a touch has the flags and the token.
+            // Even the reply to a plain touch includes the flags and the cas token.
             let (fetch, exptime) = (Fetch::ItemsWithCas, extras.get_u32().into());
             Operation::Touch(Touch { fetch, exptime, keys: keys.freeze() })
         }
@@ -205,7 +207,7 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
     Parsed::Request(Request::Write { operation, confirm: Confirm::Typed })
 }
 
-/// Reads a message of SASL's mechanism PLAIN (RFC 4616): `[identity] NUL name NUL password`.
+/// Parses a message of the SASL PLAIN mechanism (RFC 4616): `[identity] NUL name NUL password`.
 fn plain_login(message: &Bytes) -> Login {
     let mut parts = message.splitn(3, |byte| *byte == 0).skip(1).map(|it| message.slice_ref(it));
     match parts.next().zip(parts.next()) {
@@ -214,11 +216,11 @@ fn plain_login(message: &Bytes) -> Login {
     }
 }
 
-// The header of a request, and what its reply needs of it.
+// The request header, and the parts of it that are needed to build the reply.
 
-/// Bytes before the body, of requests and replies.
+/// The size of the header of a request or reply.
 const HEADER_BYTES: usize = 24;
-/// The most bytes of extras: those of `incr`.
+/// The maximum size of the extras, which `incr` and `decr` reach.
 const MAX_EXTRAS_BYTES: usize = 20;
 /// The command of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -240,22 +242,23 @@ enum Command {
     LogIn,
 }
 
-/// A request that needs its answer in a frame.
+/// The parts of a binary request that are needed to frame its reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestHead {
     opcode: u8,
     opaque: u32,
     /// `None` for an unknown opcode.
     command: Option<Command>,
-    /// Answer only errors and, for gets, hits.
+    /// Whether to reply only to errors and, for gets, to hits.
     quiet: bool,
-    /// The key, if the reply repeats it.
+    /// The key, if the reply must include it.
     key: Option<Bytes>,
 }
 
 impl RequestHead {
-    /// Whether widespread clients take an error for a miss. libmemcached does so after a get that is
-    /// quiet or repeats the key. It ends quiet ones with a `Noop`.
+    /// Returns whether common clients would mistake an error reply to this request for a miss.
+    /// libmemcached does so for a get that is quiet or returns the key, and it terminates a series
+    /// of quiet gets with a `Noop`.
     pub(super) fn hides_errors(&self) -> bool {
         let is_get = self.command == Some(Command::Get);
         (is_get && (self.quiet || self.key.is_some())) || self.command == Some(Command::Noop)
@@ -347,7 +350,7 @@ impl Header {
         start..start + self.key_bytes
     }
 
-    /// Whether the lengths are valid for `command`.
+    /// Returns whether the lengths are valid for `command`.
     fn fits(&self, command: Command) -> bool {
         let (extras, key, value) = match command {
             Command::Get | Command::Delete => (0..=0, true, false),
@@ -370,25 +373,25 @@ impl Header {
     }
 }
 
-// Converts the answers of servers into frames.
+// Converts the servers' replies into frames.
 //
-// | answer | to |
+// | form of the reply | used for |
 // | --- | --- |
-// | an item: `put_item` | `get`, `touch` |
-// | an `Outcome`: `put_outcome` | other writes, and reads without an item |
-// | lines, as in the text protocol | all others, and all errors |
+// | an item (`put_item`) | `get` and `touch` |
+// | an `Outcome` (`put_outcome`) | other writes, and reads that find no item |
+// | lines, as in the text protocol | all other requests, and all errors |
 
 /// The first byte of a reply.
 pub(super) const REPLY: u8 = 0x81;
 
-/// The first bytes of an outcome and of an item. No line begins with them.
+/// The tag bytes that start an encoded outcome and an encoded item. No text line starts with them.
 const OUTCOME: u8 = 0;
 const ITEM: u8 = 1;
-/// The bytes of an item before its value.
+/// The size of an encoded item, excluding its value.
 const ITEM_BYTES: usize = 17;
 
-/// Writes an item up to its value, which must follow. [`write_replies`] makes a frame of it, perhaps
-/// on another server.
+/// Writes an item's header. The caller must append the value. [`write_replies`] later converts the
+/// item into a frame, possibly on another node.
 pub(super) fn put_item(item: &ItemView<'_>, out: &mut BytesMut) {
     let mut head = [0; ITEM_BYTES];
     let mut fields = &mut head[..];
@@ -406,7 +409,7 @@ pub(super) fn put_outcome(outcome: Outcome, cas: Option<u64>, out: &mut impl Buf
     outcome.encode(out);
 }
 
-/// Takes the answers to `asked` from the front of `from`, and converts them into frames.
+/// Removes the replies to `asked` from the front of `from` and converts them into frames.
 pub(super) fn write_replies(asked: &[RequestHead], from: &mut Replies) -> Replies {
     let mut out = from.successor();
     for asked in asked {
@@ -423,7 +426,8 @@ pub(super) fn write_replies(asked: &[RequestHead], from: &mut Replies) -> Replie
     out
 }
 
-/// The length of the frame at the front of `frames`, and whether it stands for a `SERVER_ERROR`.
+/// Returns the length of the first frame in `frames`, and whether its status corresponds to a
+/// `SERVER_ERROR`.
 pub(super) fn read_head(frames: &[u8]) -> Option<(usize, bool)> {
     let mut fields = frames.get(6..HEADER_BYTES)?;
     let (status, body_bytes) = (fields.get_u16(), fields.get_u32());
@@ -431,8 +435,8 @@ pub(super) fn read_head(frames: &[u8]) -> Option<(usize, bool)> {
     Some((HEADER_BYTES + body_bytes as usize, is_error))
 }
 
-/// Takes the next line from the front of `from`, and passes it to `read` without its line end. A
-/// line is never split into pieces.
+/// Removes the next line from the front of `from` and passes it to `read` without its line ending.
+/// A line never spans multiple chunks.
 fn take_line<T>(from: &mut Replies, read: impl FnOnce(&[u8]) -> T) -> T {
     let text = from.chunk();
     let end = memchr::memmem::find(text, b"\r\n").unwrap_or(text.len());
@@ -456,7 +460,7 @@ impl Reply<'_> {
         self.out.text.put_slice(value);
     }
 
-    /// Writes a frame up to its value.
+    /// Writes a frame's header, extras and key. The caller must append the value.
     fn head(&mut self, status: u16, cas: u64, [extras, key]: [&[u8]; 2], value_bytes: usize) {
         let mut header = [0; HEADER_BYTES];
         let mut fields = &mut header[..];
@@ -488,13 +492,13 @@ impl Reply<'_> {
         self.frame(status, 0, [b"", b"", text.as_bytes()]);
     }
 
-    /// Takes an outcome from the front of `from`.
+    /// Removes an outcome from the front of `from` and writes its frame.
     fn written(&mut self, from: &mut Replies) {
         skip(from, 1);
         let cas = from.try_get_u64_le().unwrap_or(0);
         match Outcome::decode(from) {
             Some(outcome) => self.outcome(outcome, cas),
-            // Only a newer version has it.
+            // An unknown outcome can only come from a newer version.
             None => self.line(line_of(Refusal::OutcomeUnknown).as_bytes()),
         }
     }
@@ -506,7 +510,7 @@ impl Reply<'_> {
         }
         let mut status = Wording::of(outcome).binary;
         if let (Outcome::NotStored, Some(Command::Store(verb))) = (outcome, self.asked.command) {
-            // Here memcached says which condition was not met.
+            // For these commands, memcached's status says which condition failed.
             status = if verb == StoreVerb::Add { EXISTS } else { NOT_FOUND };
         }
         if status != DONE {
@@ -518,7 +522,7 @@ impl Reply<'_> {
         }
     }
 
-    /// An answer of one line.
+    /// Writes the frame for a single-line text reply.
     fn line(&mut self, line: &[u8]) {
         let is = |text: &str| line == text.as_bytes();
         if let Some(error) = line.strip_prefix(SERVER_ERROR) {
@@ -541,13 +545,13 @@ impl Reply<'_> {
                 }
                 () if is(ERROR) && self.asked.command == Some(Command::Stat) => NOT_FOUND,
                 () if is(ERROR) => UNKNOWN_COMMAND,
-                // A `CLIENT_ERROR`.
+                // Any other line is a `CLIENT_ERROR`.
                 () => INVALID,
             });
         }
     }
 
-    /// The text after `SERVER_ERROR`.
+    /// Writes the frame for a `SERVER_ERROR` line. `text` is the part after that prefix.
     fn error(&mut self, text: &[u8]) {
         let refusal = refusal_of(text);
         if refusal == Some(Refusal::TooLarge) {
@@ -556,7 +560,7 @@ impl Reply<'_> {
         if refusal == Some(Refusal::OutOfMemory) {
             return self.failed(NO_MEMORY);
         }
-        // After a get, spymemcached takes the code of a temporary failure for a miss.
+        // spymemcached treats a temporary failure status on a get as a miss.
         let is_get = self.asked.command == Some(Command::Get);
         let is_temporary = refusal.is_some_and(Refusal::can_be_repeated) && !is_get;
         let status = if is_temporary { TEMPORARY_FAILURE } else { INTERNAL_ERROR };
@@ -573,7 +577,7 @@ impl Reply<'_> {
         }
     }
 
-    /// Takes an item from the front of `from`.
+    /// Removes an item from the front of `from` and writes its frame.
     fn item(&mut self, from: &mut Replies) {
         let mut fields = &from.chunk()[1..];
         let cas = fields.try_get_u64_le().unwrap_or(0);
@@ -591,7 +595,7 @@ impl Reply<'_> {
         }
     }
 
-    /// `STAT <name> <value>`: a frame for each, then an empty one.
+    /// Writes one frame for each `STAT <name> <value>` line, followed by an empty frame.
     fn stats(&mut self, from: &mut Replies) {
         let mut next = |line: &[u8]| {
             let Some(stat) = line.strip_prefix(b"STAT ") else { return false };
@@ -616,7 +620,7 @@ mod tests {
 
     const MAX_VALUE_BYTES: usize = 1000;
 
-    /// A frame with the opaque 7; `status` is 0 in requests.
+    /// Builds a frame whose opaque field is 7. `status` must be 0 for a request.
     fn frame(magic: u8, opcode: u8, status: u16, cas: u64, parts: [&[u8]; 3]) -> Vec<u8> {
         let [extras, key, value] = parts;
         let mut out = vec![magic, opcode];
@@ -643,7 +647,7 @@ mod tests {
         frame(0x80, opcode, 0, 0, parts)
     }
 
-    /// The requests in `input`, which arrives in pieces of `size` bytes.
+    /// Parses `input`, delivering it in chunks of `size` bytes.
     fn parse(input: &[u8], size: usize) -> (Vec<Request>, Vec<RequestHead>, bool) {
         let mut parser = Parser::new(MAX_VALUE_BYTES);
         let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
@@ -673,7 +677,7 @@ mod tests {
         write_replies(&asked, &mut BytesMut::from(answer).into()).into_text().to_vec()
     }
 
-    /// An item with the flags 5 and the token 9, up to its value.
+    /// Encodes the header of an item with flags 5 and cas token 9.
     fn head(value: &[u8]) -> BytesMut {
         let (key, marks) = (&b"k"[..], Marks::default());
         let mut head = BytesMut::new();
@@ -696,7 +700,8 @@ mod tests {
     fn a_value_comes_with_its_head_or_apart_from_it() {
         let (_, asked) = parse_one(&ask(0x00, [b"", b"k", b""]));
         let value = "v".repeat(100_000);
-        // From a keystore here, and from another server.
+        // A local keystore supplies the value separately, while another server sends it together
+        // with the header.
         let mut apart = Replies::from(head(value.as_bytes()));
         apart.share(Bytes::from(value.clone()));
         let mut whole = Replies::default();
@@ -790,7 +795,7 @@ mod tests {
                 );
             }
         }
-        // The lengths contradict each other, so the next frame cannot be found.
+        // The lengths are inconsistent, so the next frame cannot be found.
         let mut lie = ask(0x00, [b"", b"k", b""]);
         lie[3] = 9;
         assert_eq!(parse_one(&lie).0, refused(ERROR, true));
@@ -847,7 +852,7 @@ mod tests {
                 "SERVER_ERROR timeout, outcome unknown\r\n",
                 failed(0x01, 0x84, "timeout, outcome unknown"),
             ),
-            // A temporary failure would be a miss to some clients.
+            // Some clients would treat a temporary failure as a miss.
             (0x00, "SERVER_ERROR busy, not executed\r\n", failed(0x00, 0x84, "busy, not executed")),
         ] {
             assert_eq!(reply(opcode, store, text.as_bytes()), expected, "{opcode:#x} {text}");
@@ -888,7 +893,8 @@ mod tests {
         assert_eq!(get(0x09, &miss), b"");
         let error = format!("{}\r\n", line_of(model::response::Refusal::ReplyTooLarge));
         assert_eq!(get(0x0d, error.as_bytes())[6..8], [0, 0x84], "errors are never kept quiet");
-        // The answer to a touch has flags and token; that to a `gat` also has the value.
+        // The reply to a touch has the flags and the cas token. The reply to a `gat` also has the
+        // value.
         let touch = |opcode| reply(opcode, [&[0; 4], key, b""], &hit);
         assert_eq!(touch(0x1c), answer(0x1c, 0, 9, [&flags, b"", b""]));
         assert_eq!(touch(0x1d), answer(0x1d, 0, 9, [&flags, b"", value]));

@@ -1,4 +1,4 @@
-//! memcached's protocols: the decoder of a connection, and what frames its replies.
+//! The per-connection decoder for memcached's protocols, and the framing of its replies.
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Operation, StoreVerb};
@@ -16,19 +16,21 @@ use super::{encode, failed, list};
 use crate::decoder::{Decoder, Login, Notice, Parsed, Unauthenticated};
 use crate::replies::Replies;
 
-/// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
+/// The codec for a connection that uses one of memcached's protocols. The connection's first byte
+/// selects the protocol.
 #[derive(Debug)]
 pub struct Memcached(Parser);
 
 impl Memcached {
-    /// Whether another process could go on with the same input.
+    /// Returns whether another process could take over the connection and continue decoding the
+    /// same input.
     pub fn can_move(&self) -> bool {
         !self.0.is_skipping()
     }
 
-    /// Whether the limit for values must be known before these bytes are decoded.
+    /// Returns whether the value size limit must be known before `undecoded` can be decoded.
     pub fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
-        // With this limit, the head of a write is enough to decode it.
+        // With a limit of 0, a write can be decoded from its header alone.
         let mut parser = Parser::new(0);
         while let Parsed::Request(request) = parser.next(&mut undecoded)
             && !matches!(request, Request::Answered { close: true, .. })
@@ -41,23 +43,26 @@ impl Memcached {
         false
     }
 
-    /// The framing for the requests since the last call. `None` if replies leave as they are encoded.
+    /// Returns the framing information for the requests decoded since the last call, or `None` if
+    /// replies are sent exactly as encoded.
     #[inline]
     pub fn take_framing(&mut self) -> Option<Vec<RequestHead>> {
         self.0.take_asked()
     }
 
-    /// Frames the encoded replies to a batch, except for the `earlier` and `later` requests, which
-    /// are answered at another time.
+    /// Converts the encoded replies to a batch into binary frames. The first `earlier` and the last
+    /// `later` requests are skipped, because they are answered separately.
     pub fn frame(asked: &[RequestHead], earlier: usize, later: usize, out: &mut Replies) {
         let answered = asked.get(earlier..asked.len().saturating_sub(later));
         *out = write_replies(answered.unwrap_or_default(), out);
     }
 
-    /// Whether widespread clients take an error for a miss after these requests, and wait for nothing
-    /// but items. `earlier` requests of the batch are answered already.
-    /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
-    /// docs/reference/memcached.md has the others.
+    /// Returns whether common clients would mistake an error reply to these requests for a miss,
+    /// and expect only items in reply. The first `earlier` requests of the batch have already been
+    /// answered.
+    ///
+    /// libmemcached, and the PHP and Python clients built on it, treat an error after a `get` as a
+    /// miss. See docs/reference/memcached.md for other clients.
     #[inline]
     pub fn hides_errors(
         asked: Option<&Vec<RequestHead>>,
@@ -75,37 +80,38 @@ impl Memcached {
 
     /// Prepares a page of a dump for its client, and returns the request for the next page.
     pub fn next_page(list: &List, page: &mut Replies) -> Option<List> {
-        // A page from another server is one large piece.
+        // A page relayed from another server is a single large chunk, so move it into the text
+        // buffer.
         let mut text = std::mem::take(page).into_text();
         let next = list::next_page(list, &mut text);
         *page = text.into();
         next
     }
 
-    /// The most bytes that an item with this key takes on a page of `list`.
+    /// Returns the maximum number of bytes that an item with this key occupies on a page of `list`.
     pub(crate) fn listed_bytes(list: &List, key: &[u8]) -> usize {
         list::line_bytes(list, key)
     }
 
-    /// How many of these framed replies are refusals.
+    /// Counts the refusals among these framed replies.
     #[inline]
     pub(crate) fn count_refusals(replies: &Replies) -> u64 {
         failed::count_errors(replies)
     }
 
-    /// Whether the first of these encoded replies is a refusal.
+    /// Returns whether the first of these encoded replies is a refusal.
     #[inline]
     pub(crate) fn begins_with_refusal(replies: &Replies) -> bool {
         replies.chunk().starts_with(SERVER_ERROR)
     }
 
-    /// Another node has answered the first half of a request as if it were whole. Returns that answer
-    /// without its [`Response::End`], or `None` if it is a refusal.
+    /// Strips the [`Response::End`] from another node's reply to the first half of a split request,
+    /// which that node answered as a complete request. Returns `None` if the reply is a refusal.
     pub(crate) fn without_end(relayed: &Bytes) -> Option<Bytes> {
         relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
     }
 
-    /// Appends a response to `request`.
+    /// Encodes a response to `request` and appends it to `out`.
     #[inline(always)]
     pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
         encode::encode(request, response, out);
@@ -144,8 +150,8 @@ impl Decoder for Memcached {
         self.0.missing_bytes(input)
     }
 
-    /// As with memcached, the value of the first `set` is `name password`. What ends the connection
-    /// stays as it is.
+    /// As in memcached, a client logs in with a `set` whose value is `name password`. Requests that
+    /// close the connection are passed through unchanged.
     fn as_login(request: Request) -> Unauthenticated {
         if let Request::Quit
         | Request::Answered { close: true, .. }
@@ -156,7 +162,7 @@ impl Decoder for Memcached {
         if let Request::Write { operation: Operation::Store(store), .. } = request
             && store.verb == StoreVerb::Set
         {
-            // The password is everything after the first blank.
+            // The password is everything after the first space.
             let Some(blank) = memchr::memchr(b' ', &store.value) else {
                 return Unauthenticated::Other(Request::answered(BAD_LOGIN, false));
             };
@@ -185,7 +191,7 @@ impl Decoder for Memcached {
 mod tests {
     use super::*;
 
-    /// Replies from another server of this size are not copied.
+    /// A size at which relayed replies are shared instead of copied.
     const LARGE: usize = 64 * 1024;
 
     #[test]

@@ -1,16 +1,16 @@
-//! The answers to `get-servers` and `config get cluster`.
+//! Encodes the replies to `get-servers` and `config get cluster`.
 //!
-//! `get-servers` is this product's own command. Its answer has one `ip:port` line for each server,
-//! the best choice first, then `end`. `config get cluster` is the command of Amazon ElastiCache
-//! clients with auto discovery.
+//! `get-servers` is specific to this store. Its reply has one `ip:port` line per server, best
+//! choice first, followed by `end`. `config get cluster` is the command that Amazon ElastiCache
+//! clients use for auto discovery.
 
 use std::net::SocketAddr;
 
 use bytes::BufMut;
 use model::limits::MAX_DISCOVERY_LINES;
 
-/// Writes the answer to `get-servers`: the first [`MAX_DISCOVERY_LINES`] of `servers`. The leader
-/// comes first; without a leader, there are none.
+/// Writes the reply to `get-servers`, which lists the first [`MAX_DISCOVERY_LINES`] of `servers`.
+/// The caller orders the list, and passes an empty list if there is no leader.
 pub(super) fn write_get_servers(servers: &[SocketAddr], out: &mut impl BufMut) {
     for server in servers.iter().take(MAX_DISCOVERY_LINES) {
         out.put_slice(format!("{server}\r\n").as_bytes());
@@ -18,11 +18,12 @@ pub(super) fn write_get_servers(servers: &[SocketAddr], out: &mut impl BufMut) {
     out.put_slice(b"end\r\n");
 }
 
-/// Writes the answer to `config get cluster`. Clients recognise a changed cluster by a higher
-/// `version`, so it must rise with each change.
+/// Writes the reply to `config get cluster`. Clients detect a change by a higher `version`, so it
+/// must increase with every change.
 ///
-/// Source: Amazon ElastiCache user guide, "Adding Auto Discovery To Your Client Library". There, a
-/// host name precedes each address. Here, the address itself takes its place.
+/// Source: Amazon ElastiCache user guide, "Adding Auto Discovery To Your Client Library".
+/// ElastiCache puts a host name before each address. This store repeats the address in that
+/// position.
 pub(super) fn write_config_cluster(version: u64, servers: &[SocketAddr], out: &mut impl BufMut) {
     let nodes: Vec<String> = servers
         .iter()

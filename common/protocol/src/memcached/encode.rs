@@ -1,4 +1,4 @@
-//! Converts responses to bytes, in the form that their request asks for.
+//! Encodes responses in the form that their request asks for.
 
 use bytes::{BufMut, BytesMut};
 use model::limits::REPLY_PART_BYTES;
@@ -15,11 +15,11 @@ use super::words::put_line;
 use super::{discovery, list, meta};
 use crate::replies::Replies;
 
-/// Most bytes that a `VALUE` line has in addition to its key.
+/// The maximum length of a `VALUE` line, excluding its key.
 const VALUE_LINE_BYTES: usize = 64;
 
-/// See [`Protocol::encode`](crate::Protocol::encode). It is inlined, because each caller has one
-/// kind of response.
+/// See [`Protocol::encode`](crate::Protocol::encode). This is always inlined because each call site
+/// passes a single kind of response.
 #[inline(always)]
 pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     match response {
@@ -56,7 +56,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
     }
 }
 
-/// The form of the items in the answer to a `get` or `gat`.
+/// Returns the form of the items in the reply to a `get` or `gat`.
 #[inline]
 fn form_of(request: &Request) -> Form {
     if let Request::Get { form, .. } = request {
@@ -93,7 +93,7 @@ fn item(request: &Request, hit: Hit<'_>, out: &mut Replies) {
     out.text.put_slice(b"\r\n");
 }
 
-/// Answers `mg` if there is an item: see [`meta::write_item`].
+/// Writes the reply to an `mg` that found an item. See [`meta::write_item`].
 fn meta_item(flags: &[u8], hit: Hit<'_>, wins: bool, out: &mut Replies) {
     if meta::write_item(flags, hit.found.item.key, hit.found, wins, &mut out.text) {
         out.put_value(hit);
@@ -134,7 +134,8 @@ fn written(
     }
 }
 
-/// Answers `txn`: a line with the length, and a block with the reply.
+/// Writes the reply to `txn`: a line with the length, followed by a data block with the encoded
+/// reply.
 fn replied(reply: &Reply, out: &mut Replies) {
     let plain = reply.limit_as_plain_error();
     let reply = plain.as_ref().unwrap_or(reply);
@@ -184,7 +185,7 @@ fn statistics(values: &Statistics, out: &mut BytesMut) {
 
 /// Writes a `VALUE` line. The caller must write the value and a line end after it.
 fn write_value_line(out: &mut impl BufMut, key: &[u8], flags: u32, cas: Option<u64>, bytes: usize) {
-    /// Three numbers with a blank before each, and a line end.
+    /// Space for three numbers, each preceded by a space, and a line ending.
     const NUMBERS_BYTES: usize = 3 * (1 + MAX_DIGITS) + 2;
     out.put_slice(b"VALUE ");
     out.put_slice(key);

@@ -1,7 +1,8 @@
-//! How many replies say that the store has failed: `SERVER_ERROR`, or a frame with such a status.
+//! Counts the replies that report a failure of the store: `SERVER_ERROR` lines, and binary frames
+//! with an equivalent status.
 //!
-//! They are counted in what a client gets. An error that a load balancer hides by sending the
-//! request again does not count, and neither does a value that looks like an error.
+//! Only errors that reach the client are counted. An error that a load balancer hides by retrying
+//! the request does not count, and neither does a value that happens to look like an error.
 
 use std::sync::LazyLock;
 
@@ -13,15 +14,16 @@ use crate::replies::Replies;
 
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(SERVER_ERROR));
 
-/// Counts the errors among the replies to one batch, none of which has left yet.
+/// Counts the errors among the replies to one batch. None of the replies may have been sent yet.
 pub(crate) fn count_errors(replies: &Replies) -> u64 {
-    // Many small replies are searched faster than they are read. Large values are skipped.
+    // Searching many small replies for the error prefix is faster than parsing them. Replies with
+    // large values are parsed instead, so that the values can be skipped.
     let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
     if is_whole && text.first() != Some(&REPLY) && ERROR.find(text).is_none() {
         return 0;
     }
     let (mut errors, mut skipped) = (0, 0);
-    // A value may have a piece of its own. A line, or the head of a frame, is never split.
+    // A value may be in a separate chunk, but a line or a frame header never spans chunks.
     for piece in replies.parts() {
         while skipped < piece.len() {
             let Some((bytes, is_error)) = next_reply(&piece[skipped..]) else { return errors };
@@ -33,7 +35,7 @@ pub(crate) fn count_errors(replies: &Replies) -> u64 {
     errors
 }
 
-/// The length of the first reply with its value, and whether it is an error.
+/// Returns the length of the first reply, including its value, and whether it is an error.
 fn next_reply(text: &[u8]) -> Option<(usize, bool)> {
     if text.first() == Some(&REPLY) {
         return read_head(text);

@@ -1,7 +1,7 @@
-//! Write ids: with them, a client can send a write again, over any connection to any server or load
-//! balancer, and it takes effect once.
+//! Write ids, which let a client resend a write over any connection, to any server or load
+//! balancer, and have it take effect only once.
 //!
-//! This is an extension of the protocol. Clients that do not use it are not affected.
+//! This is an extension of memcached's protocol. Clients that do not use it are not affected.
 //!
 //! # The session
 //!
@@ -9,23 +9,24 @@
 //! session <id>
 //! ```
 //!
-//! opens a session in the replicated state. The id has 1 to 16 hexadecimal digits, is random and
-//! not 0. A client sends each id once: if the answer is not `OK`, it tries another id. Otherwise, a
-//! late request could open a session again after the session and its record of writes have expired.
+//! opens a session in the replicated state. The id is a random, nonzero number of 1 to 16
+//! hexadecimal digits. A client must send each id only once, and try a different id if the reply is
+//! not `OK`. Otherwise a delayed request could reopen a session after the session and its record of
+//! writes have expired.
 //!
-//! | answer | means |
+//! | reply | meaning |
 //! | --- | --- |
 //! | `OK` | the session is open, on all servers and for all connections |
-//! | `ERROR` | the server is another memcached: do not send ids |
-//! | `SERVER_ERROR ...` | the session may or may not be open: do not use it |
+//! | `ERROR` | the server is a different memcached implementation; do not send ids |
+//! | `SERVER_ERROR ...` | the session may or may not be open; do not use it |
 //!
-//! A session expires after 5 minutes without use ([`SESSION_TTL`](model::limits::SESSION_TTL)). A
-//! client opens a new one when it has not used its own for 4 minutes. The number of sessions is
-//! limited; the one that was unused for longest is dropped first.
+//! A session expires after 5 minutes without use ([`SESSION_TTL`](model::limits::SESSION_TTL)), so
+//! a client opens a new session if its own has been idle for 4 minutes. The number of sessions is
+//! limited, and the least recently used session is dropped first.
 //!
 //! # The token
 //!
-//! A write has its token as the last word, in the place of `noreply`:
+//! A write carries its token as the last argument, in place of `noreply`:
 //!
 //! ```text
 //! set k 0 0 5 @9f3c00000000a1b2.17.15
@@ -33,42 +34,42 @@
 //!          @<session>.<sequence>.<done_below>[!]
 //! ```
 //!
-//! - `sequence` numbers the writes of the session, from 1 on. A write that is sent again keeps its
-//!   number.
-//! - `done_below`: the client no longer needs the answers to writes with lower numbers. It is at
-//!   most `sequence`, and less than [`MAX_UNANSWERED_WRITES`] below it.
-//! - `!`: an earlier sending of this write may have taken effect, or still may. So a server that
-//!   refuses this sending must not answer that the write was not executed.
+//! - `sequence` numbers the session's writes, starting at 1. A resent write keeps its number.
+//! - `done_below` says that the client no longer needs the replies to writes with lower numbers. It
+//!   must not exceed `sequence`, and the difference must be less than [`MAX_UNANSWERED_WRITES`].
+//! - `!` says that an earlier attempt of this write may have taken effect, or still may. A server
+//!   that refuses this attempt must therefore not reply that the write was not executed.
 //!
-//! In a meta command, the token is the value of the flag `P`, which memcached ignores:
-//! `md k q P@9f3c00000000a1b2.19.15`.
+//! In a meta command, the token is the value of the `P` flag, which memcached ignores: `md k q
+//! P@9f3c00000000a1b2.19.15`.
 //!
-//! A token does not depend on the connection, or on where the session was opened. Writes in a
-//! pipeline with consecutive numbers travel as one batch; others as a batch each.
+//! A token is independent of the connection and of the node on which the session was opened.
+//! Pipelined writes with consecutive numbers are sent as one batch, and any other write forms its
+//! own batch.
 //!
 //! memcached (1.6.18) ignores the token after `set`, `add`, `replace`, `append`, `prepend`, `cas`,
 //! `incr` and `decr`, but not after `delete`.
 //!
-//! # Answers
+//! # Replies
 //!
-//! | answer | means |
+//! | reply | meaning |
 //! | --- | --- |
-//! | the usual answer | the write took effect once, now or earlier |
-//! | `SERVER_ERROR session unknown, not executed` | send it again in another session |
-//! | `SERVER_ERROR session unknown, outcome unknown` | nobody can tell any more whether it took effect; an earlier sending may have been executed |
-//! | `SERVER_ERROR ..., not executed` | this sending will not take effect: send it again |
-//! | `SERVER_ERROR ..., outcome unknown`, or none | send it again, with `!` |
-//! | `CLIENT_ERROR bad write id` | the token is malformed; nothing was executed |
+//! | the usual reply | the write took effect exactly once, now or earlier |
+//! | `SERVER_ERROR session unknown, not executed` | resend the write in a new session |
+//! | `SERVER_ERROR session unknown, outcome unknown` | an earlier attempt may have been executed, and there is no longer any way to find out |
+//! | `SERVER_ERROR ..., not executed` | this attempt will not take effect; resend the write |
+//! | `SERVER_ERROR ..., outcome unknown`, or no reply | resend the write with `!` |
+//! | `CLIENT_ERROR bad write id` | the token is malformed and nothing was executed |
 
 use bytes::BufMut;
 use model::limits::MAX_UNANSWERED_WRITES;
 use model::request::WriteIds;
 
-/// Sequences are below this, so that those of a batch can be counted on from
-/// its first one.
+/// The exclusive upper bound of sequence numbers. It ensures that counting up from a batch's first
+/// number cannot overflow.
 const SEQUENCE_END: u64 = 1 << 63;
 
-/// Writes the token, without a blank in front of it.
+/// Writes the token, without a leading space.
 pub fn write_token(ids: &WriteIds, out: &mut impl BufMut) {
     out.put_u8(b'@');
     put_session(ids.session, out);
@@ -96,7 +97,7 @@ fn put_session(session: u64, out: &mut impl BufMut) {
     }
 }
 
-/// Reads a token that begins with `@`.
+/// Parses a token, including its leading `@`.
 pub(super) fn token(word: &[u8]) -> Option<WriteIds> {
     let word = word.strip_prefix(b"@")?;
     let (word, again) = match word.strip_suffix(b"!") {
@@ -115,7 +116,7 @@ pub(super) fn token(word: &[u8]) -> Option<WriteIds> {
     is_valid.then_some(WriteIds { session, first_sequence, done_below, again })
 }
 
-/// Reads the id of a session, which is not 0.
+/// Parses a hexadecimal session id, rejecting 0.
 pub(super) fn session_id(word: &[u8]) -> Option<u64> {
     number(word, 16).filter(|id| *id != 0)
 }

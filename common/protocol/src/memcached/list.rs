@@ -1,4 +1,4 @@
-//! Listings of keys in byte order.
+//! Commands that list keys in byte order.
 //!
 //! ```text
 //! ml <prefix> <flags>*       lists items with this prefix, or all with *. The flags b c f h l s t
@@ -12,8 +12,9 @@
 //! stats cachedump 1 <count>  a page with ITEM <key> [<bytes> b; <expiry> s]
 //! ```
 //!
-//! A page is one snapshot. The cursor is the key up to which all are listed. So any server can answer
-//! the next page, and a key that exists all the time is listed exactly once.
+//! Each page is a consistent snapshot. The cursor is the key up to which all keys have been listed.
+//! Any server can therefore serve the next page, and a key that exists throughout the listing
+//! appears exactly once.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,10 +25,10 @@ use model::response::Found;
 use super::meta;
 use super::words::put_number;
 
-/// The beginning of the last line if there is a cursor.
+/// The prefix of a page's last line when it carries a cursor.
 const MORE: &[u8] = b"EN C";
 
-/// The request for a page.
+/// Builds the request for one page of a listing.
 #[inline]
 pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
     let may_end_early = match &form {
@@ -38,16 +39,16 @@ pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
     List { prefix, after, count, may_end_early, form }
 }
 
-/// The request for all items.
+/// Builds a request that lists all items.
 pub(super) fn all(form: ListForm) -> List {
     list(Bytes::new(), Bytes::new(), u32::MAX, form)
 }
 
-/// The longest line for an item with this key, in bytes.
+/// Returns an upper bound on the length of the line for an item with this key, in bytes.
 pub(super) fn line_bytes(list: &List, key: &[u8]) -> usize {
     let encoded = key.len() * 4 / 3 + 8;
     match list.form {
-        // Room for the digits of all numbers.
+        // The constant leaves space for the digits of all numeric fields.
         ListForm::Keys(_) | ListForm::Cachedump => 96 + encoded,
         ListForm::Mgdump => 6 + encoded,
         ListForm::Metadump => {
@@ -97,7 +98,8 @@ pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut 
     }
 }
 
-/// Ends the page. `more` is the key after which the next one begins, if there is one.
+/// Writes the last line of a page. `more` is the key after which the next page starts, if there is
+/// one.
 pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
     match (more, &list.form) {
         (_, ListForm::Cachedump) | (None, ListForm::Metadump) => out.put_slice(b"END\r\n"),
@@ -110,7 +112,8 @@ pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
     }
 }
 
-/// Removes the end of a page unless it is the last one, and returns the next page of a dump.
+/// If `page` is not the last page of a dump, removes its cursor line and returns the request for
+/// the next page.
 pub(super) fn next_page(list: &List, page: &mut BytesMut) -> Option<List> {
     let line = page.strip_suffix(b"\r\n")?;
     let start = memchr::memrchr(b'\n', line).map_or(0, |end| end + 1);
@@ -124,7 +127,7 @@ pub(super) fn cursor(text: &[u8]) -> Option<Bytes> {
     STANDARD.decode(text).ok().map(Bytes::from)
 }
 
-/// Writes when an item expires, in seconds since 1970; -1 for never.
+/// Writes the item's expiry time in Unix seconds, or -1 if it never expires.
 fn put_expiry(found: &Found<'_>, out: &mut BytesMut) {
     match found.item.deadline_ms {
         0 => out.put_slice(b"-1"),
@@ -146,7 +149,7 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// Writes a key with the escapes of a URL.
+/// Writes a key with URL percent-encoding.
 fn put_escaped(key: &[u8], out: &mut BytesMut) {
     for &byte in key {
         if is_plain(byte) {

@@ -1,4 +1,4 @@
-//! Answers to meta commands.
+//! Encodes the replies to meta commands.
 //!
 //! ```text
 //! VA <bytes> <flags>*     followed by the value, if the request asks for it
@@ -6,9 +6,9 @@
 //! EN|NF|NS|EX <flags>*    no item, not found, not stored, changed since
 //! ```
 //!
-//! The flags are those of the request that ask for data, in the same order. After the flags of an
-//! item, `X` says that the value is stale, `W` that this client is to make a new one, and `Z` that
-//! another client already does.
+//! A reply includes the request's flags that ask for data, in the same order. For an item, they may
+//! be followed by `X` (the value is stale), `W` (this client should recompute the value) and `Z`
+//! (another client is already recomputing it).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,17 +20,17 @@ use model::response::Found;
 use super::wording::{META_DONE, Wording, put_outcome_line};
 use super::words::{put_number, unsigned};
 
-/// The request for an `mg` that writes nothing, or for `me` if `debug` is true.
+/// Builds the request for an `mg` that modifies nothing, or for `me` if `debug` is `true`.
 #[inline]
 pub fn meta_get(key: Bytes, flags: Bytes, debug: bool, claims: bool) -> Request {
     let peeks = debug || has(&flags, b'u');
     Request::MetaGet { key, flags, debug, claims, peeks }
 }
 
-/// The value that a flag has in an answer.
+/// The value of a flag in a reply.
 enum FlagValue {
     Number(u64),
-    /// A time that never comes, written as -1.
+    /// An unlimited time to live, written as -1.
     Never,
 }
 
@@ -38,24 +38,25 @@ fn words(flags: &[u8]) -> impl Iterator<Item = &[u8]> {
     flags.split(|byte| *byte == b' ').filter(|word| !word.is_empty())
 }
 
-/// Whether `flags` contain this letter. There is a blank before each flag.
+/// Returns whether `flags` contains the flag `letter`. Each flag must be preceded by a space.
 pub(super) fn has(flags: &[u8], letter: u8) -> bool {
     flags.windows(2).any(|pair| pair == [b' ', letter])
 }
 
-/// Whether an `mg` with these flags asks for the value of its item.
+/// Returns whether an `mg` with these flags asks for the item's value.
 pub fn asks_for_value(flags: &[u8]) -> bool {
     has(flags, b'v')
 }
 
-/// Whether the client has the value already, by the token in its flag `C`.
+/// Returns whether the client already has the current value, according to the cas token in its `C`
+/// flag.
 fn is_known(flags: &[u8], cas: u64) -> bool {
     let token = || words(flags).find_map(|word| word.strip_prefix(b"C"));
     has(flags, b'C') && token().is_some_and(|token| unsigned(token) == Some(cas))
 }
 
-/// Writes the flags that ask for data: the opaque one unchanged, the key, and the values from
-/// `told`.
+/// Writes the flags that ask for data. The opaque flag is echoed, `k` returns the key, and `told`
+/// supplies all other values.
 fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<FlagValue>, out: &mut BytesMut) {
     for word in words(flags) {
         match word[0] {
@@ -88,7 +89,7 @@ fn ttl(found: &Found<'_>) -> FlagValue {
     found.ttl_s.map_or(FlagValue::Never, FlagValue::Number)
 }
 
-/// The value of a flag for an item.
+/// Returns the value of the flag `letter` for an item.
 fn tell(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
     Some(match letter {
         b's' => FlagValue::Number(found.item.string().len() as u64),
@@ -106,7 +107,7 @@ pub(super) fn put_item_flags(flags: &[u8], found: &Found<'_>, out: &mut BytesMut
     put_flags(flags, found.item.key, |letter| tell(found, letter), out);
 }
 
-/// Begins an answer that may have a value: `VA <bytes>` or `HD`.
+/// Writes the status of a reply that may have a value: `VA <bytes>` or `HD`.
 fn put_status(value: Option<usize>, out: &mut BytesMut) {
     match value {
         Some(bytes) => {
@@ -117,8 +118,8 @@ fn put_status(value: Option<usize>, out: &mut BytesMut) {
     }
 }
 
-/// Answers `mg` if there is an item. `wins` says whether this client is to make a new value.
-/// Returns whether the value must follow.
+/// Writes the reply line for an `mg` that found an item. `wins` says whether this client should
+/// recompute the value. Returns whether the caller must append the value.
 pub(super) fn write_item(
     flags: &[u8],
     key: &[u8],
@@ -142,7 +143,7 @@ pub(super) fn write_item(
     with_value
 }
 
-/// Answers `mg` if there is no item.
+/// Writes the reply to an `mg` that found no item.
 pub(super) fn write_miss(flags: &[u8], key: &[u8], out: &mut BytesMut) {
     if !has(flags, b'q') {
         write_line("EN", flags, key, |_| None, out);
@@ -161,10 +162,12 @@ fn write_line(
     out.put_slice(b"\r\n");
 }
 
-/// Answers `me`. There are no slabs here, so all items are in class 1.
+/// Writes the reply to `me`. The store does not have memcached's slab classes, so every item is
+/// reported in class 1.
 pub(super) fn write_all(flags: &[u8], key: &[u8], found: &Found<'_>, out: &mut BytesMut) {
     out.put_slice(b"ME ");
-    // Load balancers of earlier releases do not pass the flag on.
+    // Also check the key itself, because load balancers of earlier releases do not forward the `b`
+    // flag.
     match has(flags, b'b') || key.iter().any(|byte| matches!(byte, b' ' | b'\n')) {
         true => out.put_slice(STANDARD.encode(key).as_bytes()),
         false => out.put_slice(key),
@@ -180,7 +183,7 @@ pub(super) fn write_all(flags: &[u8], key: &[u8], found: &Found<'_>, out: &mut B
     out.put_slice(b"\r\n");
 }
 
-/// The common end of the answers to `me` and `lru_crawler metadump`.
+/// Writes the trailing fields that the replies to `me` and `lru_crawler metadump` share.
 pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
     out.put_slice(b" cas=");
     put_number(out, found.item.cas);
@@ -189,8 +192,8 @@ pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
     put_number(out, found.item.key.len() + found.item.string().len());
 }
 
-/// Answers a write, unless the answer is an item: see [`write_item`]. `is_new` says whether `found`
-/// was stored now.
+/// Writes the reply to a meta write that does not return an item (for those that do, see
+/// [`write_item`]). `is_new` says whether this write stored `found`.
 pub(super) fn write_outcome<B: AsRef<[u8]>>(
     operation: &Operation<B>,
     flags: &[u8],
@@ -204,7 +207,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         Target::Items(_) | Target::All(_) | Target::Session(_) => b"",
     };
     if let Operation::Refresh(_) = operation {
-        // There is no item, or no longer.
+        // The item does not exist, or no longer does.
         return write_miss(flags, key, out);
     }
     let Some(status) = Wording::of(outcome).meta else { return put_outcome_line(outcome, out) };

@@ -1,28 +1,29 @@
-//! Refusals as lines with `SERVER_ERROR`, and back.
+//! Converts refusals to and from `SERVER_ERROR` lines.
 //!
-//! Clients of other authors have a simple rule: after an error that ends with `not executed`, the
-//! request can be repeated; after `outcome unknown`, the write may have taken effect.
+//! Third-party clients can follow a simple rule: after an error that ends with `not executed`, the
+//! request can be retried, and after one that ends with `outcome unknown`, the write may have taken
+//! effect.
 //!
-//! Only a receiver of encoded replies reads these lines: a client, or the node that a client has
-//! asked.
+//! These lines are parsed only by receivers of encoded replies: a client, or the node that the
+//! client is connected to.
 
 use bytes::Buf;
 use model::response::Refusal;
 use model::transaction::Reply;
 
-/// The beginning of the lines with these errors.
+/// The prefix of every refusal line.
 pub(super) const SERVER_ERROR: &[u8] = b"SERVER_ERROR ";
 
 macro_rules! lines {
     ($($refusal:ident $text:literal)*) => {
-        /// The line for a refusal, without its line end.
+        /// Returns the line for a refusal, without its line ending.
         pub const fn line_of(refusal: Refusal) -> &'static str {
             match refusal {
                 $(Refusal::$refusal => concat!("SERVER_ERROR ", $text),)*
             }
         }
 
-        /// The texts after `SERVER_ERROR`.
+        /// The text that follows `SERVER_ERROR` for each refusal.
         const TEXTS: &[(&str, Refusal)] = &[$(($text, Refusal::$refusal)),*];
     };
 }
@@ -44,33 +45,37 @@ lines! {
     NotUpgraded "transactions need this release on all servers: finish the upgrade"
 }
 
-/// The answer to a value over the limit.
+/// The reply to a value that exceeds the size limit.
 pub(super) const TOO_LARGE: &str = line_of(Refusal::TooLarge);
 
-/// The ends of texts that a newer version may have, with the refusals that they count as.
+/// Suffixes by which unknown texts from a newer version are classified, each with the refusal that
+/// it maps to.
 const ENDS: &[(&str, Refusal)] =
     &[("not executed", Refusal::NoLeader), ("outcome unknown", Refusal::OutcomeUnknown)];
 
-/// The meaning of the text after `SERVER_ERROR`. `None` if the text says nothing about its request.
+/// Maps the text after `SERVER_ERROR` to a refusal. Returns `None` if the text does not say what
+/// happened to the request.
 pub fn refusal_of(text: &[u8]) -> Option<Refusal> {
     let newer = || ENDS.iter().find(|(end, _)| text.ends_with(end.as_bytes()));
     known_refusal(text).or_else(|| newer().map(|(_, refusal)| *refusal))
 }
 
-/// The refusal that has exactly this text.
+/// Returns the refusal whose text is exactly `text`.
 pub(crate) fn known_refusal(text: &[u8]) -> Option<Refusal> {
     TEXTS.iter().find(|(known, _)| known.as_bytes() == text).map(|(_, refusal)| *refusal)
 }
 
-/// Like [`refusal_of`], for a whole line without its line end. `None` if it is no error, too.
+/// Like [`refusal_of`], but takes a complete line without its line ending. Also returns `None` if
+/// the line is not a `SERVER_ERROR`.
 pub fn refusal_of_line(line: &[u8]) -> Option<Refusal> {
     refusal_of(line.strip_prefix(SERVER_ERROR)?)
 }
 
-/// Reads the reply to one `set`, or to the opening of a session.
+/// Parses the reply to one `set` or `session` command.
 ///
 /// # Errors
-/// The write was refused. A reply that is not understood leaves its outcome unknown.
+/// Returns the refusal if the write was refused. An unrecognized reply is reported as an unknown
+/// outcome.
 pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
     match reply {
         b"STORED\r\n" | b"OK\r\n" => Ok(()),
@@ -78,10 +83,10 @@ pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
     }
 }
 
-/// Reads the reply to one `txn`.
+/// Parses the reply to one `txn`.
 ///
 /// # Errors
-/// As [`result_of_write`].
+/// Fails in the same cases as [`result_of_write`].
 pub fn result_of_transaction(mut reply: impl Buf) -> Result<Reply, Refusal> {
     let line = reply.chunk().split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
     if !line.starts_with(b"TXN ") {

@@ -1,6 +1,5 @@
 //! The status codes of the binary protocol, with memcached's texts for them.
 
-/// A status code and its text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Status(pub(super) u16, pub(super) &'static str);
 
@@ -15,7 +14,8 @@ pub(super) const NOT_ALLOWED: Status = Status(0x20, "Auth failure.");
 pub(super) const UNKNOWN_COMMAND: Status = Status(0x81, "Unknown command");
 pub(super) const NO_MEMORY: Status = Status(0x82, "Out of memory allocating item");
 
-/// The code of errors with a text of their own. The request may have been executed.
+/// The status of an error that carries its own message. The request may have been executed.
 pub(super) const INTERNAL_ERROR: u16 = 0x84;
-/// The same, but the request was not executed, and may be repeated.
+/// The status of an error that carries its own message, when the request was not executed and can
+/// be retried.
 pub(super) const TEMPORARY_FAILURE: u16 = 0x86;

@@ -1,4 +1,4 @@
-//! The outcomes of writes in the words of each of the three protocols.
+//! How the outcome of a write is expressed in the text, meta and binary protocols.
 
 use bytes::BytesMut;
 use model::operation::Outcome;
@@ -7,21 +7,23 @@ use super::status::{self, Status};
 use super::texts::{NON_NUMERIC, OK};
 use super::words::{put_line, put_number};
 
-/// An outcome in the words of each protocol.
+/// The representation of one outcome in each protocol.
 pub(super) struct Wording {
-    /// The line of a text command. A number has its digits instead.
+    /// The reply line for a text command. Empty for `Outcome::Number`, whose reply is the number
+    /// itself.
     pub(super) text: &'static str,
-    /// The status of a meta command. `None` if it answers with the line of the text command.
+    /// The status for a meta command, or `None` if it replies with the text command's line.
     pub(super) meta: Option<&'static str>,
     /// The status of a binary frame.
     pub(super) binary: Status,
 }
 
-/// The status of meta commands that have done what they should.
+/// The status of a successful meta command.
 pub(super) const META_DONE: &str = "HD";
 
 impl Wording {
-    /// The words for `outcome`. A new outcome gets its words in all protocols here.
+    /// Returns the representations of `outcome`. This is the one place to extend when an outcome is
+    /// added.
     #[inline]
     pub(super) fn of(outcome: Outcome) -> Wording {
         let (text, meta, binary) = match outcome {
@@ -36,14 +38,14 @@ impl Wording {
             }
             Outcome::NonNumeric => (NON_NUMERIC, None, status::NO_NUMBER),
             Outcome::Number(_) => ("", Some(META_DONE), status::DONE),
-            // Only `mg` has these outcomes, and it answers with the item.
+            // Only `mg` produces these outcomes, and it replies with the item.
             Outcome::Found | Outcome::Won => (META_DONE, Some(META_DONE), status::DONE),
         };
         Wording { text, meta, binary }
     }
 }
 
-/// Writes the line that answers a text command.
+/// Writes the reply line for a text command's outcome.
 #[inline]
 pub(super) fn put_outcome_line(outcome: Outcome, out: &mut BytesMut) {
     if let Outcome::Number(number) = outcome {

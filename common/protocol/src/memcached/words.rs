@@ -1,4 +1,4 @@
-//! The words and numbers of a command line.
+//! Splits command lines into words, and parses and formats numbers.
 
 use std::ops::Range;
 
@@ -8,27 +8,27 @@ use model::operation::sign_and_digits;
 
 pub(super) use model::operation::unsigned;
 
-/// Appends a number.
+/// Appends a number in decimal.
 #[inline]
 pub(super) fn put_number(out: &mut BytesMut, number: impl itoa::Integer) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Appends a text and a line end.
+/// Appends `line` followed by CRLF.
 #[inline]
 pub(super) fn put_line(line: &str, out: &mut BytesMut) {
     out.put_slice(line.as_bytes());
     out.put_slice(b"\r\n");
 }
 
-/// The words of a line, as ranges. As in memcached, only blanks separate words.
+/// An iterator over the byte ranges of a line's words. As in memcached, only spaces separate words.
 pub(super) struct Words<'a> {
     line: &'a [u8],
     at: usize,
 }
 
 impl<'a> Words<'a> {
-    /// The words after position `at`.
+    /// Iterates over the words of `line` starting at offset `at`.
     pub(super) fn new(line: &'a [u8], at: usize) -> Self {
         Words { line, at }
     }
@@ -45,7 +45,7 @@ impl Iterator for Words<'_> {
         }
         let rest = &self.line[start..];
         let end = match rest.len() {
-            // A call of `memchr` would take longer.
+            // For short inputs, a plain loop is faster than calling `memchr`.
             0..32 => rest.iter().position(|&byte| byte == b' '),
             _ => memchr::memchr(b' ', rest),
         };
@@ -54,14 +54,14 @@ impl Iterator for Words<'_> {
     }
 }
 
-/// Up to `N` words after a command, and their real number.
+/// The first `N` arguments of a command, and the total number of arguments.
 pub(super) struct Arguments<const N: usize> {
     words: [Range<usize>; N],
     /// The number of words, which may be more than `N`.
     pub(super) count: usize,
     /// The last word; empty if there is none.
     pub(super) last: Range<usize>,
-    /// Whether the last word is `noreply`. memcached also looks only there.
+    /// Whether the last word is `noreply`. memcached also checks only the last word.
     pub(super) noreply: bool,
 }
 
@@ -84,19 +84,19 @@ impl<const N: usize> Arguments<N> {
         arguments
     }
 
-    /// The word at `index`, or an empty range.
+    /// Returns the range of the argument at `index`, which is empty if there is no such argument.
     pub(super) fn word(&self, index: usize) -> Range<usize> {
         self.words[index].clone()
     }
 }
 
-/// Whether this word is a valid key, with up to 250 bytes. A word contains no blanks, line ends or
-/// NULs.
+/// Returns whether `key` has a valid length of 1 to 250 bytes. The content is not checked: a word
+/// already contains no spaces or line feeds.
 pub(super) fn is_valid_key(key: &[u8]) -> bool {
     (1..=MAX_KEY_BYTES).contains(&key.len())
 }
 
-/// Parses a signed number like memcached.
+/// Parses a signed number the way memcached does.
 pub(super) fn signed(word: &[u8]) -> Option<i64> {
     match sign_and_digits(word)? {
         (true, digits) => 0_i64.checked_sub_unsigned(digits),
@@ -104,8 +104,8 @@ pub(super) fn signed(word: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses an expiry time. libmemcached sends -1 as 4294967295, and Django uses -1 for "expires at
-/// once". So the last 30 days of the 32-bit range count as negative.
+/// Parses an expiry time. Django uses -1 for "expire immediately", and libmemcached sends -1 as
+/// 4294967295, so the last 30 days of the 32-bit range are treated as negative.
 pub(super) fn expiry(word: &[u8]) -> Option<i64> {
     const END: i64 = 1 << 32;
     const BELOW_ZERO: Range<i64> = END - 30 * 24 * 60 * 60..END;

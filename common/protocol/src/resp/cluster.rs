@@ -1,7 +1,7 @@
-//! `CLUSTER`: the store as a Redis Cluster with one shard.
+//! The `CLUSTER` command, which presents the store as a Redis Cluster with a single shard.
 //!
-//! It only tells cluster clients where to connect. Every node serves all keys, so nothing is
-//! redirected, and a client with an outdated view comes to no harm.
+//! Its only purpose is to tell cluster clients where to connect. Every node serves all keys, so
+//! requests are never redirected and an outdated view of the cluster is harmless.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use model::transaction::Reply;
 
 use super::shard::{Shard, id};
 
-/// Programs recognize a single Redis by this text.
+/// The error by which programs recognize a standalone Redis server.
 pub const CLUSTER_DISABLED: Reply =
     Reply::fixed_error("ERR This instance has cluster support disabled");
 
@@ -19,11 +19,11 @@ const DOWN: Reply =
 
 const SLOTS: u16 = 16384;
 
-/// There is one shard, so its id is the same at every node, whichever is the master.
+/// The id of the only shard. It is the same on every node, regardless of which node is the master.
 const SHARD_ID: &str = "0000000000000000000000000000000000000001";
 
 impl Shard {
-    /// The reply to the checked subcommand with this name.
+    /// Returns the reply to the subcommand `name`, whose arguments have already been validated.
     pub fn answer(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
         match (name, arguments) {
             ("cluster|keyslot", [key]) => Reply::count(slot_of(key)),
@@ -40,7 +40,7 @@ impl Shard {
         }
     }
 
-    /// The master comes first.
+    /// Iterates over all nodes, starting with the master.
     fn nodes(&self) -> impl Iterator<Item = SocketAddr> {
         [self.master].into_iter().chain(self.replicas.iter().copied())
     }
@@ -57,7 +57,8 @@ impl Shard {
         )
     }
 
-    /// A line of `CLUSTER NODES`. There is no cluster bus, so its port and its times are 0.
+    /// Formats one line of `CLUSTER NODES`. There is no cluster bus, so the bus port and the ping
+    /// times are 0.
     fn line(&self, node: SocketAddr) -> String {
         let myself = if node == self.own { "myself," } else { "" };
         let (role, slots) = match node == self.master {
@@ -101,7 +102,8 @@ fn map<const N: usize>(fields: [(&str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into())
 }
 
-/// The CRC-16 (XMODEM) of the key, or of what its first braces enclose unless that is empty.
+/// Returns the key's hash slot, based on the CRC-16 (XMODEM) of the key, or of the text within its
+/// first braces if that is not empty.
 fn slot_of(key: &[u8]) -> u16 {
     let after_brace = memchr::memchr(b'{', key).map(|at| &key[at + 1..]);
     let tag = after_brace.and_then(|rest| Some(&rest[..memchr::memchr(b'}', rest)?]));

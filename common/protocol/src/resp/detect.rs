@@ -1,28 +1,29 @@
-//! Tells a Redis client from a memcached client by its first bytes. A line that only Redis would
-//! accept is Redis's.
+//! Distinguishes Redis clients from memcached clients by the first bytes they send. A line counts
+//! as RESP if only Redis would accept it.
 //!
 //! | first bytes | protocol |
 //! | --- | --- |
-//! | `*` | RESP, as all libraries send it |
-//! | `GET k`, `info`, `set k v`, `incr k` | RESP, as people and health checks send it |
-//! | empty lines, then any command of Redis | RESP |
-//! | `get k`, `set k 0 0 1`, `incr k 1`, `GET / HTTP/1.1`, all others | memcached's |
+//! | `*` | RESP, as sent by all libraries |
+//! | `GET k`, `info`, `set k v`, `incr k` | RESP, as sent by people and health checks |
+//! | empty lines, then any Redis command | RESP |
+//! | `get k`, `set k 0 0 1`, `incr k 1`, `GET / HTTP/1.1`, anything else | memcached |
 
 use model::commands::Spec;
 use model::limits::MAX_LOGIN_BYTES;
 
 use super::inline;
 
-/// The first byte of a command that is an array.
+/// The first byte of a command that is encoded as an array.
 pub const ARRAY: u8 = b'*';
 
-/// What may follow the value of Redis's `SET`.
+/// The options that may follow the value in Redis's `SET`.
 const SET_OPTIONS: &str = "nx xx get ex px exat pxat keepttl ifeq ifne ifdeq ifdne";
 
-/// What memcached's `watch` takes.
+/// The arguments that memcached's `watch` accepts.
 const LOGS: &str = "rawcmds fetchers mutations evictions deletions sysevents connevents proxyreqs proxyevents proxyuser";
 
-/// Whether a client that has begun with `input` speaks RESP. `None` if more bytes must tell.
+/// Returns whether a client whose first bytes are `input` speaks RESP, or `None` if more bytes are
+/// needed.
 pub fn is_resp(input: &[u8]) -> Option<bool> {
     let head = &input[..input.len().min(MAX_LOGIN_BYTES)];
     let text = head.trim_ascii_start();
@@ -30,7 +31,7 @@ pub fn is_resp(input: &[u8]) -> Option<bool> {
         return Some(true);
     }
     let name = text.split(u8::is_ascii_whitespace).next()?;
-    // Binary frames and `get-servers` have no line end to wait for.
+    // Decide now, because binary frames and `get-servers` may never send a line ending.
     if !name.iter().all(|byte| byte.is_ascii_alphabetic() || *byte == b'_') {
         return Some(false);
     }
@@ -39,7 +40,8 @@ pub fn is_resp(input: &[u8]) -> Option<bool> {
     let mut line = text[..end].to_vec();
     let mut words = Vec::new();
     if inline::split(&mut line, &mut words).is_none() {
-        // The rest is one word, whose quote may close beyond these bytes.
+        // Count the unterminated quoted text as one word. Its closing quote may lie beyond these
+        // bytes.
         words.push(end..end);
     }
     let arguments: Vec<_> = words.into_iter().skip(1).map(|word| &line[word]).collect();
@@ -49,7 +51,8 @@ pub fn is_resp(input: &[u8]) -> Option<bool> {
     Some(is_known && !is_http && (follows_empty_line || is_only_redis(name, &arguments)))
 }
 
-/// Decides for a command of Redis. A few of memcached's have the same names, in lower case.
+/// Returns whether a line with a Redis command name is valid only for Redis. A few memcached
+/// commands have the same names, in lowercase.
 fn is_only_redis(name: &[u8], arguments: &[&[u8]]) -> bool {
     let is_among = |word: &[u8], words: &str| {
         words.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(word))
@@ -58,7 +61,7 @@ fn is_only_redis(name: &[u8], arguments: &[&[u8]]) -> bool {
     match (name, arguments) {
         (b"set" | b"append", [_, _]) => true,
         (b"set", [_, _, option, ..]) => is_among(option, SET_OPTIONS),
-        // A key of memcached may have a quote, which leaves one empty word here.
+        // A memcached key may contain a quote, which shows up here as a single empty word.
         (b"incr" | b"decr" | b"touch", [key]) => !key.is_empty(),
         (b"touch", [_, second, ..]) => !is_number(second),
         (b"watch", [first, ..]) => !is_among(first, LOGS),

@@ -1,15 +1,16 @@
-//! Words the reply to an `EXEC` that a limit has dropped, so that its client notices.
+//! Rewrites the reply to an `EXEC` that was dropped because of a limit, so that every client
+//! notices the failure.
 //!
-//! A server answers with a single error, which most libraries raise. But phpredis takes it for the head
-//! of an array, and then is silent or hangs. It does not name itself by `CLIENT SETINFO`, so a client
-//! without a name gets one of these instead:
+//! A server replies with a single error, which most libraries raise. phpredis, however, mistakes it
+//! for an array header, and then either ignores it or hangs. phpredis does not identify itself with
+//! `CLIENT SETINFO`, so any client that has not identified itself gets one of these forms instead:
 //!
-//! | its `QUEUED` replies | it gets |
+//! | the `QUEUED` replies | the client receives |
 //! | --- | --- |
-//! | have not all left | the error in their place, and `EXECABORT`, as from a full Redis |
-//! | have left | an array with the error for each command |
+//! | have not all been sent | the error in their place, then `EXECABORT`, as from a Redis that is out of memory |
+//! | have all been sent | an array with the error for each command |
 //!
-//! The first is better, as ioredis raises nothing for errors within an array.
+//! The first form is preferred, because ioredis does not raise errors that are inside an array.
 
 use bytes::{Buf, BufMut, Bytes};
 use model::request::Request;
@@ -20,10 +21,11 @@ use super::scan;
 use crate::ErrorCause;
 use crate::replies::Replies;
 
-/// No error of a limit is longer.
+/// An upper bound on the length of the store's limit errors.
 const MAX_ERROR_BYTES: usize = 200;
 
-/// The replies to these requests, with each dropped `EXEC` in one of those forms.
+/// Rewrites the replies to `requests` so that each dropped `EXEC` is reported in a form that all
+/// clients notice.
 pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     let is_silent = |it: &&Request| matches!(it, Request::Replied(reply) if reply.is_empty());
     let is_queued = |it: &&&Request| matches!(it, Request::Replied(reply) if *reply == QUEUED);
@@ -31,7 +33,7 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     let mut replacements: Vec<Option<Bytes>> = Vec::new();
     scan::visit_replies(&replies, |offset, line| {
         let at = replacements.len();
-        // A script may make up such an error, of any length.
+        // A script can forge a limit error of any length.
         let line = &line[..line.len().min(MAX_ERROR_BYTES)];
         let is_limit = replies.cause_at(offset) == Some(ErrorCause::Limit);
         let parts = requests.get(at).and_then(|it| Some(it.transaction()?.parts()));

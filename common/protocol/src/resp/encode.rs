@@ -1,4 +1,4 @@
-//! Converts replies to bytes, in RESP2 or RESP3.
+//! Encodes replies in RESP2 or RESP3.
 
 use std::sync::OnceLock;
 
@@ -13,7 +13,8 @@ use super::released;
 use crate::replies::Replies;
 use crate::{ErrorCause, memcached};
 
-/// The channel on which RESP2 has invalidations. Any user may subscribe, and hears only of its own keys.
+/// The channel on which RESP2 clients receive invalidations. Any user may subscribe, and is
+/// notified only about its own keys.
 pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 
 /// The reply to a command within `MULTI`.
@@ -22,7 +23,7 @@ pub const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
 /// The most frequent reply.
 pub const OK: &[u8] = b"+OK\r\n";
 
-/// Appends a response to `request`.
+/// Encodes a response to `request` and appends it to `out`.
 #[inline]
 pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
@@ -37,7 +38,8 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         }
         Response::Done => {
             if let Request::Replied(reply) = request {
-                // A handler's own reply travels as bytes in all formats. No script can make one.
+                // A handler's own reply is carried as raw bytes in every format, so infer its cause
+                // from the text. This is safe because scripts cannot produce such a reply.
                 if let Some(error) = reply.strip_prefix(b"-")
                     && let Some(cause) = released::cause_of(error.trim_ascii_end())
                 {
@@ -51,7 +53,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             out.put_value(hit);
             out.text.extend_from_slice(b"\r\n");
         }
-        // Only memcached's requests get these.
+        // Only memcached requests produce these responses.
         Response::Miss
         | Response::End
         | Response::Written { .. }
@@ -66,13 +68,14 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
     }
 }
 
-/// Appends the error of a command or a script. The log keeps replies without their causes, so a limit
-/// is known by its code.
+/// Appends an error from a command or a script. The log stores replies without their causes, so a
+/// limit error is recognized by its code.
 #[cold]
 fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
     match released::cause_of(line) {
         Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
-        // The client's node would run the script again.
+        // Mark the error, or the client's node would mistake it for a refusal and run the script
+        // again.
         Some(ErrorCause::Refused(_)) if !request.wants_causes() => {
             return put_line(b'-', &[line, released::FROM_A_SCRIPT].concat(), &mut out.text);
         }
@@ -81,7 +84,7 @@ fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
     put_line(b'-', line, &mut out.text);
 }
 
-/// A request that the connection answers with `reply`.
+/// Builds a request that the connection itself answers with `reply`.
 pub fn replied(reply: &Reply, form: ReplyForm) -> Request {
     if *reply == Reply::OK {
         return Request::Replied(Bytes::from_static(OK));
@@ -91,14 +94,16 @@ pub fn replied(reply: &Reply, form: ReplyForm) -> Request {
     Request::Replied(out.into_text().freeze())
 }
 
-/// The answered request for `COMMAND` alone. Some libraries send it at each new connection.
+/// Returns the pre-answered request for `COMMAND` without arguments. It is cached because some
+/// libraries send the command on every new connection.
 pub fn all_commands(form: ReplyForm) -> Request {
     static ENCODED: [OnceLock<Request>; 2] = [const { OnceLock::new() }; 2];
     let encoded = &ENCODED[usize::from(form == ReplyForm::Resp3)];
     encoded.get_or_init(|| replied(&describe(&[]), form)).clone()
 }
 
-/// The error for a refusal. Its code says whether the command may have been executed.
+/// Returns the error reply for a refusal. Its code tells the client whether the command may have
+/// been executed.
 pub fn refusal(why: Refusal) -> Reply {
     let code = match why {
         Refusal::NoLeader
@@ -117,7 +122,7 @@ pub fn refusal(why: Refusal) -> Reply {
     Reply::error(memcached::line_of(why).replacen("SERVER_ERROR", code, 1))
 }
 
-/// Appends a reply in this version of RESP.
+/// Appends a reply in the RESP version given by `form`.
 pub fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
     let text = &mut out.text;
     match (reply, form == ReplyForm::Resp3) {
@@ -160,7 +165,8 @@ fn put_parts(kind: u8, parts: &[Reply], form: ReplyForm, out: &mut Replies) {
     parts.iter().for_each(|part| put_reply(part, form, out));
 }
 
-/// A line end within `line` becomes a blank. The client would take the rest for the next reply.
+/// Appends a single-line reply. Line breaks within `line` become spaces, because the client would
+/// otherwise read the remainder as the next reply.
 #[inline]
 fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
     out.extend_from_slice(&[kind]);
@@ -170,14 +176,15 @@ fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends a line with a type's first byte and a number.
+/// Appends a line consisting of the type byte `kind` and a number.
 #[inline]
 pub fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     out.extend_from_slice(&[kind]);
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
-/// Appends a message up to its payload, for the subscribers of its channel or of a pattern.
+/// Appends a Pub/Sub message up to, but not including, its payload. The message is for the
+/// subscribers of `pattern` if one is given, and otherwise for those of its channel.
 pub fn put_message_head(
     message: &Message<'_>,
     pattern: Option<&[u8]>,
@@ -193,7 +200,7 @@ pub fn put_message_head(
     put_number(b'$', message.payload.len(), out);
 }
 
-/// Begins a message of so many `parts`, of which `word` is the first.
+/// Starts a push message with `parts` elements, the first of which is `word`.
 pub fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {
     put_number(if is_resp3 { b'>' } else { b'*' }, parts, out);
     put_bulk(word.as_bytes(), out);
@@ -206,7 +213,7 @@ pub fn put_bulk(bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(b"\r\n");
 }
 
-/// Appends a command as a client sends it.
+/// Appends a command in the form in which a client sends it.
 pub fn put_command<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut BytesMut) {
     put_number(b'*', words.len(), out);
     words.for_each(|word| put_bulk(word, out));

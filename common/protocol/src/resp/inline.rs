@@ -1,16 +1,16 @@
 //! Splits an inline command into words.
 //!
-//! | written | means |
+//! | syntax | meaning |
 //! | --- | --- |
-//! | `"a b"` | one word, with escapes: `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, else the next byte |
-//! | `'a b'` | one word. Only `\'` is an escape |
+//! | `"a b"` | one word, with the escapes `\n`, `\r`, `\t`, `\b`, `\a` and `\x41`; any other escaped byte stands for itself |
+//! | `'a b'` | one word, in which only `\'` is an escape |
 //!
-//! A quote may open within a word. It must close at the word's end.
+//! A quote may open in the middle of a word, but must close at the end of the word.
 
 use std::ops::Range;
 
-/// Appends the places of the words. Each word replaces its quoted form in `line`, which is never
-/// shorter. `None` if the quotes are unbalanced.
+/// Splits `line` and appends the range of each word to `words`. Words are unquoted in place, which
+/// works because the quoted form is never shorter. Returns `None` if the quotes are unbalanced.
 pub fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
     let mut at = 0;
     while let Some(blanks) = line[at..].iter().position(|byte| !is_blank(*byte)) {
@@ -39,7 +39,8 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Reads one byte or escape of a nonempty `text` in quotes. Returns the byte and the length read.
+/// Decodes one byte or escape sequence from the start of the quoted `text`, which must not be
+/// empty. Returns the byte and the number of bytes consumed.
 pub fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     if let (b'"', [b'\\', b'x', high, low, ..]) = (quote, text)

@@ -1,18 +1,18 @@
-//! Redis's protocol, RESP2 and RESP3. What a client's commands leave in its handler, such as `MULTI`,
-//! is in the crate `frontend`.
+//! Redis's protocol, RESP2 and RESP3. Per-connection command state, such as an open `MULTI`, is
+//! kept by the handler in the `frontend` crate.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `detect` | whether a client speaks RESP |
-//! | `parse`, `inline` | bytes to words |
-//! | `encode`, `scan` | replies to bytes, and the borders between these |
-//! | `refused`, `dropped` | refusals in the words of Redis |
-//! | `released` | the causes of errors from nodes of earlier releases |
-//! | `shard` | the master and its replicas, also for `ROLE` and `INFO` |
-//! | `sentinel`, `cluster` | what the clients of Sentinel and of Redis Cluster are told |
-//! | `xread` | the streams of watches |
+//! | `detect` | detecting whether a client speaks RESP |
+//! | `parse`, `inline` | parsing bytes into arguments |
+//! | `encode`, `scan` | encoding replies, and finding the boundaries between them |
+//! | `refused`, `dropped` | rewriting refusals as the errors that Redis would send |
+//! | `released` | inferring the causes of errors from nodes of earlier releases |
+//! | `shard` | the master and its replicas, including `ROLE` and `INFO` |
+//! | `sentinel`, `cluster` | replies for Sentinel and Redis Cluster clients |
+//! | `xread` | watches, presented as streams |
 //!
-//! Source: Redis 7.2, compared with a running server.
+//! Source: Redis 7.2, checked against a running server.
 
 mod cluster;
 mod detect;
@@ -39,5 +39,6 @@ pub use sentinel::SentinelView;
 pub use shard::Shard;
 pub use xread::Xread;
 
-/// The answer to a connection above the limit. Clients know this text, and connect again.
+/// The reply to a connection that exceeds the connection limit. Clients recognize this text and
+/// reconnect.
 pub const TOO_MANY_CONNECTIONS: &str = "-ERR max number of clients reached";

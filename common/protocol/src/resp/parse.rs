@@ -1,13 +1,13 @@
-//! Converts bytes to the words of commands.
+//! Parses a byte stream into commands, each a list of words: the name and the arguments.
 //!
 //! ```text
 //! *2\r\n$3\r\nGET\r\n$1\r\nk\r\n     an array of bulk strings
 //! GET k\r\n                          inline
 //! ```
 //!
-//! A command stays in the input until it is complete, and the parser notes where its words are. The
-//! commands do not depend on how the bytes are split into reads, and each byte is examined a
-//! bounded number of times.
+//! A command stays in the input until it is complete, and the parser records the positions of its
+//! words. The result does not depend on how the bytes are split into reads, and each byte is
+//! examined a bounded number of times.
 
 use std::ops::Range;
 
@@ -21,28 +21,30 @@ use super::detect::ARRAY;
 use super::inline;
 use crate::decoder::make_room;
 
-/// The longest line with a count or a length. No valid number needs more.
+/// The maximum length of a line that holds a count or a length. No valid number needs more.
 const MAX_HEADER_BYTES: usize = 32;
 
-/// The input gets room for all of a word from this length on.
+/// For words of at least this length, the input buffer is grown in advance to hold the entire word.
 const LARGE_WORD_BYTES: usize = 4 * 1024;
 
-/// The list of words is used again unless it has grown above this length.
+/// The maximum capacity that the list of words retains between commands.
 const KEEP_WORDS: usize = 64;
 
-/// What a client may send.
+/// The size limits for a client's commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// A longer command is checked against the [`Sizes`] of `max_value_bytes`, or refused if that is 0.
+    /// Commands longer than this are checked against the [`Sizes`] for `max_value_bytes`, or
+    /// refused if `max_value_bytes` is 0.
     command_bytes: usize,
     max_value_bytes: usize,
-    /// A longer line ends the connection.
+    /// The maximum length of an inline command. A longer line closes the connection.
     line_bytes: usize,
     awaits_login: bool,
 }
 
 impl Limits {
-    /// There is room for `HELLO` with a user, a password and the client's name.
+    /// The limits before login. They leave space for `HELLO` with a user name, a password and a
+    /// client name.
     pub const BEFORE_LOGIN: Limits = Limits {
         command_bytes: 4 * MAX_LOGIN_BYTES,
         max_value_bytes: 0,
@@ -50,28 +52,29 @@ impl Limits {
         awaits_login: true,
     };
 
-    /// Lines are as long as with Redis.
+    /// Returns the limits after login. The limit on inline commands is the same as Redis's.
     #[inline]
     pub fn after_login(max_value_bytes: usize) -> Limits {
         let command_bytes = DEFAULT_MAX_VALUE_BYTES;
         Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }
     }
 
-    /// For a port that stores nothing.
+    /// Returns the limits for a port that stores no values.
     pub fn without_values(command_bytes: usize) -> Limits {
         Limits { command_bytes, ..Limits::after_login(0) }
     }
 }
 
-/// The result of a step of parsing.
+/// The result of one parsing step.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Step {
-    /// [`Parser::command`] has a command, until [`Parser::remove`].
+    /// A command is available from [`Parser::command`] until [`Parser::remove`] is called.
     Command,
-    /// A command is over a limit. [`Parser::command`] has the words before it, which may be none.
-    /// After [`Parser::remove`], the others are skipped.
+    /// A command exceeds a limit. [`Parser::command`] returns the words parsed so far, possibly
+    /// none. After [`Parser::remove`], the remaining words are skipped.
     TooLarge,
-    /// Like [`Step::TooLarge`], because a value is longer than so many bytes.
+    /// Like [`Step::TooLarge`], but caused by a value that is longer than the given number of
+    /// bytes.
     LongerThan(u32),
     /// More bytes are needed.
     Incomplete,
@@ -85,24 +88,24 @@ pub struct Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// The name, then the arguments.
+    /// Iterates over the command's name and then its arguments.
     #[inline]
     pub fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
         self.words.iter().map(move |word| &self.input[word.clone()])
     }
 
-    /// The first word, in any case.
+    /// Returns the command's name as it was sent, without normalizing its case.
     #[inline]
     pub fn name(self) -> &'a [u8] {
         self.words().next().unwrap_or_default()
     }
 
-    /// The words after the name.
+    /// Returns the words after the name.
     pub fn arguments(self) -> Vec<&'a [u8]> {
         self.words().skip(1).collect()
     }
 
-    /// Its length as it was sent.
+    /// Returns the encoded length of the command in bytes.
     #[inline]
     pub fn bytes(self) -> usize {
         self.input.len()
@@ -114,23 +117,26 @@ impl<'a> Command<'a> {
 pub struct Parser {
     /// The complete words of the command at the front of the input.
     words: Vec<Range<usize>>,
-    /// The input before this position is parsed, or is a part of a line without its end.
+    /// The input before this offset has been parsed, or has been searched for a line ending without
+    /// finding one.
     at: usize,
-    /// The words of the current array that are still to come.
+    /// The number of words of the current array that have not been parsed yet.
     left: usize,
     /// Whether the current array is refused.
     is_refused: bool,
-    /// The bytes of a refused word that are still to come.
+    /// The number of bytes of a refused word that remain to be skipped.
     skipped_bytes: usize,
-    /// The end of an incomplete large word, or 0.
+    /// The offset at which an incomplete large word ends, or 0 if there is none.
     awaited_bytes: usize,
 }
 
 impl Parser {
-    /// Parses on at the front of `input`. Call it with the same `input`, with new bytes appended.
+    /// Continues parsing at the front of `input`. Every call must pass the same buffer, with any
+    /// new bytes appended.
     ///
     /// # Errors
-    /// The reply to bytes that are no command. The start of the next one is unknown.
+    /// Returns the error reply if the input is not a valid command. The start of the next command
+    /// cannot be found after that.
     #[inline]
     pub fn next(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Step, Reply> {
         loop {
@@ -151,18 +157,18 @@ impl Parser {
         }
     }
 
-    /// Whether the next bytes belong to a command that is refused already.
+    /// Returns whether the next bytes belong to a command that has already been refused.
     pub fn is_skipping(&self) -> bool {
         self.skipped_bytes > 0 || (self.is_refused && self.left > 0)
     }
 
-    /// The words that the last step has found.
+    /// Returns the words found by the last step.
     #[inline]
     pub fn command<'a>(&'a self, input: &'a [u8]) -> Command<'a> {
         Command { input: &input[..self.at], words: &self.words }
     }
 
-    /// Removes these words from the input.
+    /// Removes the words found by the last step from the input.
     #[inline]
     pub fn remove(&mut self, input: &mut BytesMut) {
         input.advance(std::mem::take(&mut self.at));
@@ -171,24 +177,26 @@ impl Parser {
         self.awaited_bytes = 0;
     }
 
-    /// How many bytes of a large word are still missing. `input` already has room for them.
+    /// Returns the number of bytes still missing from a large word. `input` already has capacity
+    /// for them.
     #[inline]
     pub fn missing_bytes(&self, input: &[u8]) -> usize {
         self.awaited_bytes.saturating_sub(input.len())
     }
 
-    /// The announced length of the large argument that is incomplete, with its framing, or 0.
+    /// Returns the announced length, including framing, of the large argument being received, or 0
+    /// if there is none.
     pub fn awaited_argument_bytes(&self) -> usize {
         self.awaited_bytes.saturating_sub(self.at)
     }
 
-    /// The memory for the places of the words.
+    /// Returns the memory used to record the positions of the words.
     #[inline]
     pub fn held_bytes(&self) -> usize {
         size_of_val(&self.words[..])
     }
 
-    /// `*<count>`
+    /// Parses an array header, `*<count>`.
     #[inline]
     fn array(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
         let Some((count, bytes)) = header(input) else { return Ok(Some(Step::Incomplete)) };
@@ -204,7 +212,7 @@ impl Parser {
         Ok(None)
     }
 
-    /// `$<length>`, and the bytes of the word.
+    /// Parses one word: `$<length>` followed by its bytes.
     #[inline]
     fn word(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
         let rest = &input[self.at..];
@@ -224,7 +232,8 @@ impl Parser {
             (self.skipped_bytes, self.left) = (end, self.left - 1);
             return Ok(None);
         }
-        // The name is read first, because a refusal means more for some commands.
+        // The word count is checked only after the name has been read, because a refusal has
+        // further effects for some commands.
         if (end > limits.command_bytes || (self.words.len() == 1 && self.left >= MAX_WORDS))
             && let Some(refusal) = self.refusal(limits, word.clone(), input)
         {
@@ -238,7 +247,8 @@ impl Parser {
             }
             return Ok(Some(Step::Incomplete));
         }
-        // Redis 7 skips any two bytes here. So a client that miscounts would store half a value.
+        // Redis 7 skips any two bytes here without checking them, so a client that miscounts would
+        // store a truncated value.
         if input[word.end..end] != *b"\r\n" {
             return Err(invalid("invalid CRLF in request"));
         }
@@ -247,7 +257,7 @@ impl Parser {
         Ok((self.left == 0).then_some(Step::Command))
     }
 
-    /// Why a long command may not go on with this word, if it may not.
+    /// Returns the refusal if `word` makes a long command exceed a limit.
     #[cold]
     fn refusal(&self, limits: Limits, word: Range<usize>, input: &[u8]) -> Option<Step> {
         let sizes = Sizes::of(limits.max_value_bytes, NEWEST);
@@ -259,7 +269,7 @@ impl Parser {
         Some(Step::LongerThan(most as u32))
     }
 
-    /// An inline command, or an empty line.
+    /// Parses an inline command or an empty line.
     fn line(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
         let end = memchr::memchr(b'\n', &input[self.at..]).map(|found| self.at + found);
         self.at = end.unwrap_or(input.len());
@@ -278,8 +288,8 @@ impl Parser {
     }
 }
 
-/// Reads a line with one byte and a number. Returns the number, if it is valid, and the length of
-/// the line. `None` if the line is incomplete.
+/// Parses a line that consists of a type byte and a number. Returns the number, if it is valid, and
+/// the length of the line. Returns `None` if the line is incomplete.
 #[inline(always)]
 fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
     let digit = |byte: u8| i64::from(byte - b'0');

@@ -1,6 +1,8 @@
-//! The causes of errors as releases before format 6 tell them: only by their texts.
+//! Infers the causes of errors from their texts, for releases before format 6, which do not send
+//! causes.
 //!
-//! These releases mark a script's error that has such a text, so an exact match is the store's own.
+//! Those releases add a marker to any script error that looks like a refusal, so an exact match
+//! always comes from the store itself.
 
 use bytes::Bytes;
 
@@ -8,10 +10,11 @@ use super::scan;
 use crate::memcached;
 use crate::replies::{ErrorCause, Replies};
 
-/// What follows a script's error that such a release would take for a refusal.
+/// The marker appended to a script error that a release before format 6 would otherwise mistake for
+/// a refusal.
 pub(super) const FROM_A_SCRIPT: &[u8] = b" (from a script)";
 
-/// The cause of an error, which is given without its `-` and its line end.
+/// Infers the cause of an error, which must be passed without its leading `-` and its line ending.
 pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {
     let blank = memchr::memchr(b' ', error)?;
     match &error[..blank] {
@@ -23,7 +26,8 @@ pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {
     }
 }
 
-/// The causes among the encoded replies of such a release, each with its offset.
+/// Returns the offset and cause of each store error among replies encoded by a release before
+/// format 6.
 pub(crate) fn causes_in(bytes: &Bytes) -> Vec<(usize, ErrorCause)> {
     let mut replies = Replies::default();
     replies.share(bytes.clone());

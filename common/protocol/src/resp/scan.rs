@@ -1,4 +1,5 @@
-//! Finds the replies among encoded bytes, which may come from another node.
+//! Finds and inspects individual replies in encoded RESP, which may have been produced by another
+//! node.
 
 use base::telemetry::commands::ErrorStats;
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,9 +11,11 @@ use model::transaction::{Footprint, ScriptCalls, Shape, Tracked, Transaction};
 use crate::ErrorCause;
 use crate::replies::Replies;
 
-/// Counts the errors among the replies to these requests. Without any requests, it counts only the codes.
+/// Records the errors among the replies to `requests` in `stats`. If `requests` is empty, errors
+/// are counted only by code and not by command.
 pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats) {
-    // Many small replies are searched faster than they are read. Large values are skipped.
+    // Searching many small replies for an error is faster than parsing them. Replies with large
+    // values are parsed instead, so that the values can be skipped.
     let text = &replies.text[..];
     let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
     if replies.len() > text.len() || memchr::memchr_iter(b'-', text).any(may_be_error) {
@@ -31,10 +34,10 @@ pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats
     }
 }
 
-/// Redis gives these errors before it runs a command.
+/// The errors that Redis returns before it runs a command.
 const REJECTIONS: [&[u8]; 4] = [b"-LOADING ", b"-MISCONF ", b"-NOPERM ", b"-OOM "];
 
-/// The command that the client has sent, unless the connection has answered it.
+/// Returns the command that the client sent, or `None` if the connection answered it itself.
 fn command_of(request: &Request) -> Option<&'static Spec> {
     let parts = request.transaction()?.parts();
     if parts.shape != Shape::Single {
@@ -43,12 +46,13 @@ fn command_of(request: &Request) -> Option<&'static Spec> {
     Spec::of(parts.commands().next()?).filter(|spec| !spec.is_internal())
 }
 
-/// No code begins with a digit, so values that are negative numbers need no closer look.
+/// Returns whether `line` looks like an error. No error code starts with a digit, so values that
+/// are negative numbers are ruled out cheaply.
 fn is_error(line: &[u8]) -> bool {
     line.starts_with(b"-") && !line.get(1).is_some_and(u8::is_ascii_digit)
 }
 
-/// The position of the last reply, if that is an array.
+/// Returns the offset of the last reply if it is an array.
 pub fn last_array(replies: &Replies) -> Option<usize> {
     let mut last = None;
     visit_replies(replies, |at, line| {
@@ -57,7 +61,7 @@ pub fn last_array(replies: &Replies) -> Option<usize> {
     last
 }
 
-/// The first line of an array, and its parts.
+/// Splits an encoded array into its header line and its elements.
 pub fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));
     let mut starts = Vec::new();
@@ -66,14 +70,16 @@ pub fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
     (head, starts.windows(2).map(|ends| &body[ends[0]..ends[1]]).collect())
 }
 
-/// Removes and returns the bytes from position `at` on. Large values before it are not copied.
+/// Removes and returns the bytes from offset `at` onward. Large values before that offset are not
+/// copied.
 pub fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
     let mut before = replies.successor();
     pass_on(at, replies, &mut before);
     std::mem::replace(replies, before).into_text()
 }
 
-/// If `reply` is an array, passes on its first line, so that its parts are left.
+/// If `reply` is an array, moves its header line to `to`, leaving only the elements, and returns
+/// `true`.
 pub fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
     let mut head = None;
     visit_first(reply, 1, |_, line| {
@@ -82,7 +88,7 @@ pub fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
     head.map(|bytes| pass_on(bytes, reply, to)).is_some()
 }
 
-/// The length of each reply.
+/// Returns the length of each reply in bytes.
 pub fn lengths(replies: &Replies) -> Vec<usize> {
     let mut starts = Vec::new();
     visit_replies(replies, |at, _| starts.push(at));
@@ -90,7 +96,7 @@ pub fn lengths(replies: &Replies) -> Vec<usize> {
     starts.windows(2).map(|ends| ends[1] - ends[0]).collect()
 }
 
-/// Moves so many bytes, without copying large values.
+/// Moves `bytes` bytes from `from` to `to` without copying large values.
 pub fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
     while bytes > 0 {
         let piece = from.chunk().len().min(bytes);
@@ -99,15 +105,15 @@ pub fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
     }
 }
 
-/// Visits the position and the first line of each reply, without its line end.
+/// Calls `visit` with the offset and the first line, without its line ending, of each reply.
 pub fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
     visit_first(replies, usize::MAX, visit);
 }
 
-/// The same for the first `most` replies. Their pieces may be cut anywhere.
+/// Like `visit_replies`, but stops after `most` replies. Chunk boundaries may fall anywhere.
 fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, &[u8])) {
     let (mut start, mut at, mut parts_left) = (0, 0, 0_usize);
-    // The start of the line at `at`, from earlier pieces.
+    // The part of the line at `at` that was in earlier chunks.
     let mut cut = Vec::new();
     for piece in replies.parts() {
         while let Some(rest) = piece.get(at + cut.len() - start..) {
@@ -142,15 +148,15 @@ fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, 
     }
 }
 
-/// What the encoded reply to a blocking command says.
+/// The classification of an encoded reply to a blocking command.
 pub enum Popped {
-    /// Nil: its keys were empty.
+    /// The reply is nil, because the command's keys were empty.
     Nothing,
-    /// It was not executed.
+    /// The command was not executed.
     Refused(Refusal),
-    /// It may have been executed.
+    /// The command may have been executed.
     Unknown(Replies),
-    /// An element, or any other error.
+    /// The reply is an element, or an error other than a refusal.
     Replied(Replies),
 }
 
@@ -166,7 +172,8 @@ impl Popped {
     }
 }
 
-/// Removes the footprints from the replies to these requests. `None` if one is malformed.
+/// Removes the footprints from the replies to `requests` and returns them. Returns `None` if any is
+/// malformed.
 pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Vec<Footprint>> {
     let is_wrapped = |it: &Transaction, reply: &Replies| {
         it.tracked() != Tracked::Nothing && reply.chunk().starts_with(b"*")
@@ -177,9 +184,10 @@ pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Ve
         .collect()
 }
 
-/// The same for the encoded [`ScriptCalls`], which come before a footprint.
+/// Removes the encoded [`ScriptCalls`] from the replies to `requests` and returns them, or `None`
+/// if any is malformed. Within a reply, they precede the footprint.
 pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<Vec<Bytes>> {
-    /// Enough for the two lines before the mark, and the mark.
+    /// Enough bytes for the mark and the two header lines before it.
     const HEAD_BYTES: usize = 16 + ScriptCalls::MARK.len();
     take_first_parts(requests, replies, |transaction, reply| {
         let head = Vec::from_iter(reply.parts().flatten().copied().take(HEAD_BYTES));
@@ -189,7 +197,8 @@ pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<
     })
 }
 
-/// Replaces each wrapped reply, an array of two, with its second part. Returns the first parts.
+/// Replaces each wrapped reply, which is a two-element array, with its second element. Returns the
+/// first elements.
 fn take_first_parts(
     requests: &[Request],
     replies: &mut Replies,
@@ -214,7 +223,7 @@ fn take_first_parts(
     Some(firsts)
 }
 
-/// Takes the first line of an array or a bulk string, and returns its number.
+/// Consumes the header line of an array or a bulk string, and returns its count or length.
 fn take_count(replies: &mut Replies) -> Option<usize> {
     let line = std::iter::from_fn(|| replies.try_get_u8().ok()).take_while(|byte| *byte != b'\n');
     let mut digits = line.filter(u8::is_ascii_digit).map(|digit| u32::from(digit - b'0'));

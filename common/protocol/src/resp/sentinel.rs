@@ -1,4 +1,4 @@
-//! What a sentinel says of its master, of the replicas and of other sentinels.
+//! A sentinel's replies about its master, the replicas and the other sentinels.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,8 @@ const NOT_MANAGED: Reply = Reply::fixed_error(
     "ERR a load balancer is not managed by SENTINEL: stop it to move its clients to another one",
 );
 
-/// The subcommands, with their numbers of arguments. The one argument is the master's name.
+/// The supported subcommands and their argument counts. The only possible argument is the master's
+/// name.
 const SUBCOMMANDS: [(&str, usize); 12] = [
     ("ckquorum", 1),
     ("get-master-addr-by-name", 1),
@@ -29,23 +30,24 @@ const SUBCOMMANDS: [(&str, usize); 12] = [
     ("slaves", 1),
 ];
 
-/// What a sentinel knows.
+/// A sentinel's view of the topology.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SentinelView {
     /// The name by which clients ask for the master.
     pub name: String,
     /// The sentinel's own address.
     pub own: SocketAddr,
-    /// Where clients should connect.
+    /// The master and replicas to which clients should connect.
     pub shard: Shard,
-    /// Whether it closes all connections but those of subscribers, so that clients ask another.
+    /// Whether the sentinel closes all connections except those of subscribers, so that clients ask
+    /// another sentinel.
     pub turns_away: bool,
     /// The other sentinels.
     pub others: Vec<SocketAddr>,
 }
 
 impl SentinelView {
-    /// `SENTINEL subcommand [name]`
+    /// Returns the reply to `SENTINEL subcommand [name]`.
     pub fn answer(&self, subcommand: &[u8], arguments: &[&[u8]]) -> Reply {
         let lower = String::from_utf8_lossy(subcommand).to_ascii_lowercase();
         match (SUBCOMMANDS.iter().find(|(name, _)| *name == lower), &*lower) {
@@ -62,7 +64,7 @@ impl SentinelView {
         let usage = |(name, count): (&str, usize)| {
             Reply::Status((name.to_uppercase() + &" <master-name>".repeat(count)).into())
         };
-        // Valkey has a second name for each.
+        // Valkey also accepts "primary" in place of "master".
         match &*lower.replace("primaries", "masters").replace("primary", "master") {
             "get-master-addr-by-name" if !is_known || self.shard.is_down => Reply::NilArray,
             _ if !is_known => NO_SUCH_MASTER,
@@ -119,7 +121,7 @@ impl SentinelView {
         instance(&address.to_string(), address, flags, &more)
     }
 
-    /// `INFO [section ...]`
+    /// Returns the reply to `INFO [section ...]`.
     pub fn info(&self, asked: &[&[u8]]) -> Reply {
         let SentinelView { name, own, shard, .. } = self;
         let server = format!(
@@ -143,18 +145,19 @@ impl SentinelView {
         Reply::Text(wanted.collect::<Vec<_>>().join("\r\n").into())
     }
 
-    /// What has happened since the view `old`, as channels and messages.
+    /// Returns the channel and message of each event to publish for the changes since the view
+    /// `old`.
     pub fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
         let (name, master) = (&self.name, words(self.shard.master).join(" "));
         let switch = (old.shard.master != self.shard.master).then(|| {
             ("+switch-master", format!("{name} {} {master}", words(old.shard.master).join(" ")))
         });
-        // Lettuce then subscribes at the sentinels that were down when it started.
+        // This event makes Lettuce subscribe to sentinels that were down when it started.
         let joined = self.others.iter().filter(|at| !old.others.contains(at)).map(|at| {
             let address = words(*at).join(" ");
             ("+sentinel", format!("sentinel {} {address} @ {name} {master}", id(*at)))
         });
-        // Clients that read at replicas ask for them again after these.
+        // These events make clients that read from replicas refresh their list of replicas.
         let of_replica = |channel, at: &SocketAddr| {
             (channel, format!("slave {at} {} @ {name} {master}", words(*at).join(" ")))
         };

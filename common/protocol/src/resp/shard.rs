@@ -1,7 +1,8 @@
-//! The one topology that clients are told: a master and its replicas.
+//! The topology that is presented to Redis clients: one master and its replicas.
 //!
-//! `ROLE` and `INFO replication` show it here, `SENTINEL` and `CLUSTER` in their own files. The roles
-//! only tell clients where to connect. A replica serves the same data as its master, and takes writes.
+//! This file implements `ROLE` and `INFO replication`. `SENTINEL` and `CLUSTER` show the same
+//! topology and have their own files. The roles only tell clients where to connect: a replica
+//! serves the same data as its master and also accepts writes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,33 +10,35 @@ use std::net::SocketAddr;
 use model::transaction::Reply;
 use ring::digest::{SHA256, digest};
 
-/// The shard as one node sees it. All addresses are those for clients.
+/// One node's view of the shard. All addresses are client addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shard {
-    /// The node itself.
+    /// This node's own address.
     pub own: SocketAddr,
-    /// The node that has all slots.
+    /// The node that is reported as owning all slots.
     pub master: SocketAddr,
-    /// The others, where clients may read, and ask once the master is gone.
+    /// The other nodes, which clients may read from, and query for the topology if the master is
+    /// gone.
     pub replicas: BTreeSet<SocketAddr>,
-    /// How often a master was named.
+    /// The number of times a master has been chosen.
     pub epoch: u64,
     /// Whether clients should ask another node instead.
     pub is_down: bool,
 }
 
 impl Shard {
-    /// The shard of a node that names only itself.
+    /// Creates a shard that contains only this node, as the master.
     pub fn alone(own: SocketAddr) -> Self {
         Shard { own, master: own, replicas: BTreeSet::new(), epoch: 0, is_down: false }
     }
 
-    /// Whether another node is the master.
+    /// Returns whether another node is the master.
     pub fn is_replica(&self) -> bool {
         self.own != self.master
     }
 
-    /// The reply to `ROLE`. All nodes are at the `offset` of the servers, as they hold no data.
+    /// Returns the reply to `ROLE`. The nodes hold no data themselves, so all of them report the
+    /// servers' `offset`.
     pub fn role(&self, offset: u64) -> Reply {
         if self.is_replica() {
             return Reply::Array(vec![
@@ -54,7 +57,7 @@ impl Shard {
         Reply::Array(vec![Reply::bulk("master"), Reply::count(offset), replicas])
     }
 
-    /// The same as the first lines of `INFO replication`.
+    /// Returns the first lines of `INFO replication`, which carry the same information as `ROLE`.
     pub fn replication(&self, offset: u64) -> Vec<String> {
         if self.is_replica() {
             let fields = format!(
@@ -76,7 +79,8 @@ impl Shard {
     }
 }
 
-/// Forty digits, as with Redis. All nodes give an address the same.
+/// Derives a node id of forty hexadecimal digits, as in Redis. Every node derives the same id for a
+/// given address.
 pub(super) fn id(address: SocketAddr) -> String {
     let hash = digest(&SHA256, address.to_string().as_bytes());
     hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()

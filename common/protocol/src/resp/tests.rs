@@ -1,4 +1,4 @@
-//! Replies to bytes, and what the connection reads in these.
+//! Tests for encoding replies and for inspecting encoded replies.
 
 use bytes::Bytes;
 use model::request::Request;
@@ -15,7 +15,7 @@ fn encoded(replies: &[Reply], form: ReplyForm) -> Replies {
     out
 }
 
-/// Replies of all kinds, with their text in RESP2 and in RESP3.
+/// Returns a reply of every kind, with its encoding in RESP2 and in RESP3.
 fn kinds() -> Vec<(Reply, &'static str, &'static str)> {
     vec![
         (Reply::OK, "+OK", "+OK"),

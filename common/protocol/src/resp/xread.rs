@@ -1,11 +1,13 @@
-//! `XREAD` of changes: its words become the polls of a watch, and their events become the entries
-//! of streams. An `XREAD` of stored streams is an ordinary command, and does not come here.
+//! Implements `XREAD` on change streams. The command's arguments are translated into the polls of a
+//! watch, and the resulting events into stream entries. An `XREAD` on stored streams is an ordinary
+//! command and is not handled here.
 //!
 //! ```text
 //! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...
 //! ```
 //!
-//! An id is `REVISION-NUMBER`, `REVISION`, `$` for now, or `list` for the items as they are.
+//! An id is `REVISION-NUMBER`, `REVISION`, `$` for the current position, or `list` for the current
+//! items.
 
 use std::time::Duration;
 
@@ -20,7 +22,8 @@ use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 use super::encode::put_number;
 use crate::Replies;
 
-/// A quiet stream gets a bookmark once it is so many revisions behind the events of another.
+/// When other streams have events, a stream without events gets a bookmark if it is more than this
+/// many revisions behind.
 const MOST_BEHIND: u64 = 16;
 
 const UNBALANCED: Reply = Reply::fixed_error(
@@ -30,13 +33,13 @@ const UNBALANCED: Reply = Reply::fixed_error(
 const INVALID_ID: Reply =
     Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
 
-/// An `XREAD` of a client.
+/// A parsed `XREAD` on change streams.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Xread {
     db: u8,
     streams: Vec<Stream>,
     count: u32,
-    /// How long it waits for an event.
+    /// How long the command waits for an event.
     pub block: Duration,
     form: ReplyForm,
 }
@@ -62,7 +65,8 @@ impl Stream {
 }
 
 impl Xread {
-    /// The `XREAD` that a transaction is, within its scope. `None` if it is none.
+    /// Parses the transaction as an `XREAD`, restricting the prefixes to the transaction's scope.
+    /// Returns `None` if the transaction is not a standalone `XREAD`.
     pub fn of(transaction: &Transaction) -> Option<Result<Xread, Reply>> {
         let words: Vec<_> = transaction.standalone("xread")?.skip(1).collect();
         Some(Xread::parse(transaction, &words))
@@ -109,7 +113,7 @@ impl Xread {
         Ok(read)
     }
 
-    /// The steps of its listing, if that is what it does.
+    /// Returns the state machine for listing the current items, if the command has the id `list`.
     pub fn listing(&self) -> Option<Listing> {
         let stream = self.streams.first().filter(|stream| stream.start == Start::List)?;
         let list = ListItems {
@@ -121,23 +125,23 @@ impl Xread {
         Some(Listing::new(self.clone(), list))
     }
 
-    /// Whether it has the id `$`.
+    /// Returns whether any stream has the id `$`.
     pub fn needs_now(&self) -> bool {
         self.streams.iter().any(|stream| stream.start == Start::Now)
     }
 
-    /// Lets `$` stand for this place.
+    /// Resolves every `$` id to the position `now`.
     pub fn set_now(&mut self, now: EventId) {
         let streams = self.streams.iter_mut().filter(|stream| stream.start == Start::Now);
         streams.for_each(|stream| stream.start = Start::After(now));
     }
 
-    /// Whether both ask for the same events.
+    /// Returns whether `self` and `other` ask for the same events.
     pub fn repeats(&self, other: &Xread) -> bool {
         self.db == other.db && self.streams == other.streams
     }
 
-    /// Its first poll, which does not wait.
+    /// Returns the command's first poll, which does not wait.
     pub fn poll(&self) -> EventsPoll {
         EventsPoll {
             format: EventFormat::V5,
@@ -149,14 +153,15 @@ impl Xread {
         }
     }
 
-    /// The reply after a poll. `None` if there is nothing to tell.
+    /// Encodes the reply for a poll's result, or returns `None` if there is nothing to report.
     ///
-    /// A stream without events gets a bookmark before the client's id is too old. So a client that
-    /// always asks with the last id that it got can watch a quiet prefix for ever. Beside a stream
-    /// with events, it gets one sooner: the next poll begins at the oldest id.
+    /// A stream without events gets a *bookmark*, an entry that only advances the id, before the
+    /// client's id becomes too old. A client that always passes the last id it received can
+    /// therefore watch a quiet prefix forever. If another stream has events, the bookmark is sent
+    /// sooner, because the next poll starts from the oldest id.
     ///
     /// # Errors
-    /// The reply would be too large.
+    /// Fails if the reply would be too large.
     pub fn encode_events(&self, polled: &EventsAnswer) -> Result<Option<BytesMut>, Reply> {
         let events = |stream| self.events_of(stream, polled.events());
         let mut news: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
@@ -205,7 +210,7 @@ impl Xread {
     }
 }
 
-/// `BLOCK 0` waits for ever.
+/// Parses the timeout of `BLOCK` in milliseconds. 0 means forever.
 fn block(word: &[u8]) -> Result<Duration, Reply> {
     match integer(word) {
         None => Err(Reply::fixed_error("ERR timeout is not an integer or out of range")),
@@ -242,7 +247,7 @@ fn begin_entry(id: EventId, fields: usize, out: &mut BytesMut) {
     put_number(b'*', 2 * fields, out);
 }
 
-/// One bulk string of these parts.
+/// Appends one bulk string that is the concatenation of `parts`.
 #[inline]
 fn put_bulk(parts: &[&[u8]], out: &mut BytesMut) {
     put_number(b'$', parts.iter().map(|part| part.len()).sum::<usize>(), out);
@@ -255,26 +260,26 @@ const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
      watch --list`",
 );
 
-/// `XREAD` with the id `list`: one reply from any number of pages.
+/// Builds the reply to an `XREAD` with the id `list` from any number of pages.
 ///
-/// The pages are of different revisions. So before each page, the reply has the events that have
-/// changed the keys of the earlier ones:
+/// Each page is read at a different revision. Before each page, the reply therefore includes the
+/// events that have changed the keys of earlier pages:
 ///
 /// ```text
 /// page at 40     events after 40, up to 45     page at 45     the end
 /// set a, set b   delete a                      set c, set d   bookmark 45
 /// ```
 ///
-/// **Invariant.** Applied in order, the entries up to a page give the items up to its last key, as of
-/// its revision.
+/// **Invariant.** Applying the entries in order, up to and including a page, yields the items up to
+/// that page's last key as of that page's revision.
 #[derive(Debug)]
 pub struct Listing {
     read: Xread,
-    /// The request for the page after the entries so far.
+    /// The request for the next page.
     list: ListItems,
-    /// The entries so far are current as of this place.
+    /// The position as of which the entries collected so far are current.
     place: EventId,
-    /// A page that waits for the events before it.
+    /// A page that is held back until the events that precede it have been fetched.
     page: Option<Page>,
     parts: Vec<Bytes>,
     entries: usize,
@@ -287,10 +292,10 @@ impl Listing {
         Listing { read, list, place, page: None, parts: Vec::new(), entries: 0, bytes: 0 }
     }
 
-    /// The next request.
+    /// Returns the next request to send.
     ///
     /// # Errors
-    /// The reply for the client.
+    /// Returns the error reply for the client if the request cannot be built.
     pub fn request(&self) -> Result<Transaction, Reply> {
         match self.page {
             None => self.list.transaction(),
@@ -298,10 +303,11 @@ impl Listing {
         }
     }
 
-    /// Takes the answer to that request. Returns the reply for the client once it is complete.
+    /// Handles the reply to the last request. Returns the reply for the client once the listing is
+    /// complete.
     ///
     /// # Errors
-    /// The reply for the client.
+    /// Returns the error reply for the client if the request failed or the listing is too large.
     pub fn handle(&mut self, answer: Reply) -> Result<Option<Replies>, Reply> {
         let page = if let Some(page) = self.page.take() {
             self.add_events(&EventsAnswer::of(&answer).ok_or(answer)?, page.revision)?;
@@ -321,7 +327,7 @@ impl Listing {
         Ok(self.list.after.is_none().then(|| self.finish()))
     }
 
-    /// Adds the events up to a revision that concern the keys so far.
+    /// Adds the events up to `revision` that affect keys which have already been listed.
     fn add_events(&mut self, polled: &EventsAnswer, revision: u64) -> Result<(), Reply> {
         let ListItems { db, prefix, after, .. } = self.list.clone();
         let events = polled.events().filter_map(|event| event.for_prefix(db, &prefix));

@@ -1,4 +1,4 @@
-//! Commands that do not concern items.
+//! Parses administrative commands.
 
 use bytes::Buf as _;
 use model::request::{List, ListForm, Request};
@@ -77,7 +77,7 @@ impl Rest<'_> {
         self.done(Request::Discover { elasticache: false })
     }
 
-    /// `lru_crawler metadump|mgdump all|hash`, or a command that tunes the crawler.
+    /// Parses `lru_crawler metadump|mgdump all|hash`, or a command that tunes the crawler.
     pub(super) fn lru_crawler(&mut self) -> Request {
         let arguments: Arguments<2> = self.arguments();
         let line = self.line();
@@ -103,8 +103,8 @@ impl Rest<'_> {
         Line::Shutdown { understood: arguments.count == usize::from(is_graceful) }
     }
 
-    /// Commands that tune memcached's memory and threads. Here they have no effect; some are
-    /// refused with memcached's own texts.
+    /// Parses commands that tune memcached's memory and threads. They have no effect on this store,
+    /// and some are refused with memcached's own error messages.
     pub(super) fn tuning(&mut self, command: &[u8]) -> Request {
         let arguments: Arguments<5> = self.arguments();
         let line = self.line();

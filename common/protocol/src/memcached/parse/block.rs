@@ -1,4 +1,4 @@
-//! The lines that announce a value, and what else a line can turn out to be.
+//! Command lines that announce a data block, and the other possible results of parsing a line.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -11,10 +11,10 @@ use super::rest::keep;
 use super::transaction::TransactionLine;
 use crate::memcached::texts::{BAD_CHUNK, BAD_LOGIN_END};
 
-/// Valid lengths of values.
+/// The range of valid value lengths.
 pub(super) const LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;
 
-/// A valid line of a storage command. Positions count from its first byte.
+/// The parsed line of a storage command. Offsets are relative to the start of the line.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) command: Announced,
@@ -32,12 +32,12 @@ pub(super) enum Announced {
 }
 
 impl Header {
-    /// The length of the line, the value and the CRLF.
+    /// Returns the total length of the line, the value and the trailing CRLF.
     pub(super) fn request_bytes(&self) -> usize {
         self.line_bytes + self.value_bytes + 2
     }
 
-    /// Takes the complete request from the front of `input`.
+    /// Removes the complete request from the front of `input` and returns it.
     pub(super) fn take(&self, input: &mut BytesMut) -> Request {
         let value = self.line_bytes..self.line_bytes + self.value_bytes;
         let end = self.request_bytes();
@@ -72,13 +72,13 @@ impl Header {
 pub(super) enum Line {
     /// A complete request.
     Request(Request),
-    /// As [`Parsed::Shutdown`](crate::Parsed::Shutdown).
+    /// See [`Parsed::Shutdown`](crate::Parsed::Shutdown).
     Shutdown { understood: bool },
-    /// The data block is still to come. The line remains in the input.
+    /// The line announces a data block. The line stays in the input until the block is complete.
     Block(Header),
     /// The line is refused, and its data block must be skipped.
     Refused {
-        /// The request with the error.
+        /// The request that produces the error reply.
         request: Request,
         /// Number of bytes to skip, including the CRLF.
         block_bytes: u64,

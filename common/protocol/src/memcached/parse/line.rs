@@ -25,8 +25,8 @@ enum Storage {
     Cas,
 }
 
-/// Parses the line in the first `line_bytes` of `input`. Removes it, unless a data block follows.
-/// Stores the ids of a write in `ids`.
+/// Parses the line in the first `line_bytes` of `input`, and removes it unless a data block
+/// follows. If the command is a write with a token, its ids are stored in `ids`.
 pub(super) fn parse_line(
     line_bytes: usize,
     (sizes, awaits_login): (&Sizes, bool),
@@ -78,8 +78,8 @@ pub(super) fn parse_line(
         b"slabs" => return Line::Request(rest.tuning(b"slabs")),
         b"shutdown" => return rest.shutdown(),
         b"watch" => return Line::Request(rest.tuning(b"watch")),
-        // This is a browser, perhaps sent here by a malicious page. The next lines may look like
-        // commands.
+        // The client is a browser, possibly directed here by a malicious page. The following lines
+        // could look like commands, so close the connection.
         _ if rest.is_http() => return Line::Request(rest.hang_up()),
         _ => return Line::Request(rest.refuse(ERROR, false)),
     };
@@ -87,20 +87,20 @@ pub(super) fn parse_line(
 }
 
 impl Rest<'_> {
-    /// `POST / HTTP/1.1`
+    /// Returns whether the line looks like an HTTP request line, such as `POST / HTTP/1.1`.
     fn is_http(&self) -> bool {
         let line = self.line();
         Words::new(line, self.at).last().is_some_and(|word| line[word].starts_with(b"HTTP/"))
     }
 
-    /// Closes the connection without an answer.
+    /// Closes the connection without a reply.
     fn hang_up(&mut self) -> Request {
         self.input.clear();
         Request::Answered { reply: ERROR, silent: true, close: true }
     }
 
-    /// Stores the ids if the last word is a token, which comes after the `wanted` words of the
-    /// command. Returns false if it begins like a token, but is malformed.
+    /// Stores the write ids if the command's `wanted` arguments are followed by a token as the last
+    /// argument. Returns `false` if that argument starts with `@` but is malformed.
     fn note_ids<const N: usize>(&mut self, arguments: &Arguments<N>, wanted: usize) -> bool {
         let word = &self.line()[arguments.last.clone()];
         if arguments.count <= wanted || word[0] != b'@' {
@@ -141,7 +141,8 @@ impl Rest<'_> {
         packed.freeze()
     }
 
-    /// `delete <key> [0] [noreply]`, `delete <key> <token>`. Old PHP clients send the zero.
+    /// Parses `delete <key> [0] [noreply]` or `delete <key> <token>`. Old PHP clients send the
+    /// zero.
     fn delete(&mut self) -> Request {
         let arguments: Arguments<2> = self.arguments();
         if !(1..=3).contains(&arguments.count) {
@@ -227,7 +228,7 @@ impl Rest<'_> {
         self.touched(fetch, exptime, keys.start, false)
     }
 
-    /// Touches the key at `from`, and for `gat` and `gats` all keys after it.
+    /// Builds a touch for the key at `from` and, for `gat` and `gats`, all keys after it.
     fn touched(&mut self, fetch: Fetch, exptime: i64, from: usize, noreply: bool) -> Request {
         let count = if fetch == Fetch::Outcome { 1 } else { usize::MAX };
         let operation = Operation::Touch(Touch { fetch, exptime, keys: self.pack(from, count) });
@@ -294,10 +295,10 @@ impl Rest<'_> {
         Line::Refused { request: self.refuse(error, false), block_bytes: length as u64 + 2 }
     }
 
-    /// `<command> <key> <flags> <exptime> <bytes> [<cas>] [noreply|token]`
+    /// Parses `<command> <key> <flags> <exptime> <bytes> [<cas>] [noreply|token]`.
     ///
-    /// The data block of an invalid line is skipped if its length can be read. Otherwise, whoever
-    /// chooses a key and a value could send commands.
+    /// If the line is invalid but its length can be parsed, the data block is skipped. Otherwise
+    /// anyone who controls a key and a value could inject commands.
     fn storage(&mut self, storage: Storage, max_value_bytes: usize) -> Line {
         let line = self.line();
         let arguments: Arguments<5> = self.arguments();
@@ -313,7 +314,7 @@ impl Rest<'_> {
                 Storage::Plain(verb) => verb,
                 Storage::Cas => StoreVerb::Cas(unsigned(word(4))?),
             };
-            // memcached also takes the lower 32 bits of a larger number.
+            // Like memcached, truncate a larger number to its lower 32 bits.
             let flags = unsigned(word(1))? as u32;
             is_valid_key(word(0)).then_some((verb, flags, expiry(word(2))?))
         };
@@ -342,8 +343,8 @@ impl Rest<'_> {
 // Source: `try_read_command_asciiauth` in memcached's `proto_text.c`.
 
 impl Rest<'_> {
-    /// A `set` before the login. Only its length counts: clients send anything for the key, the
-    /// flags and the time, and there is an answer even with `noreply`.
+    /// Parses a `set` sent before login. Only the length is used, because clients send arbitrary
+    /// values for the key, flags and expiry time. A reply is sent even with `noreply`.
     pub(super) fn login(&mut self) -> Line {
         let arguments: Arguments<4> = self.arguments();
         let Some(length) = unsigned(&self.line()[arguments.word(3)]) else {

@@ -6,10 +6,10 @@
 //! ms <key> <bytes> <flags>*
 //! ```
 //!
-//! Each flag is a letter, some with a value right after it. Flags that only ask for data stay
-//! unparsed ([`Confirm::Meta`]). The order of the flags has no effect on the operation, except that
-//! a missing item is made with the last of `T` and `N`. The flag `P` has the
-//! [token](crate::memcached::write_token) of a write; memcached ignores it.
+//! Each flag is a letter, optionally followed directly by a value. Flags that only ask for data are
+//! kept unparsed ([`Confirm::Meta`]). The order of the flags does not affect the operation, except
+//! that a missing item is created with the expiry of whichever of `T` and `N` comes last. The `P`
+//! flag, which memcached ignores, carries a write's [token](crate::memcached::write_token).
 
 use std::ops::Range;
 
@@ -31,14 +31,15 @@ use crate::memcached::texts::{
 };
 use crate::memcached::words::{Words, is_valid_key, signed, unsigned};
 
-/// Most words after the command (memcached's `MFLAG_MAX_OPT_LENGTH`, which also counts the command
-/// and the end).
+/// The maximum number of arguments after the command name. This corresponds to memcached's
+/// `MFLAG_MAX_OPT_LENGTH`, which also counts the command and the terminator.
 const MAX_WORDS: usize = 18;
-/// In a listing, this word stands for the empty prefix.
+/// The argument that stands for the empty prefix in a listing.
 const ALL: &[u8] = b"*";
 
 impl Rest<'_> {
-    /// The key in the line, and the start of the words after it.
+    /// Returns the position of the key in the line, and the offset at which the remaining arguments
+    /// start.
     fn meta_key(&self) -> Result<(Range<usize>, usize), &'static str> {
         let line = self.line();
         let mut words = Words::new(line, self.at);
@@ -46,7 +47,7 @@ impl Rest<'_> {
         let end = key.end;
         match () {
             () if !is_valid_key(&line[key.clone()]) => Err(BAD_FORMAT),
-            // Shorter lines cannot have so many.
+            // Skip the count for lines that are too short to have that many arguments.
             () if line.len() - end >= 2 * MAX_WORDS && words.count() >= MAX_WORDS => {
                 Err(TOO_MANY_FLAGS)
             }
@@ -54,7 +55,7 @@ impl Rest<'_> {
         }
     }
 
-    /// Removes the line. Returns its key, the words after the key, and the parsed flags.
+    /// Removes the line and returns its key, the raw arguments after the key, and the parsed flags.
     fn meta(&mut self) -> Result<(Bytes, Bytes, Flags), &'static str> {
         let (at, end) = self.meta_key()?;
         let line = self.line();
@@ -122,7 +123,8 @@ impl Rest<'_> {
         Request::Write { operation, confirm: Confirm::Meta(words) }
     }
 
-    /// `mx <prefix> <flags>*`. As memcached does not have it, unknown flags are errors.
+    /// Parses `mx <prefix> <flags>*`. memcached has no such command, so unsupported flags can be
+    /// rejected.
     pub(super) fn meta_delete_prefix(&mut self) -> Request {
         let (prefix, words, flags) = match self.meta() {
             Ok(read) => read,
@@ -136,7 +138,7 @@ impl Rest<'_> {
         Request::Write { operation, confirm: Confirm::Meta(words) }
     }
 
-    /// `ml <prefix> <flags>*`. `C` and `N` have their own meaning here.
+    /// Parses `ml <prefix> <flags>*`. Here `C` is the cursor and `N` is the page size.
     pub(super) fn meta_list(&mut self) -> Request {
         let read = self.meta_key().and_then(|(at, end)| {
             let (line, mut flags, mut seen) = (self.line(), Flags::default(), 0_u128);
@@ -208,7 +210,8 @@ impl Rest<'_> {
         let (at, end, value_bytes) = match self.meta_key().and_then(length) {
             Ok(read) => read,
             Err(text) => {
-                // Even then, the value must not be read as commands.
+                // Skip the data block even after an error, so that the value is not parsed as
+                // commands.
                 let length = Words::new(line, self.at).nth(1).and_then(|word| signed(&line[word]));
                 let request = self.refuse(text, false);
                 return match length.filter(|bytes| LENGTHS.contains(bytes)) {
@@ -240,14 +243,14 @@ impl Rest<'_> {
                 let whole = self.input.split_to(line_bytes).freeze();
                 too_large(set.key.take(whole), false)
             }
-            // These may not replace the item, so they do not remove it either.
+            // The other modes might not have replaced the item, so they do not delete it either.
             _ => self.refuse(TOO_LARGE, false),
         };
         Line::Refused { request, block_bytes }
     }
 }
 
-/// `md` and `ma` have the same text for most errors in flags.
+/// Maps a flag error to the message for `md` and `ma`, which use one message for most such errors.
 fn of_write(text: &'static str) -> &'static str {
     match text {
         ERROR | BAD_FORMAT | TOO_MANY_FLAGS | LONG_OPAQUE | BAD_WRITE_ID => text,

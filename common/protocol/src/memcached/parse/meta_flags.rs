@@ -16,44 +16,44 @@ use crate::memcached::texts::{
 };
 use crate::memcached::words::{Words, expiry, unsigned};
 
-/// Longest opaque flag, including its letter.
+/// The maximum length of the opaque flag, including its letter.
 const MAX_OPAQUE_BYTES: usize = 32;
 
-/// The flags that change what is done.
+/// The flags that affect the operation, as opposed to those that only ask for data.
 #[derive(Default, Debug)]
 pub(super) struct Flags {
     /// `b`: the key is in base64.
     pub(super) is_base64: bool,
-    /// `T`
+    /// `T`: the new expiry time.
     pub(super) exptime: Option<i64>,
-    /// `N`
+    /// `N`: create a missing item with this expiry time.
     pub(super) vivify: Option<i64>,
-    /// The last of `T` and `N`.
+    /// The value of whichever of `T` and `N` came last.
     pub(super) last_exptime: Option<i64>,
-    /// `R`
+    /// `R`: the remaining time to live below which a client should recompute the value.
     pub(super) recache: Option<i64>,
-    /// `F`
+    /// `F`: the client flags to store.
     pub(super) client_flags: u32,
-    /// `C`
+    /// `C`: the cas token that the item must have.
     pub(super) compare: Option<u64>,
-    /// `E`
+    /// `E`: the cas token to assign to the item.
     pub(super) cas: Option<u64>,
-    /// `M`
+    /// `M`: the mode of `ms` or `ma`.
     pub(super) mode: Option<u8>,
-    /// `J`
+    /// `J`: the initial value of a counter that `ma` creates.
     pub(super) initial: u64,
-    /// `D`
+    /// `D`: the delta of `ma`.
     pub(super) delta: Option<u64>,
-    /// `I`
+    /// `I`: mark the item as stale.
     pub(super) invalidates: bool,
-    /// `x`
+    /// `x`: remove the value but keep the item.
     pub(super) empties: bool,
-    /// `P`
+    /// `P`: the write ids.
     pub(super) ids: Option<WriteIds>,
 }
 
 impl Flags {
-    /// Reads the words from `at` on. As in memcached, the last error counts.
+    /// Parses the flags in `line`, starting at offset `at`. As in memcached, the last error wins.
     pub(super) fn read(line: &[u8], at: usize) -> Result<Self, &'static str> {
         let (mut flags, mut seen, mut errors) = (Flags::default(), 0_u128, Errors::default());
         for word in Words::new(line, at) {
@@ -75,7 +75,7 @@ impl Flags {
                 b'C' => flags.compare = errors.unless(unsigned(value), BAD_TOKEN),
                 b'E' => flags.cas = errors.unless(unsigned(value), BAD_TOKEN),
                 b'F' => match unsigned(value) {
-                    // memcached also takes the lower 32 bits of a larger number.
+                    // Like memcached, truncate a larger number to its lower 32 bits.
                     Some(number) => flags.client_flags = number as u32,
                     None => drop(errors.0.get_or_insert(BAD_FORMAT)),
                 },
@@ -102,13 +102,14 @@ impl Flags {
         errors.0.map_or(Ok(flags), Err)
     }
 
-    /// The expiry of the item that `mg` or `ma` makes if there is none.
+    /// Returns the expiry time for the item that `mg` or `ma` creates on a miss, or `None` if no
+    /// item is to be created.
     pub(super) fn made_exptime(&self) -> Option<i64> {
         self.vivify.and(self.last_exptime)
     }
 }
 
-/// The error found so far.
+/// The most recent error found while parsing flags.
 #[derive(Default)]
 struct Errors(Option<&'static str>);
 
@@ -124,9 +125,9 @@ impl Errors {
 /// The key of a meta command.
 #[derive(Debug)]
 pub(super) enum Key {
-    /// At this place in the line.
+    /// The key is at this range of the line.
     At(Range<usize>),
-    /// Decoded from base64.
+    /// The key was decoded from base64.
     Decoded(Bytes),
 }
 
@@ -141,7 +142,7 @@ impl Key {
         }
     }
 
-    /// Returns the key. `whole` begins with the line.
+    /// Returns the key. `whole` must start with the command line.
     pub(super) fn take(&self, whole: Bytes) -> Bytes {
         match self {
             Key::At(range) => keep(whole, range.clone()),
@@ -150,7 +151,7 @@ impl Key {
     }
 }
 
-/// An `ms` whose value is still to come.
+/// A parsed `ms` line whose value has not been read yet.
 #[derive(Debug)]
 pub(super) struct MetaSet {
     pub(super) key: Key,
@@ -179,7 +180,7 @@ impl MetaSet {
             compare: flags.compare.filter(|token| concatenates && *token != 0),
             cas: flags.cas,
             exptime: flags.vivify.filter(|_| concatenates),
-            // 0 is no token, not even an old one.
+            // 0 is never a valid cas token, so it does not count as an outdated one.
             stale: flags.invalidates && matches!(verb, Cas(1..)),
             empty: false,
         };
@@ -187,7 +188,8 @@ impl MetaSet {
         Ok(MetaSet { key, words, verb, client_flags, exptime, terms })
     }
 
-    /// Returns the complete request. `whole` begins with the line, and has the value at `value`.
+    /// Builds the complete request. `whole` starts with the command line and contains the value at
+    /// the range `value`.
     pub(super) fn take(&self, whole: Bytes, value: Range<usize>) -> Request {
         let MetaSet { verb, client_flags: flags, exptime, terms, .. } = *self;
         let confirm = Confirm::Meta(whole.slice(self.words.clone()));

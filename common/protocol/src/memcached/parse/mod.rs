@@ -1,10 +1,10 @@
-//! Converts bytes to requests.
+//! Parses a byte stream into requests.
 //!
-//! Keys and values are slices of the received bytes: each request splits the read buffer once,
-//! without a copy. To keep a key or value for long, copy it, because a slice keeps the whole buffer
-//! alive.
+//! Keys and values are zero-copy slices of the received bytes, and each request splits the read
+//! buffer once. A slice keeps the entire buffer alive, so copy a key or value before storing it for
+//! long.
 //!
-//! The requests do not depend on how the bytes are split into reads, and each byte is examined a
+//! The result does not depend on how the bytes are split into reads, and each byte is examined a
 //! bounded number of times.
 
 mod admin;
@@ -28,10 +28,11 @@ use super::binary::{Frames, REQUEST, RequestHead};
 use super::texts::LINE_TOO_LONG;
 use crate::decoder::{Parsed, make_room};
 
-/// The first byte of a client that speaks TLS, which begins with a handshake record.
+/// The first byte sent by a TLS client, which is the type of a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
 
-/// The first byte of a command that proves by TLS that it has the cluster key. The handshake follows.
+/// The first byte sent by a command that will prove that it has the cluster key. A TLS handshake
+/// follows.
 pub const PROVES_KEY: u8 = 1;
 
 /// Converts a stream of bytes into requests. Each connection has its own parser.
@@ -41,14 +42,14 @@ pub struct Parser {
     /// Whether the client still has to log in.
     awaits_login: bool,
     state: ParserState,
-    /// Nothing has been parsed yet. The first byte tells which protocol it is.
+    /// Whether nothing has been parsed yet. The first byte selects the protocol.
     fresh: bool,
     /// The state of the binary protocol, if the connection uses it.
     binary: Option<Frames>,
     /// The ids of the last write, if it has any.
     ids: Option<WriteIds>,
-    /// Set after the answer to a `get-servers` without a line end. If the line end arrives later,
-    /// it is not another request.
+    /// Set after replying to a `get-servers` that had no line ending. If the line ending arrives
+    /// later, it is not treated as another request.
     answered_early: bool,
 }
 
@@ -59,12 +60,12 @@ enum ParserState {
     /// The line of a storage command is at the front of the input, and its data block is
     /// incomplete.
     Block(Header),
-    /// The next bytes are a data block to skip.
+    /// Skipping a data block, of which `left` bytes remain.
     Swallow { left: u64 },
 }
 
 impl Parser {
-    /// Creates a parser with this limit for values: see [`Sizes::of`].
+    /// Creates a parser with the given value size limit. See [`Sizes::of`].
     pub fn new(max_value_bytes: usize) -> Self {
         Parser {
             // The protocol does not allow greater lengths.
@@ -78,41 +79,43 @@ impl Parser {
         }
     }
 
-    /// Creates a parser for a client that has to log in first. Until then, it accepts only short
-    /// lines and values, as memcached does, and a `set` is a login: it has a value, but no key.
+    /// Creates a parser for a client that must log in first. Like memcached, it accepts only short
+    /// lines and values until then, and treats a `set` as a login, which is returned with a value
+    /// but no key.
     pub fn before_login() -> Self {
         Parser { awaits_login: true, ..Parser::new(MAX_LOGIN_BYTES) }
     }
 
-    /// Whether the client still has to log in.
+    /// Returns whether the client still has to log in.
     pub fn awaits_login(&self) -> bool {
         self.awaits_login
     }
 
-    /// Whether the next bytes may belong to a request that is answered already.
+    /// Returns whether the next bytes may belong to a request that has already been answered.
     pub(super) fn is_skipping(&self) -> bool {
         self.answered_early
             || matches!(self.state, ParserState::Swallow { .. })
             || self.binary.as_ref().is_some_and(|frames| frames.swallow > 0)
     }
 
-    /// The client has logged in. From now on, it may send values of up to `max_value_bytes`.
+    /// Marks the client as logged in and allows values of up to `max_value_bytes`.
     pub fn logged_in(&mut self, max_value_bytes: usize) {
         self.awaits_login = false;
         self.sizes = Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST);
     }
 
-    /// Takes the next request from the front of `input`.
+    /// Parses the next request and removes it from the front of `input`.
     ///
-    /// Call it with the same `input`, with new bytes appended to the rest. The input never needs
-    /// more room than one request: a line of at most [`MAX_GET_LINE_BYTES`], or [`MAX_LINE_BYTES`]
-    /// and a value. Do not call it again after a request that closes the connection.
+    /// Every call must pass the same buffer, with any new bytes appended. The buffer never needs to
+    /// hold more than one request: a line of at most [`MAX_GET_LINE_BYTES`], or a line of at most
+    /// [`MAX_LINE_BYTES`] plus a value. Do not call this again after a request that closes the
+    /// connection.
     pub fn next(&mut self, input: &mut BytesMut) -> Parsed {
         if self.fresh {
             match input.first() {
                 None => return Parsed::Incomplete,
                 Some(&REQUEST) => self.binary = Some(Frames::default()),
-                // A malicious web page may have put commands into it.
+                // A malicious web page could have embedded commands in the handshake.
                 Some(&(TLS_HANDSHAKE | PROVES_KEY)) => return Parsed::Broken,
                 Some(_) => {}
             }
@@ -173,19 +176,20 @@ impl Parser {
         }
     }
 
-    /// The ids of the last request from [`Parser::next`], if it is a write with a token: see
-    /// [`write_token`](super::write_token).
+    /// Returns the ids of the last request from [`Parser::next`], if it was a write with a token.
+    /// See [`write_token`](super::write_token).
     pub fn ids(&self) -> Option<WriteIds> {
         self.ids
     }
 
-    /// In the binary protocol: the requests since the last call, for their answers.
+    /// Returns the headers of the requests parsed since the last call, for framing their replies.
+    /// Returns `None` unless the connection uses the binary protocol.
     pub fn take_asked(&mut self) -> Option<Vec<RequestHead>> {
         self.binary.as_mut().map(Frames::take_asked)
     }
 
-    /// How many bytes of the current data block are still missing. `input` already has room for
-    /// them.
+    /// Returns the number of bytes still missing from the current data block. `input` already has
+    /// capacity for them.
     pub fn missing_bytes(&self, input: &BytesMut) -> usize {
         if let Some(frames) = &self.binary {
             return frames.missing_bytes(input);
@@ -196,8 +200,8 @@ impl Parser {
         }
     }
 
-    /// After [`Parsed::Incomplete`]: whether the bytes taken so far end with a request. They do not
-    /// while the data of a refused request is being skipped.
+    /// After [`Parsed::Incomplete`], returns whether the bytes consumed so far end at a request
+    /// boundary. They do not while the data block of a refused request is being skipped.
     pub fn is_between_requests(&self) -> bool {
         match &self.binary {
             Some(frames) => frames.is_between_requests(),
@@ -220,7 +224,7 @@ impl Parser {
         Parsed::Incomplete
     }
 
-    /// Whether the first bytes of a line are already longer than a line may be.
+    /// Returns whether a possibly incomplete line already exceeds the length limit.
     fn is_too_long(&self, line: &[u8]) -> bool {
         if self.awaits_login {
             return line.len() > MAX_LOGIN_BYTES;
@@ -228,9 +232,9 @@ impl Parser {
         line.len() > MAX_LINE_BYTES && !(is_get(line) && line.len() <= MAX_GET_LINE_BYTES)
     }
 
-    /// After a line that is too long, the start of the next command is unknown. The client of a
-    /// `get` is not told why: some libraries take an error for a miss. Most of them report the end
-    /// of the connection.
+    /// Closes the connection after an overlong line, because the start of the next command cannot
+    /// be found. No error is sent for a `get`, because some libraries treat an error as a miss,
+    /// whereas most report a closed connection.
     fn line_too_long(&mut self, input: &mut BytesMut) -> Parsed {
         let silent = is_get(input);
         input.clear();
@@ -239,9 +243,9 @@ impl Parser {
     }
 }
 
-/// Whether this is the beginning of a `get` or `gets` line.
+/// Returns whether `line` is the start of a `get` or `gets` command.
 fn is_get(line: &[u8]) -> bool {
     let blanks = line.iter().take_while(|&&byte| byte == b' ').count();
-    // memcached skips up to 100 blanks.
+    // memcached skips up to 100 leading spaces.
     blanks <= 100 && (line[blanks..].starts_with(b"get ") || line[blanks..].starts_with(b"gets "))
 }

@@ -1,4 +1,4 @@
-//! A command line after its first word, as the parsers of commands get it.
+//! The remainder of a command line after the command name, which the per-command parsers consume.
 
 use std::ops::Range;
 
@@ -8,11 +8,11 @@ use model::request::{Confirm, Request, WriteIds};
 
 use crate::memcached::words::Arguments;
 
-/// A line at the front of the input whose command was parsed.
+/// A line at the front of the input whose command name has been parsed.
 pub(super) struct Rest<'a> {
-    /// The end of the command.
+    /// The offset of the end of the command name.
     pub(super) at: usize,
-    /// The end of the last word.
+    /// The length of the line without its line ending.
     pub(super) end: usize,
     pub(super) line_bytes: usize,
     pub(super) input: &'a mut BytesMut,
@@ -34,25 +34,25 @@ impl Rest<'_> {
         request
     }
 
-    /// Removes the line, and returns an error.
+    /// Removes the line and returns a request that produces the error `reply`.
     pub(super) fn refuse(&mut self, reply: &'static str, silent: bool) -> Request {
         self.done(Request::answered(reply, silent))
     }
 
-    /// Removes the line, and returns `range` of it.
+    /// Removes the line and returns the bytes in `range`.
     pub(super) fn keep(&mut self, range: Range<usize>) -> Bytes {
         keep(self.input.split_to(self.line_bytes).freeze(), range)
     }
 }
 
-/// The refusal of a value that is too large. It deletes the old value, so that clients do not take
-/// that for the new one.
+/// Builds the request that refuses an oversized value. It deletes the old value, so that clients do
+/// not mistake it for the new one.
 pub(super) fn too_large(key: Bytes, noreply: bool) -> Request {
     let confirm = if noreply { Confirm::Nothing } else { Confirm::TooLarge };
     Request::Write { operation: Operation::Delete(Delete { key }), confirm }
 }
 
-/// Returns `range` of `bytes`, without a second reference to them.
+/// Narrows `bytes` to `range` in place, without creating a second reference.
 #[inline]
 pub(super) fn keep(mut bytes: Bytes, range: Range<usize>) -> Bytes {
     bytes.truncate(range.end);

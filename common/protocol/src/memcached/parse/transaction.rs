@@ -1,4 +1,4 @@
-//! `txn`: a transaction in its binary form. This is an extension of the protocol.
+//! Parses `txn`, a protocol extension that carries a transaction in binary form.
 //!
 //! ```text
 //! txn <bytes> [<token>]\r\n<body>\r\n     is answered by     TXN <bytes>\r\n<reply>\r\n
@@ -12,24 +12,25 @@ use model::transaction::{ReplyForm, Transaction, TransactionError};
 use crate::memcached::refusals::TOO_LARGE;
 use crate::memcached::texts::BAD_FORMAT;
 
-/// A valid line of `txn`.
+/// A parsed `txn` line whose body has not been read yet.
 #[derive(Debug)]
 pub(super) struct TransactionLine {
     pub(super) max_value_bytes: usize,
     pub(super) has_token: bool,
 }
 
-/// The longest body.
+/// Returns the maximum size of a transaction's body.
 pub(super) fn most_bytes(sizes: &Sizes, awaits_login: bool) -> usize {
     if awaits_login { MAX_LOGIN_BYTES } else { sizes.transaction }
 }
 
 impl TransactionLine {
-    /// The request with this body.
+    /// Builds the request from the transaction's `body`.
     pub(super) fn take(&self, body: Bytes) -> Request {
         match Transaction::new(body, ReplyForm::Packed, self.max_value_bytes) {
             Ok(mut transaction) => {
-                // The client has spent a number of its session, even if the commands only read.
+                // The client has used a sequence number of its session, so log the transaction even
+                // if it only reads.
                 if self.has_token {
                     transaction.log();
                 }

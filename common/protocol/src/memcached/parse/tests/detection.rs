@@ -1,4 +1,4 @@
-//! A connection's first line decides about its protocol, and some names are in both.
+//! Tests protocol detection for command names that exist in both memcached and Redis.
 
 use model::commands::Spec;
 

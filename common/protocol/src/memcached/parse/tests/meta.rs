@@ -1,4 +1,5 @@
-//! Parsing meta commands. `tests/processes/protocol.rs` compares the answers with those of memcached.
+//! Tests the parsing of meta commands. `tests/processes/protocol.rs` compares the replies with
+//! memcached's.
 
 use bytes::{Bytes, BytesMut};
 use model::operation::{
@@ -38,7 +39,7 @@ fn reads_are_told_from_writes() {
     }
 }
 
-/// Somebody who may choose a key could otherwise send commands in the value.
+/// If the value were not skipped, anyone who controls a key could inject commands through it.
 #[test]
 fn the_value_of_a_key_that_is_too_long_is_no_command() {
     let set = format!("ms {} 9\r\nflush_all\r\nmn\r\n", "k".repeat(251));
@@ -160,7 +161,7 @@ fn a_value_that_is_too_large_takes_the_old_one_with_it() {
     let value = "v".repeat(MAX_VALUE_BYTES + 1);
     let input = format!("ms k {} q\r\n{value}\r\nmn\r\n", value.len());
     assert_eq!(shown(input.as_bytes()), ["too large, k", "! MN"]);
-    // What may not replace it does not remove it.
+    // A mode that might not have replaced the item does not delete it.
     let input = format!("ms k {} q ME\r\n{value}\r\nmn\r\n", value.len());
     assert_eq!(shown(input.as_bytes())[0], format!("! {TOO_LARGE}"));
 }

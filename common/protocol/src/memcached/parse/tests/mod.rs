@@ -14,7 +14,8 @@ use crate::memcached::words::{signed, unsigned};
 
 const MAX_VALUE_BYTES: usize = 1024;
 
-/// A request as one line: `! text` for an invalid one, followed by its special fields.
+/// Formats a request as one line. An invalid request is shown as `! text`, followed by `noreply`
+/// and `close` if they apply.
 fn show(request: &Request) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
     let quiet = if request.noreply() { " noreply" } else { "" };
@@ -63,7 +64,7 @@ fn show(request: &Request) -> String {
     }
 }
 
-/// The requests that come out when the bytes arrive in these pieces.
+/// Parses input that arrives in the given pieces, and returns the requests.
 fn run<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<Request> {
     let mut parser = Parser::new(MAX_VALUE_BYTES);
     let mut input = BytesMut::new();
@@ -101,8 +102,8 @@ fn shown(input: &[u8]) -> Vec<String> {
     whole
 }
 
-/// Each line is followed by a `version`, to show that the parser is still in step. All results were
-/// compared with memcached 1.6.18, and deviations are marked.
+/// Each line is followed by a `version` command, to show that the parser is still in sync. All
+/// results were compared with memcached 1.6.18, and deviations are marked.
 #[test]
 fn lines_and_their_requests() {
     let table: &[(&str, &[&str])] = &[
@@ -180,7 +181,7 @@ fn lines_and_their_requests() {
     check(table);
 }
 
-/// The same for sessions and write ids.
+/// Checks the parsing of `session` commands and write id tokens.
 #[test]
 fn sessions_and_write_ids() {
     check(&[
@@ -215,7 +216,8 @@ fn check(table: &[(&str, &[&str])]) {
             let mut expected = expected.to_vec();
             expected.push("version");
             if line.starts_with("get-servers ") {
-                // Byte by byte, the bare word is answered before the rest arrives.
+                // When fed byte by byte, the bare `get-servers` is answered before the rest
+                // arrives, so test only the complete input.
                 let whole: Vec<String> = run([input.as_bytes()]).iter().map(show).collect();
                 assert_eq!(whole, expected, "{line}");
                 continue;
@@ -268,7 +270,7 @@ fn storage_lines_and_their_blocks() {
         ("cas k 0 0 5\r\nabcde\r\n", &[BAD]),
         ("cas k 0 0 5 x\r\nabcde\r\n", &[BAD]),
         ("cas k 0 0 5 -1\r\nabcde\r\n", &[BAD]),
-        // Further words are ignored.
+        // Extra arguments are ignored.
         ("set k 0 0 5 noreply x\r\nabcde\r\n", &["Set k 0 0 [abcde]"]),
         ("cas k 0 0 5 1 x y\r\nabcde\r\n", &["Cas(1) k 0 0 [abcde]"]),
         // If a block does not end where it should, exactly its bytes are skipped.
@@ -328,7 +330,7 @@ fn writes_are_named_by_their_own_token() {
         }
         let named = |sequence, done_below, again| Some((sequence, done_below, again));
         let (first, last) = (named(2, 1, false), named(4, 4, false));
-        // The invalid block is refused in its place in the sequence.
+        // The write with the invalid block is refused, but still has its sequence number.
         let expected = [first, None, named(3, 1, true), None, last, named(5, 4, false), None];
         assert_eq!(found, expected);
     }
@@ -385,7 +387,7 @@ fn lines_have_a_bound() {
     let requests = run(ten_megabytes.chunks(1460));
     assert_eq!(requests.len(), 1);
 
-    // Only gets of many keys may be longer. One that is too long ends the connection.
+    // Only multi-key gets may be longer. A get that exceeds even that limit closes the connection.
     for command in ["get", "  gets"] {
         let keys = " xyz".repeat((MAX_GET_LINE_BYTES - command.len()) / 4);
         for (more, refused) in [("", false), (" xyz xyz", true), (&keys, true)] {
@@ -446,7 +448,7 @@ fn a_value_arrives_in_linear_time_and_place() {
     for (index, piece) in pieces.enumerate() {
         input.extend_from_slice(piece);
         match index {
-            // The room was reserved at once, so the bytes never move again.
+            // The full capacity was reserved up front, so the buffer never moves again.
             1 => place = input.as_ptr(),
             2.. => assert_eq!(place, input.as_ptr()),
             _ => {}

@@ -1,10 +1,11 @@
-//! Random streams give the same requests whole and in pieces, and never cause a panic.
+//! Tests that random streams parse to the same requests however they are split, and never cause a
+//! panic.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Valid and invalid commands, with bytes that are special for the parser.
+/// Generates valid and invalid commands, including bytes that are special to the parser.
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let word = prop_oneof![
         Just("noreply".to_owned()),

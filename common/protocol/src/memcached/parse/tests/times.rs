@@ -1,4 +1,4 @@
-//! Commands with expiry times.
+//! Tests the parsing of commands that take an expiry time.
 
 use model::limits::MAX_KEY_BYTES;
 

@@ -1,4 +1,4 @@
-//! `txn`.
+//! Tests the parsing of `txn`.
 
 use model::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES};
 use model::request::Kind;
