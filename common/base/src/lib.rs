@@ -1,11 +1,11 @@
-//! What all processes share. Each room may use those above it:
+//! Utilities shared by all processes. Each module may depend on those listed above it:
 //!
-//! | room | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | [`os`] | files, sockets, names, usage, systemd |
-//! | [`input`] | values and files that people write |
+//! | [`os`] | files, sockets, name resolution, resource usage, systemd |
+//! | [`input`] | parsing values and files that people write |
 //! | [`telemetry`] | counters, histograms, the audit log, log levels |
-//! | [`auth`] | the cluster key, certificates, and peers that have not proved who they are |
+//! | [`auth`] | the cluster key, certificates, and unauthenticated connections |
 
 pub mod auth;
 pub mod input;

@@ -1,4 +1,4 @@
-//! How clients and nodes prove who they are, as far as ports and links share it.
+//! Authentication code that is shared between client ports and the links between nodes.
 
 pub mod cluster_key;
 pub mod pki;

@@ -1,10 +1,10 @@
-//! Certificates and private keys, for ports, clients and links between nodes alike.
+//! Loads certificates and private keys for ports, clients and the links between nodes.
 //!
-//! The TLS library accepts less than OpenSSL does, and its errors name no remedy. So this module
-//! reads the forms that need no further secret, and says of everything else what it is and which
-//! command mends it.
+//! The TLS library accepts fewer formats than OpenSSL, and its errors suggest no fix. This module
+//! therefore reads the formats that need no passphrase. For anything else, the error says what the
+//! file contains and which command converts or replaces it.
 //!
-//! `tests/shipping/certificates.rs` runs the commands in these messages.
+//! `tests/shipping/certificates.rs` runs the commands that these messages suggest.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,26 +20,27 @@ use webpki::{EndEntityCert, KeyUsage};
 
 use crate::input::text_file::{self, FileError};
 
-/// The certificates in `cert` with the private key in `key`, which may be the same file. The
-/// certificate of that key comes first, wherever it is in the file.
+/// Combines the certificates in `cert` with the private key in `key`, which may be the same file.
+/// The certificate that matches the key is moved to the front of the chain.
 ///
-/// Whether others accept it is another question: see [`flaw`].
+/// This does not check whether peers will accept the certificate. See [`flaw`] for that.
 ///
 /// # Errors
-/// A file has something else, the key is of a kind that is not supported, or no certificate is for
-/// this key.
+/// Fails if a file has unexpected contents, the key type is not supported, or no certificate
+/// matches the key.
 pub fn identity(cert: &PkiFile, key: &PkiFile, usage: Usage) -> Result<CertifiedKey, FileError> {
     let (mut chain, private) = (cert.certificates()?, key.private_key()?);
     let signer = any_supported_type(&private)
         .map_err(|_| key.error(flaw_of_key(&private, &key.word(), usage)))?;
     let public = signer.public_key();
-    // This is the only way to the public key that also works with version 1 of X.509.
+    // Parsing the certificate as a trust anchor is the only way to get its public key that also
+    // works for X.509 version 1.
     let is_own = |certificate| match (webpki::anchor_from_trusted_cert(certificate), &public) {
         (Ok(read), Some(public)) => public.ends_with(&read.subject_public_key_info),
         _ => false,
     };
     let Some(own) = chain.iter().position(is_own) else {
-        // A damaged certificate is the better explanation.
+        // If a certificate is damaged, report that instead of the mismatch.
         cert.authorities()?;
         return Err(cert.error(format!(
             "does not go with {}: the certificate was made for another key; name the key that it \
@@ -52,10 +53,11 @@ pub fn identity(cert: &PkiFile, key: &PkiFile, usage: Usage) -> Result<Certified
     Ok(CertifiedKey::new(chain, signer))
 }
 
-/// When the first certificate of `chain` to expire does so, in Unix milliseconds. `None`: none can
-/// be read.
+/// Returns the earliest expiry time of any certificate in `chain`, in Unix milliseconds, or `None`
+/// if no certificate can be parsed.
 pub fn expires_ms(chain: &[CertificateDer<'_>]) -> Option<u64> {
-    // The library tells the date only in a refusal. It checks the dates before everything else.
+    // webpki exposes the expiry date only in an error, so verify at a time far in the future. Dates
+    // are checked before anything else.
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let dates = chain.iter().filter_map(|certificate| {
         let read = webpki::EndEntityCert::try_from(certificate).ok()?;
@@ -68,34 +70,36 @@ pub fn expires_ms(chain: &[CertificateDer<'_>]) -> Option<u64> {
     dates.min()
 }
 
-// Finds certificates, private keys and revocation lists in a file: PEM, or one of them in DER.
+// Finds certificates, private keys and revocation lists in a file, which is either PEM or a single
+// DER object.
 
-/// The first byte of everything in DER that is read here: the tag of a sequence.
+/// The DER tag of a sequence, which is the first byte of every DER object read here.
 const SEQUENCE: u8 = 0x30;
 
-/// The beginning of the identifiers of PKCS#7's contents (1.2.840.113549.1.7), with their length.
+/// The common prefix of the PKCS#7 content type OIDs (1.2.840.113549.1.7), preceded by their length
+/// byte.
 const PKCS7: &[u8] = b"\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07";
-/// The identifier of encryption with a password (PBES2, 1.2.840.113549.1.5.13).
+/// The OID of password-based encryption (PBES2, 1.2.840.113549.1.5.13).
 const PBES2: &[u8] = b"\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
-/// In DER, these identifiers are within so many first bytes.
+/// The number of leading bytes of a DER file that are searched for the PKCS#7 and PBES2 OIDs.
 const HEAD_BYTES: usize = 32;
 
-/// A file that should have certificates, a private key, or revocation lists.
+/// A file that is expected to contain certificates, a private key or revocation lists.
 pub struct PkiFile {
     path: PathBuf,
     bytes: Vec<u8>,
-    /// The same as PEM in its strict form.
+    /// The contents, normalized to strict PEM.
     text: Vec<u8>,
 }
 
 impl PkiFile {
-    /// Reads the file.
+    /// Reads the file at `path`.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// Fails if the file cannot be read.
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let bytes = text_file::read(path)?;
-        // PEM is often indented, or joined by `cat` from files without a last line end.
+        // PEM is often indented, or concatenated with `cat` from files that lack a final newline.
         let text = String::from_utf8_lossy(&text_file::decode(&bytes))
             .replace('\u{feff}', "")
             .replace("----------BEGIN", "-----\n-----BEGIN");
@@ -103,25 +107,25 @@ impl PkiFile {
         Ok(PkiFile { path: path.to_owned(), bytes, text: text.into_bytes() })
     }
 
-    /// Where the file is.
+    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The content, which shows whether the file has changed.
+    /// Returns the raw contents, which can be used to detect changes.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The content as PEM in its strict form, for libraries that read it themselves.
+    /// Returns the contents as strict PEM, for libraries that parse it themselves.
     pub fn pem(&self) -> &[u8] {
         &self.text
     }
 
-    /// The certificates as authorities.
+    /// Parses the certificates as trusted authorities.
     ///
     /// # Errors
-    /// There is none, or one is damaged.
+    /// Fails if the file has no certificate, or if a certificate is damaged.
     pub fn authorities(&self) -> Result<RootCertStore, FileError> {
         let mut roots = RootCertStore::empty();
         for (number, certificate) in (1..).zip(self.certificates()?) {
@@ -131,7 +135,7 @@ impl PkiFile {
         Ok(roots)
     }
 
-    /// What to say about authorities whose signatures cannot be checked.
+    /// Returns an error for each authority in `roots` whose signatures cannot be verified.
     pub fn weak_authorities(&self, roots: &RootCertStore) -> Vec<FileError> {
         let flaws = (1..).zip(&roots.roots).filter_map(|(number, authority)| {
             let why = flaw_of_authority(&authority.subject_public_key_info)?;
@@ -140,20 +144,20 @@ impl PkiFile {
         flaws.collect()
     }
 
-    /// The lists of revoked certificates.
+    /// Parses the certificate revocation lists.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if the file contains none.
     pub fn revocation_lists(
         &self,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, FileError> {
         self.all("revocation list", |der| Some(der.to_vec().into()))
     }
 
-    /// The private key; the first one, if there are several.
+    /// Parses the private key. If the file has several, the first is returned.
     ///
     /// # Errors
-    /// There is none, or it is encrypted.
+    /// Fails if the file has no private key, or if the key is encrypted.
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
         match self.all("private key", |der| PrivateKeyDer::try_from(der.to_vec()).ok()) {
             Ok(mut keys) => Ok(keys.remove(0)),
@@ -175,14 +179,14 @@ impl PkiFile {
         FileError::new(&self.path, why)
     }
 
-    /// The path as a word of a command line.
+    /// Returns the path, quoted for use in a shell command.
     fn word(&self) -> String {
         let path = self.path.to_string_lossy();
         // Quoting fails only for NUL, which no path can contain.
         shlex::try_quote(&path).map_or_else(|_| path.to_string(), Into::into)
     }
 
-    /// All objects of one kind, at least one.
+    /// Parses all objects of one kind, and fails if there are none.
     fn all<T: PemObject>(
         &self,
         kind: &str,
@@ -195,9 +199,9 @@ impl PkiFile {
         match all {
             Ok(all) if all.is_empty() => Err(self.error(format!("no {kind}: {}", self.content()))),
             Ok(all) => Ok(all),
-            // The older form of encrypted keys has headers, at which all reading ends.
+            // The legacy format for encrypted keys has PEM headers, on which the parser fails.
             Err(_) if has(&self.text, b"\nProc-Type: 4,ENCRYPTED") => Err(self.encrypted()),
-            // The library's error may quote a line of a key.
+            // Discard the library's error, because it may quote a line of a private key.
             Err(_) => Err(self.error(format!(
                 "no {kind}: the text after a line -----BEGIN is damaged or cut off; copy the file \
                  again"
@@ -222,18 +226,18 @@ impl PkiFile {
         self.der().is_some_and(|der| has(&der[..der.len().min(HEAD_BYTES)], identifier))
     }
 
-    /// Whether there is a PEM section whose label ends like this.
+    /// Returns whether the file has a PEM section whose label ends with `label`.
     fn has_section(&self, label: &str) -> bool {
         has(&self.text, format!("{label}-----\n").as_bytes())
     }
 
-    /// What the file has instead of what is wanted.
+    /// Describes what the file contains, for an error about a missing object.
     fn content(&self) -> String {
         let file = self.word();
         let convert = |what: &str, command: String| {
             format!("it is {what}, which `openssl {command} -out new.pem` converts")
         };
-        // PKCS#12 wraps the same content, after its version 3.
+        // PKCS#12 wraps the same content type, but starts with its version number, 3.
         let is_pkcs7 = self.der_begins_with(PKCS7);
         match () {
             () if is_pkcs7 && self.der_begins_with(b"\x02\x01\x03\x30") => {
@@ -273,22 +277,22 @@ impl PkiFile {
     }
 }
 
-// Says why a key or a certificate is refused, and which command makes a better one.
+// Explains why a key or a certificate is rejected, and suggests a command that creates a valid one.
 
-/// The keys that can sign.
+/// The supported types of signing key.
 const SUPPORTED: &str = "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and Ed25519";
 
-/// The identifier of a curve follows these bytes, which say that the key is an elliptic one.
+/// The length of the prefix that identifies an elliptic-curve key. The curve's OID follows it.
 const ELLIPTIC_BYTES: usize = 9;
-/// The identifier of an RSA algorithm without its parameters.
+/// The length of an RSA algorithm identifier without its parameters.
 const RSA_BYTES: usize = 11;
 
-/// What a certificate is shown for.
+/// The role in which a certificate is presented.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Usage {
-    /// By a port, which clients know by a name or an address.
+    /// Presented by a port that clients know by name or address.
     Server,
-    /// By a client, or by a node to another one.
+    /// Presented by a client, or by one node to another.
     Client,
 }
 
@@ -296,7 +300,8 @@ fn has(bytes: &[u8], part: &[u8]) -> bool {
     memchr::memmem::find(bytes, part).is_some()
 }
 
-/// Advises a command for a new key and its certificate. Neither has any flaw that is named here.
+/// Returns advice with a command that creates a new key and certificate, free of all the flaws that
+/// this module reports.
 fn make_another(usage: Usage) -> String {
     let names = if usage == Usage::Server { " -addext subjectAltName=DNS:NAME" } else { "" };
     format!(
@@ -305,7 +310,8 @@ fn make_another(usage: Usage) -> String {
     )
 }
 
-/// The kind of a private or public key in DER, if it is a well-known one that is not supported.
+/// Returns the type of a DER-encoded private or public key, if it is a well-known but unsupported
+/// type.
 fn unsupported_kind(key: &[u8]) -> Option<&'static str> {
     let kinds = [
         (&alg_id::ECDSA_P521[ELLIPTIC_BYTES..], "P-521"),
@@ -316,7 +322,7 @@ fn unsupported_kind(key: &[u8]) -> Option<&'static str> {
     kinds.into_iter().find(|(identifier, _)| has(key, identifier)).map(|(_, kind)| kind)
 }
 
-/// Why a private key cannot sign. `file` is its path, as a word of a command line.
+/// Explains why a private key cannot be used for signing. `file` is the key's shell-quoted path.
 fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
     let der = key.secret_der();
     let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384];
@@ -327,7 +333,7 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
         );
     }
     let is_rsa = matches!(key, PrivateKeyDer::Pkcs1(_)) || has(der, &alg_id::RSA_ENCRYPTION);
-    // An RSA key takes about 1,200 bytes for 2048 bits, and 2,350 for 4096.
+    // An RSA private key takes about 1,200 bytes at 2048 bits, and about 2,350 bytes at 4096 bits.
     let kind = match (unsupported_kind(der), der.len()) {
         (Some(kind), _) => kind,
         (None, ..1150) if is_rsa => "RSA with fewer than 2048 bits",
@@ -337,27 +343,28 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
     format!("the key is {kind}, and only {SUPPORTED} are supported: {}", make_another(usage))
 }
 
-/// Why the signatures of an authority with this public key cannot be checked.
+/// Explains why signatures made by an authority with this public key cannot be verified, if that is
+/// the case.
 fn flaw_of_authority(key: &[u8]) -> Option<String> {
     let is_short = has(key, &alg_id::RSA_ENCRYPTION) && key.len() < 2048 / 8;
     let kind = unsupported_kind(key).or(is_short.then_some("RSA with fewer than 2048 bits"))?;
     Some(format!("its key is {kind}, and only {SUPPORTED} are supported"))
 }
 
-/// Why a certificate is refused even by those who trust its authority. It looks at the first one
-/// of `chain`.
+/// Explains why the first certificate of `chain` would be rejected even by peers that trust its
+/// authority. Returns `None` if there is no such flaw.
 pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option<String> {
     let purpose = match usage {
         Usage::Server => KeyUsage::server_auth(),
         Usage::Client => KeyUsage::client_auth(),
     };
     let checked = EndEntityCert::try_from(chain.first()?).and_then(|certificate| {
-        // The authority is looked for last.
+        // webpki looks for the issuer last, so `UnknownIssuer` means that the other checks passed.
         match certificate.verify_for_usage(&[], &[], &[], now, purpose, None, None) {
             Ok(_) | Err(webpki::Error::UnknownIssuer) => {}
             Err(error) => return Err(error),
         }
-        // The refusal of a name lists those that the certificate has.
+        // Verify against a dummy name, because the error lists the names that the certificate has.
         let nobody = ServerName::try_from("nobody.invalid").expect("a valid name");
         match certificate.verify_is_valid_for_subject_name(&nobody) {
             Err(webpki::Error::CertNotValidForName(names)) => Ok(!names.presented.is_empty()),
@@ -374,7 +381,8 @@ pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option
 
 const NO_NAMES: &str = "it has no subjectAltName, and its common name (CN) does not count";
 
-/// Why a certificate was refused, and what to do. `usage` is what it was shown for.
+/// Explains why a certificate was rejected and how to fix it. `usage` is the role in which it was
+/// presented.
 pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
     let cause = match refusal {
         CertificateError::UnknownIssuer => {
@@ -385,7 +393,7 @@ pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
         CertificateError::NotValidForNameContext { expected, presented }
             if !presented.is_empty() =>
         {
-            // The library words them like `DnsName("a.example")`.
+            // The library formats names like `DnsName("a.example")`, so strip the wrapper.
             let names = presented.iter().map(|name| {
                 let name = name.split_once('(').map_or(&name[..], |(_, name)| name);
                 name.trim_matches(['"', ')']).escape_debug().to_string()

@@ -1,7 +1,8 @@
-//! Unauthenticated connections: clients before their login, and peers in a handshake.
+//! Tracks unauthenticated connections: clients that have not logged in, and peers that are still in
+//! a handshake.
 //!
-//! Anybody can open one, and keep it for as long as possible. So they never keep others out: if
-//! there is no room for another, the oldest gives way.
+//! Anyone can open such a connection and hold it for as long as possible. To keep these connections
+//! from locking others out, the oldest is evicted when there is no capacity for a new one.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -13,19 +14,20 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// The task of a connection holds this until the other side has proved who it is.
+/// A guard that a connection's task holds until the peer has authenticated.
 #[derive(Default)]
 pub struct PendingAuth(Arc<AtomicBool>);
 
 impl PendingAuth {
-    /// Says whether the other side waits for this process. Its time limit does not end it meanwhile.
+    /// Sets whether the peer is waiting for this process. While it is, the connection does not time
+    /// out.
     pub fn set_waiting(&self, is_waiting: bool) {
         self.0.store(is_waiting, Ordering::Relaxed);
     }
 }
 
-/// The tasks of all unauthenticated connections, the oldest first, and of some that have since
-/// authenticated.
+/// The tasks of all unauthenticated connections, oldest first. The queue may also contain tasks
+/// that have authenticated since they were added.
 #[derive(Default)]
 pub struct UnauthenticatedTasks(VecDeque<Entry>);
 
@@ -40,7 +42,7 @@ impl Entry {
         self.pending_auth.strong_count() > 0
     }
 
-    /// Ends the task if it is still unauthenticated. Returns whether it was.
+    /// Aborts the task if it is still unauthenticated, and returns whether it did.
     fn end(&self) -> bool {
         let ends = self.is_pending();
         if ends {
@@ -51,7 +53,7 @@ impl Entry {
 }
 
 impl UnauthenticatedTasks {
-    /// Starts the task of another connection.
+    /// Starts the task for a new connection by calling `start`, and tracks it.
     pub fn add(&mut self, start: impl FnOnce(PendingAuth) -> AbortHandle) {
         if self.0.len() == self.0.capacity() {
             self.0.retain(Entry::is_pending);
@@ -61,18 +63,19 @@ impl UnauthenticatedTasks {
         self.0.push_back(Entry { pending_auth, since: Instant::now(), task: start(held) });
     }
 
-    /// The number of unauthenticated connections.
+    /// Returns the number of unauthenticated connections.
     pub fn count(&self) -> usize {
         self.0.iter().filter(|entry| entry.is_pending()).count()
     }
 
-    /// Ends the task of the oldest unauthenticated connection. Returns false if there is none.
+    /// Aborts the task of the oldest unauthenticated connection. Returns `false` if there is none.
     pub fn end_oldest(&mut self) -> bool {
         iter::from_fn(|| self.0.pop_front()).any(|entry| entry.end())
     }
 
-    /// Waits until a connection has been unauthenticated for longer than `timeout`, and ends its
-    /// task. One that is [waiting](PendingAuth::set_waiting) then gets another `timeout`.
+    /// Waits until a connection has been unauthenticated for longer than `timeout`, and aborts its
+    /// task. A connection that is [waiting](PendingAuth::set_waiting) at that moment gets another
+    /// `timeout` instead.
     pub async fn end_late(&mut self, timeout: Duration) {
         while let Some(since) = self.0.front().map(|oldest| oldest.since) {
             sleep_until(since + timeout).await;

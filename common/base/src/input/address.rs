@@ -1,4 +1,5 @@
-//! Addresses: `HOST`, `HOST:PORT`, `[::1]:5002`, and the same as a URL, `redis://HOST:PORT/`.
+//! Parses addresses such as `HOST`, `HOST:PORT` and `[::1]:5002`, and URLs such as
+//! `redis://HOST:PORT/`.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -7,23 +8,24 @@ use model::operation::DATABASES;
 
 use crate::os::dns::Remote;
 
-/// The schemes by which clients and frameworks name a memcached.
+/// The URL schemes that clients and frameworks use for memcached.
 const SCHEMES: [&str; 3] = ["memcached", "memcache", "tcp"];
 
-/// A host, and its port if one was typed.
+/// A host with an optional port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
-    /// A name, or an IP address without brackets.
+    /// A host name, or an IP address without brackets.
     pub host: String,
-    /// The port.
+    /// The port, if one was given.
     pub port: Option<u16>,
 }
 
 impl Address {
-    /// Parses an address. A name is not looked up.
+    /// Parses an address without resolving its name.
     ///
     /// # Errors
-    /// What is wrong with the text. The caller adds an example, as only it knows the usual port.
+    /// Returns a description of the problem. The caller should add an example, since only the
+    /// caller knows the usual port.
     pub fn parse(text: &str) -> Result<Address, String> {
         if !RedisUrl::is_meant(text) {
             return Self::with_schemes(text, &SCHEMES);
@@ -36,10 +38,11 @@ impl Address {
         }
     }
 
-    /// Parses the address of a port for clients. The caller must honour the rest of a [`RedisUrl`].
+    /// Parses the address of a client port. If the text is a [`RedisUrl`], the caller is
+    /// responsible for applying the URL's other parts.
     ///
     /// # Errors
-    /// As [`parse`](Self::parse).
+    /// Fails in the same way as [`parse`](Self::parse).
     pub fn for_clients(text: &str) -> Result<Address, String> {
         if !RedisUrl::is_meant(text) {
             return Self::parse(text);
@@ -48,14 +51,15 @@ impl Address {
         Ok(Address { host, port: port.or(Some(RedisUrl::DEFAULT_PORT)) })
     }
 
-    /// Like [`parse`](Self::parse), for a port that has other schemes in its URLs.
+    /// Like [`parse`](Self::parse), but accepts the given URL `schemes` instead of the default
+    /// ones.
     ///
     /// # Errors
-    /// As [`parse`](Self::parse).
+    /// Fails in the same way as [`parse`](Self::parse).
     pub fn with_schemes(text: &str, schemes: &[&str]) -> Result<Address, String> {
         let typed = text.trim();
         if let Some((_, place)) = typed.rsplit_once('@') {
-            // What is before the `@` may be a password, so it is not quoted.
+            // The text before the `@` may be a password, so leave it out of the error.
             return Err(format!("`...@{place}` has a user, which only a redis:// URL may have"));
         }
         let place = match typed.split_once("://") {
@@ -75,17 +79,18 @@ impl Address {
         Ok(Address { host: host.to_owned(), port })
     }
 
-    /// The host, if it is an IP address.
+    /// Returns the host as an IP address, if it is one.
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 
-    /// Whether the host is a name. A mistyped IP address is none.
+    /// Returns whether the host is a name. A malformed IP address does not count as a name.
     pub fn is_name(&self) -> bool {
         !self.host.contains(':') && self.host.contains(char::is_alphabetic)
     }
 
-    /// The IP address with its port, or the name, not yet looked up. `None` for a mistyped IP address.
+    /// Converts the address to a `Remote` without resolving its name. Returns `None` for a
+    /// malformed IP address.
     pub fn remote(&self, default_port: u16) -> Option<Remote> {
         let port = self.port.unwrap_or(default_port);
         if self.is_name() {
@@ -95,10 +100,10 @@ impl Address {
         address.to_string().parse().ok().map(Remote::Address)
     }
 
-    /// All addresses of the host, at least one. Blocks while the system looks up a name.
+    /// Resolves the host to at least one socket address. Blocks during the name lookup.
     ///
     /// # Errors
-    /// The host has no address.
+    /// Fails if the host cannot be resolved to any address.
     pub fn resolve(&self, default_port: u16) -> Result<Vec<SocketAddr>, String> {
         let found = (self.host.as_str(), self.port.unwrap_or(default_port)).to_socket_addrs();
         let found: Vec<_> = found.map_err(|error| format!("`{self}`: {error}"))?.collect();
@@ -109,7 +114,8 @@ impl Address {
     }
 }
 
-/// Splits into host and port. An IPv6 address with a port needs brackets, or an interface after `%`.
+/// Splits `place` into host and port. An IPv6 address with a port must be in brackets, or have an
+/// interface after `%`.
 fn split(place: &str) -> Option<(&str, Option<&str>)> {
     if let Some(rest) = place.strip_prefix('[') {
         return match rest.split_once(']')? {
@@ -133,7 +139,7 @@ fn is_host(host: &str) -> bool {
     is_ipv6(host) || !host.is_empty() && host.chars().all(is_known)
 }
 
-/// The form that [`Address::parse`] reads back.
+/// Formats the address so that [`Address::parse`] can read it back.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.port {
@@ -144,7 +150,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// The items of a list. Commas, semicolons and blanks separate them, except in the login of a URL.
+/// Splits a list at commas, semicolons and whitespace, except within the login part of a URL.
 pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
     let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     std::iter::from_fn(move || {
@@ -158,13 +164,14 @@ pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The length of the login with its `@`, in the text after a `://`. More may follow the URL.
+/// Returns the length of a URL's login part, including its `@`. `text` starts right after the `://`
+/// and may continue past the end of the URL.
 fn login_bytes(text: &str) -> usize {
     let own = text.split("://").next().and_then(|own| own.lines().next());
     own.and_then(|own| own.rfind('@')).map_or(0, |at| at + 1)
 }
 
-// The URLs of Redis's clients: `redis://[[user]:password@]host[:port][/db]`, or `rediss://` for TLS.
+// Redis client URLs: `redis://[[user]:password@]host[:port][/db]`, or `rediss://` for TLS.
 
 /// The schemes, and whether each uses TLS.
 const REDIS_SCHEMES: [(&str, bool); 4] =
@@ -172,14 +179,14 @@ const REDIS_SCHEMES: [(&str, bool); 4] =
 
 const FORM: &str = "write it like redis://[[user]:password@]host[:port][/db]";
 
-/// Such a URL. It is printed without its login.
+/// A parsed Redis client URL. Its `Debug` output omits the login.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RedisUrl {
     /// The host, and the port if the URL has one.
     pub address: Address,
     /// The user, which may be empty, and the password.
     pub login: Option<(String, String)>,
-    /// The database.
+    /// The database number, if the URL has one.
     pub db: Option<u8>,
     /// Whether the scheme asks for TLS.
     pub is_tls: bool,
@@ -189,15 +196,16 @@ impl RedisUrl {
     /// The port that clients use if a URL has none.
     pub const DEFAULT_PORT: u16 = 6379;
 
-    /// Whether `text` begins with a scheme of Redis or Valkey.
+    /// Returns whether `text` starts with a Redis or Valkey URL scheme.
     pub fn is_meant(text: &str) -> bool {
         split_scheme(text).is_some()
     }
 
-    /// Parses a URL. A name is not looked up.
+    /// Parses a URL without resolving its host name.
     ///
     /// # Errors
-    /// What is wrong. It quotes no part of the text, as any may be a misplaced password.
+    /// Returns a description of the problem. It never quotes the input, because any part could be a
+    /// misplaced password.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (is_tls, rest) = split_scheme(text).ok_or(FORM)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -213,7 +221,7 @@ impl RedisUrl {
                 format!("the database must be a number from 0 to {}", DATABASES - 1)
             })?),
         };
-        // As for redis-cli, a single word is a password.
+        // As in redis-cli, a login without a colon is a password.
         let login = match login.split_once(':').unwrap_or(("", login)) {
             ("", "") => None,
             (user, password) => Some((unescape(user)?, unescape(password)?)),
@@ -221,10 +229,11 @@ impl RedisUrl {
         Ok(RedisUrl { address, login, db, is_tls })
     }
 
-    /// The first URL among the addresses of one cluster. What it says holds for all of them.
+    /// Returns the first URL among the addresses of one cluster. Its scheme, login and database
+    /// apply to all of the addresses.
     ///
     /// # Errors
-    /// A URL is malformed, or two differ in more than host and port.
+    /// Fails if a URL is malformed, or if two URLs differ in anything other than host and port.
     pub fn among(addresses: &[impl AsRef<str>]) -> Result<Option<Self>, String> {
         let urls = addresses.iter().map(AsRef::as_ref).filter(|text| Self::is_meant(text));
         let urls: Vec<_> = urls.map(Self::parse).collect::<Result<_, _>>()?;
@@ -253,7 +262,8 @@ fn unescape(text: &str) -> Result<String, &'static str> {
     text.ok_or("the login has a bad escape: write % as %25")
 }
 
-/// Replaces each `%41` by its byte. `None` if a `%` lacks its digits.
+/// Decodes percent escapes such as `%41`. Returns `None` if a `%` is not followed by two
+/// hexadecimal digits.
 pub fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.iter();
@@ -269,13 +279,15 @@ pub fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// A message with `***` for the logins and options of the URLs that it quotes, even of malformed ones.
+/// Replaces the login and the query of every URL in `message` with `***`, even if the URL is
+/// malformed.
 pub fn without_passwords(message: &str) -> String {
     let mut pieces = message.split("://");
     let mut shown = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         shown.push_str("://");
-        // Advice such as `FORM` is no URL. The path of a bucket may have an `@`, and has no login.
+        // Skip usage hints such as `FORM`, which are not URLs, and S3 paths, which may contain an
+        // `@` but have no login.
         if piece.starts_with("[[") || piece.starts_with(' ') || shown.ends_with("s3://") {
             shown.push_str(piece);
             continue;

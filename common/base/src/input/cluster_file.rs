@@ -1,9 +1,10 @@
-//! Fixed clusters: the two JSON shapes of `config.json`.
+//! Parses `config.json`, which describes a cluster with a fixed membership in one of two JSON
+//! formats.
 //!
-//! Each address may have a name instead of an IP address, such as `store-1.example.com:6001`.
+//! Any address may use a host name instead of an IP address, such as `store-1.example.com:6001`.
 //!
-//! The first shape names servers by `mypid`. The field `client` is our addition: the address for
-//! clients. The default is the address in `url` with a port that is 1000 higher:
+//! The first format identifies servers by `mypid`. The `client` field is this store's extension and
+//! gives the client address. It defaults to the address in `url` with the port increased by 1000:
 //!
 //! ```json
 //! {"object": {"total": 2, "Servers": [
@@ -11,8 +12,8 @@
 //!     {"mypid": 2, "url": "127.0.0.1:6002", "client": "127.0.0.1:7102"}]}}
 //! ```
 //!
-//! The second shape has times in nanoseconds, with one election timeout for each server in the
-//! order of their pids. Other fields are ignored, as they never had an effect:
+//! The second format gives times in nanoseconds, with one election timeout per server in pid order.
+//! Other fields are ignored, because they never had any effect:
 //!
 //! ```json
 //! {"Ser": {"1": "127.0.0.1:6001", "2": "127.0.0.1:6002"},
@@ -31,38 +32,39 @@ use serde_json::value::RawValue;
 use super::{Address, text_file};
 use crate::os::dns::Remote;
 
-/// The distance from the port in a server's `url` to its default port for clients.
+/// The offset added to the port in a server's `url` to get its default client port.
 pub const DEFAULT_CLIENT_PORT_OFFSET: u16 = 1000;
 
-/// A cluster whose servers never change.
+/// A cluster with a fixed set of servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterFile {
     /// The path of the file.
     pub path: PathBuf,
-    /// The servers' UDP addresses for each other, by pid.
+    /// The UDP addresses at which the servers reach each other, keyed by pid.
     pub servers: BTreeMap<u64, Remote>,
-    /// The servers' TCP addresses for clients, by pid. The pids are the same.
+    /// The servers' TCP client addresses, keyed by the same pids as `servers`.
     pub clients: BTreeMap<u64, Remote>,
-    /// The time between a leader's heartbeats, if the file has it.
+    /// The interval between a leader's heartbeats, if the file specifies it.
     pub heartbeat: Option<Duration>,
-    /// The election timeouts by pid: one for each server, or none if the file has none.
+    /// The election timeouts, keyed by pid. The map has an entry for every server, or is empty if
+    /// the file specifies none.
     pub election_timeouts: BTreeMap<u64, Duration>,
 }
 
 /// One server of a [`ClusterFile`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterServer {
-    /// Its number, from 1.
+    /// The server's number, starting at 1.
     pub pid: u64,
-    /// Its UDP address for other servers.
+    /// The UDP address at which other servers reach this server.
     pub address: Remote,
-    /// Its TCP address for clients.
+    /// The server's TCP client address.
     pub client: Remote,
-    /// How long it waits for a leader before it campaigns, if the file has that.
+    /// How long the server waits for a leader before it campaigns, if the file specifies it.
     pub election_timeout: Option<Duration>,
 }
 
-/// An error in a configuration file, with its place.
+/// An error in a configuration file, with its location.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
@@ -70,7 +72,7 @@ pub enum ConfigError {
     Read {
         /// The path of the file.
         path: PathBuf,
-        /// The reason.
+        /// The underlying IO error.
         source: io::Error,
     },
     /// The file is not valid JSON.
@@ -78,11 +80,11 @@ pub enum ConfigError {
     Syntax {
         /// The path of the file.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The column, from 1.
+        /// The column number, starting at 1.
         column: usize,
-        /// The JSON reader's message.
+        /// The JSON parser's message.
         problem: String,
     },
     /// A field is missing, or its value is not usable.
@@ -90,12 +92,12 @@ pub enum ConfigError {
     Field {
         /// The path of the file.
         path: PathBuf,
-        /// The line where the value starts, from 1. For a missing field, the value that should
-        /// contain it.
+        /// The line on which the value starts, counting from 1. For a missing field, this is the
+        /// line of the object that should contain it.
         line: usize,
         /// The path of the field, such as `object.Servers[1].url`.
         field: String,
-        /// The error, and what would be right.
+        /// A description of the problem and of what is expected.
         problem: String,
     },
     /// The file has no server with this pid.
@@ -111,7 +113,7 @@ pub enum ConfigError {
 }
 
 impl ClusterFile {
-    /// Reads and checks a file of either shape.
+    /// Reads and validates a file in either format.
     pub fn load(path: &Path) -> Result<ClusterFile, ConfigError> {
         let bytes = text_file::read_decoded(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
@@ -122,7 +124,7 @@ impl ClusterFile {
         Self::parse(path, &text)
     }
 
-    /// Checks `text`; `path` is for error messages only.
+    /// Parses and validates `text`. `path` is used only in error messages.
     pub fn parse(path: &Path, text: &str) -> Result<ClusterFile, ConfigError> {
         let document = Document { path, text };
         let root = document.root()?;
@@ -139,7 +141,7 @@ impl ClusterFile {
         }
     }
 
-    /// The server with this pid.
+    /// Returns the server with the given pid.
     pub fn server(&self, pid: u64) -> Result<ClusterServer, ConfigError> {
         let (Some(address), Some(client)) = (self.servers.get(&pid), self.clients.get(&pid)) else {
             let known: Vec<String> = self.servers.keys().map(u64::to_string).collect();
@@ -154,7 +156,7 @@ impl ClusterFile {
         Ok(ClusterServer { pid, address, client, election_timeout })
     }
 
-    /// The same cluster with the current addresses behind its names. Blocks while the system looks.
+    /// Resolves all host names to their current addresses. Blocks during the lookups.
     #[must_use]
     pub fn looked_up(mut self) -> ClusterFile {
         for remote in self.servers.values_mut().chain(self.clients.values_mut()) {
@@ -164,7 +166,7 @@ impl ClusterFile {
     }
 }
 
-/// `{"total": N, "Servers": [{"mypid": 1, "url": "127.0.0.1:6001"}, ...]}`
+/// Parses the format `{"total": N, "Servers": [{"mypid": 1, "url": "127.0.0.1:6001"}, ...]}`.
 fn by_mypid(path: &Path, object: &Node<'_>) -> Result<ClusterFile, ConfigError> {
     let mut members = Members::default();
     let list = object.required("Servers")?;
@@ -185,7 +187,7 @@ fn by_mypid(path: &Path, object: &Node<'_>) -> Result<ClusterFile, ConfigError> 
     Ok(members.finish(path, None, BTreeMap::new()))
 }
 
-/// `"Ser": {"1": "127.0.0.1:6001", ...}`, with the times beside it.
+/// Parses the format `"Ser": {"1": "127.0.0.1:6001", ...}` and the timing fields next to it.
 fn by_key(path: &Path, root: &Node<'_>, list: &Node<'_>) -> Result<ClusterFile, ConfigError> {
     let mut members = Members::default();
     let fields = list.fields()?;
@@ -224,7 +226,7 @@ fn nanoseconds(node: &Node<'_>) -> Result<Duration, ConfigError> {
     }
 }
 
-/// The servers that were read so far.
+/// The servers parsed so far.
 #[derive(Default)]
 struct Members {
     servers: BTreeMap<u64, Remote>,
@@ -291,10 +293,10 @@ fn default_client(address: &Remote, url: &Node<'_>) -> Result<Remote, ConfigErro
     }
 }
 
-// JSON values that know their place in the file, for error messages.
+// JSON values that know their location in the file, for error messages.
 //
-// Many errors concern several values, such as a pid that is given twice, and are found after the
-// parsing. serde_path_to_error knows a place only while it parses, so it could not name theirs.
+// Many errors, such as a duplicate pid, involve several values and are found only after parsing.
+// serde_path_to_error tracks locations only during parsing, so it could not report them.
 
 /// The whole file.
 struct Document<'a> {
@@ -306,12 +308,12 @@ struct Document<'a> {
 struct Node<'a> {
     document: &'a Document<'a>,
     raw: &'a RawValue,
-    /// The path, such as `object.Servers[1].url`; empty at the top.
+    /// The path, such as `object.Servers[1].url`. Empty for the root value.
     field: String,
 }
 
 impl<'a> Document<'a> {
-    /// The outermost value. This checks the syntax of the whole file.
+    /// Returns the root value. This validates the syntax of the entire file.
     fn root(&'a self) -> Result<Node<'a>, ConfigError> {
         match serde_json::from_str(self.text) {
             Ok(raw) => Ok(Node { document: self, raw, field: String::new() }),
@@ -349,7 +351,7 @@ impl<'a> Node<'a> {
             .map_err(|_| self.error(&format!("expected {expected}, found {}", self.shown())))
     }
 
-    /// The value, shortened for a message.
+    /// Returns the value's text, shortened for use in a message.
     fn shown(&self) -> String {
         let text = self.raw.get();
         match text.char_indices().nth(40) {
@@ -358,7 +360,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The fields of an object, in their order. A duplicate field is an error.
+    /// Returns an object's fields in order. A duplicate field is an error.
     fn fields(&self) -> Result<Vec<(String, Node<'a>)>, ConfigError> {
         let Fields(fields) = self.read("an object")?;
         let mut nodes: Vec<(String, Node<'a>)> = Vec::with_capacity(fields.len());
@@ -374,19 +376,19 @@ impl<'a> Node<'a> {
         Ok(nodes)
     }
 
-    /// A field of an object, if it is there.
+    /// Returns the named field of an object, if it is present.
     fn optional(&self, name: &str) -> Result<Option<Node<'a>>, ConfigError> {
         let fields = self.fields()?;
         Ok(fields.into_iter().find(|(other, _)| other == name).map(|(_, node)| node))
     }
 
-    /// A field of an object.
+    /// Returns the named field of an object, or an error if it is missing.
     fn required(&self, name: &str) -> Result<Node<'a>, ConfigError> {
         let missing = || self.error_at(&format!("{}.{name}", self.field), "is missing");
         self.optional(name)?.ok_or_else(missing)
     }
 
-    /// The items of an array.
+    /// Returns the elements of an array.
     fn items(&self) -> Result<Vec<Node<'a>>, ConfigError> {
         let items: Vec<&'a RawValue> = self.read("an array")?;
         let node = |(index, raw)| Node {
@@ -397,12 +399,12 @@ impl<'a> Node<'a> {
         Ok(items.into_iter().enumerate().map(node).collect())
     }
 
-    /// A whole number, 0 or above.
+    /// Parses a nonnegative integer.
     fn unsigned(&self) -> Result<u64, ConfigError> {
         self.read("a whole number from 0 on")
     }
 
-    /// An address as `"ip:port"` or `"name:port"`. A name is not looked up yet.
+    /// Parses an address of the form `"ip:port"` or `"name:port"`, without resolving the name.
     fn remote(&self) -> Result<Remote, ConfigError> {
         let text: String = self.read("an address as \"ip:port\" or \"name:port\"")?;
         let digits = text.trim().rsplit_once(':').unwrap_or_default().1;
@@ -429,8 +431,8 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Removes the position from the message. The JSON reader counts lines from where it started, and
-/// our own message names the right place.
+/// Strips the position from the JSON parser's message, because our own message already gives the
+/// location.
 fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
@@ -574,7 +576,7 @@ mod tests {
         assert_eq!(error, "config.json: there is no server 3; the pids are 1, 2, 10");
     }
 
-    /// A change to [`BY_MYPID`], and the expected error.
+    /// Each row is a replacement to apply to [`BY_MYPID`] and the error that it must cause.
     #[test]
     fn errors_by_mypid_name_line_and_field() {
         let table = [

@@ -1,11 +1,12 @@
-//! A command line as options and operands, so that a command can reword it before it parses it.
+//! Splits a command line into options and operands, so that a command can rewrite it before parsing
+//! it.
 //!
-//! Words that nobody changes come out as they went in.
+//! Arguments that are not modified are reproduced exactly.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-/// The words of a command line, with the name of the program.
+/// The arguments of a command line, including the program name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommandLine(Vec<Word>);
 
@@ -15,12 +16,13 @@ enum Word {
     Option { name: String, value: Option<OsString>, is_joined: bool },
     /// `--`. Only operands follow.
     EndOfOptions,
-    /// Any other word.
+    /// Any other argument.
     Operand(OsString),
 }
 
 impl CommandLine {
-    /// Reads `words`. A long option takes the next word as its value if `takes_value` says so.
+    /// Splits `words` into options and operands. A long option consumes the next argument as its
+    /// value if `takes_value` returns `true` for its name.
     pub fn new(words: &[OsString], takes_value: impl Fn(&str) -> bool) -> Self {
         let (mut words, mut line) = (words.iter().cloned(), Vec::new());
         while let Some(word) = words.next() {
@@ -40,7 +42,7 @@ impl CommandLine {
         CommandLine(line)
     }
 
-    /// The first operand after the name of the program.
+    /// Returns the first operand after the program name.
     pub fn command(&self) -> Option<&str> {
         self.0.iter().skip(1).find_map(|word| match word {
             Word::Operand(operand) => Some(operand.to_str()),
@@ -48,7 +50,7 @@ impl CommandLine {
         })?
     }
 
-    /// The operands after the command.
+    /// Returns the operands that follow the command.
     pub fn operands(&mut self) -> Vec<&mut OsString> {
         let operands = self.0.iter_mut().filter_map(|word| match word {
             Word::Operand(operand) => Some(operand),
@@ -57,7 +59,7 @@ impl CommandLine {
         operands.skip(2).collect()
     }
 
-    /// The value of the first option `wanted` that has one.
+    /// Returns the first value given for the option `wanted`.
     pub fn value(&self, wanted: &str) -> Option<&OsStr> {
         self.0.iter().find_map(|word| match word {
             Word::Option { name, value, .. } if name == wanted => value.as_deref(),
@@ -65,7 +67,7 @@ impl CommandLine {
         })
     }
 
-    /// Gives the option `old` the name `new`.
+    /// Renames every occurrence of the option `old` to `new`.
     pub fn rename(&mut self, old: &str, new: &str) {
         for word in &mut self.0 {
             match word {
@@ -75,12 +77,12 @@ impl CommandLine {
         }
     }
 
-    /// Leaves out the option `unwanted`, with its value.
+    /// Removes every occurrence of the option `unwanted`, along with its value.
     pub fn remove(&mut self, unwanted: &str) {
         self.0.retain(|word| !matches!(word, Word::Option { name, .. } if name == unwanted));
     }
 
-    /// Replaces the values of the option `wanted` for which `reword` returns another.
+    /// Replaces each value of the option `wanted` for which `reword` returns a new value.
     pub fn reword(&mut self, wanted: &str, reword: impl Fn(&str) -> Option<String>) {
         for word in &mut self.0 {
             if let Word::Option { name, value: Some(value), .. } = word
@@ -92,7 +94,7 @@ impl CommandLine {
         }
     }
 
-    /// The words for the parser.
+    /// Converts the command line back into a list of arguments for the parser.
     pub fn into_words(self) -> Vec<OsString> {
         let mut words = Vec::new();
         for word in self.0 {

@@ -1,39 +1,42 @@
-//! When an item expires, as it is typed: `60`, `1h`, `90d`, `never`, `2027-01-01T00:00:00Z`.
+//! Parses expiry times as users type them: `60`, `1h`, `90d`, `never` or `2027-01-01T00:00:00Z`.
 //!
-//! The protocol has one number. Up to 30 days it counts seconds from now, and above that it is a
-//! Unix time. So a longer time is added to this machine's clock here.
+//! The protocol carries a single number, which means seconds from now up to 30 days and a Unix time
+//! above that. A longer duration is therefore converted to a Unix time here, using this machine's
+//! clock.
 
 use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-/// The most seconds that the protocol counts from now: 30 days.
+/// The largest number of seconds that the protocol treats as relative to now: 30 days.
 pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
 
-/// A smaller number is not meant as a Unix time: that would be before September 2001.
+/// The smallest number that is taken as a Unix time. Anything smaller would be before
+/// September 2001.
 pub const FIRST_UNIX_TIME: i64 = 1_000_000_000;
 
-/// As a Unix time in seconds, this is after the year 5000. In milliseconds, it is in 1973.
+/// The threshold from which a Unix time is probably in milliseconds. It is after the year 5000 in
+/// seconds, but in 1973 in milliseconds.
 const FIRST_IN_MILLISECONDS: i64 = 100_000_000_000;
 
-/// The help of each argument that is an [`Expiry`].
+/// The help text for every argument of type [`Expiry`].
 pub const HELP: &str =
     "When it expires: seconds, a time like 1h or 90d, a Unix time or a date; 0: never";
 
-/// An expiry time for the protocol.
+/// An expiry time in the protocol's representation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expiry {
-    /// Seconds from now, a Unix time, 0 for never, or a negative number for at once.
+    /// Seconds from now, a Unix time, 0 for never, or a negative number for immediately.
     pub exptime: i64,
-    /// What the user may not expect of it.
+    /// A warning for the user, if the value probably does not do what they intended.
     pub warning: Option<&'static str>,
 }
 
 impl Expiry {
-    /// Parses `text` by this machine's clock.
+    /// Parses `text` relative to this machine's clock.
     ///
     /// # Errors
-    /// The text is neither a length of time nor a point in time.
+    /// Fails if the text is neither a duration nor a point in time.
     pub fn parse(text: &str) -> Result<Self, String> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self::parse_at(text, now.as_secs_f64().ceil() as i64)
@@ -64,7 +67,7 @@ impl Expiry {
         }
         let length = super::long_duration(typed)
             .map_err(|why| format!("{why}, as seconds, or as a date like 2030-01-01T00:00:00Z"))?;
-        // A part of a second must not become 0, which is never.
+        // Round up, because a fraction of a second must not become 0, which means never.
         Ok(after(length.as_secs_f64().ceil() as i64))
     }
 }

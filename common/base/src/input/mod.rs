@@ -1,8 +1,8 @@
-//! Values as people type them: sizes, times and addresses. Every command and every file of settings
-//! reads them here, so a form that works in one place works in all.
+//! Parses values as people type them: sizes, times and addresses. All commands and settings files
+//! use these parsers, so a form that works in one place works everywhere.
 //!
-//! Letter case and blanks around a value make no difference. An error quotes the value, and shows a
-//! form that works. Files that people write are read by [`text_file`].
+//! Letter case and surrounding whitespace are ignored. Errors quote the value and show a valid
+//! form. Files written by people are read with [`text_file`].
 
 mod address;
 pub mod cluster_file;
@@ -18,10 +18,10 @@ pub use model::units::{
     size_text,
 };
 
-/// Parses `true`, `yes`, `on`, `1`, or one of their opposites.
+/// Parses `true`, `yes`, `on` or `1`, or one of their opposites.
 ///
 /// # Errors
-/// The text is none of these.
+/// Fails if the text is none of these.
 pub fn boolean(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
@@ -30,7 +30,8 @@ pub fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The warning for a prefix of keys that looks like a pattern. Keys may have stars, so it is valid.
+/// Returns a warning if a key prefix looks like a glob pattern. Such a prefix is still valid,
+/// because keys may contain `*`.
 pub fn prefix_warning(prefix: &[u8]) -> Option<&'static str> {
     prefix.contains(&b'*').then_some(
         "a prefix is no pattern, so its * matches only a star: for all keys that begin with shop:, \
@@ -38,10 +39,10 @@ pub fn prefix_warning(prefix: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// Parses a [`duration`] that is more than 0.
+/// Parses a [`duration`] that is greater than 0.
 ///
 /// # Errors
-/// The text is no time, or is 0.
+/// Fails if the text is not a duration, or is 0.
 pub fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err("it must be more than 0".to_owned()),
@@ -49,7 +50,7 @@ pub fn positive_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Splits a line into its fields. `\:` is a colon within a field.
+/// Splits a line into colon-separated fields. `\:` stands for a colon within a field.
 pub fn user_fields(line: &[u8]) -> Vec<Vec<u8>> {
     let (mut fields, mut field) = (Vec::new(), Vec::new());
     let mut bytes = line.iter().copied().peekable();

@@ -1,15 +1,18 @@
-//! Files that people write: users, certificates, keys, configurations. Editors and shells save them
-//! in several encodings, and with several kinds of line ends. [`read`] and [`decode`] take a small
-//! file whole, [`Lines`] takes one of any length.
+//! Reads files that people write, such as user lists, certificates, keys and configurations.
+//!
+//! Editors and shells save such files in various encodings and with various line endings, which
+//! this module normalizes. [`read`] and [`decode`] handle a small file all at once, and [`Lines`]
+//! streams a file of any length.
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-/// In UTF-8. Files that were joined by `cat` have it at the start of later lines, too.
+/// The byte order mark in UTF-8. In files concatenated with `cat`, it also appears at the start of
+/// later lines.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// The largest file. Lists of revoked certificates are the only ones that come near it.
+/// The maximum file size. Only certificate revocation lists come close to it.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The reason why a file cannot be used.
@@ -21,24 +24,24 @@ pub struct FileError {
 }
 
 impl FileError {
-    /// `why` must not quote the file, which may be secret.
+    /// Creates an error for `path`. `why` must not quote the file's contents, which may be secret.
     pub fn new(path: &Path, why: impl Into<String>) -> Self {
         FileError { path: path.to_owned(), why: why.into() }
     }
 }
 
-/// Reads a whole file.
+/// Reads an entire file.
 ///
 /// # Errors
-/// It cannot be read, or is too large to be such a file.
+/// Fails if the file cannot be read or is larger than 64 MiB.
 pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     bytes_of(path).map_err(|error| FileError::new(path, error.to_string()))
 }
 
-/// Reads a whole file, and [decodes](decode) it.
+/// Reads an entire file and [decodes](decode) it.
 ///
 /// # Errors
-/// As [`read`], without the path.
+/// Fails in the same cases as [`read`], but the error does not include the path.
 pub fn read_decoded(path: &Path) -> io::Result<Vec<u8>> {
     bytes_of(path).map(|bytes| decode(&bytes))
 }
@@ -52,8 +55,8 @@ fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a file without byte order marks, and with `\n` at the ends of its lines. UTF-16 and
-/// UTF-32 become UTF-8. Other bytes stay as they are.
+/// Normalizes a file's contents by removing byte order marks and converting all line endings to
+/// `\n`. UTF-16 and UTF-32 are converted to UTF-8, and all other bytes are left unchanged.
 pub fn decode(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes.len());
     Encoding::of(bytes).decode(bytes, true, &mut text);
@@ -69,10 +72,10 @@ pub fn decode(bytes: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// How characters are saved.
+/// The character encoding of a file.
 #[derive(Clone, Copy)]
 enum Encoding {
-    /// UTF-8, or bytes in another encoding.
+    /// UTF-8 or any other byte-based encoding.
     Bytes,
     Utf16(fn([u8; 2]) -> u16),
     Utf32(fn([u8; 4]) -> u32),
@@ -82,7 +85,8 @@ impl Encoding {
     /// The number of bytes that [`of`](Self::of) looks at.
     const TELLING_BYTES: usize = 4;
 
-    /// Tells it from a byte order mark, or from the zeros in two Latin letters.
+    /// Detects the encoding from a byte order mark, or from the zero bytes in two leading Latin
+    /// characters.
     fn of(beginning: &[u8]) -> Self {
         match beginning {
             [0xff, 0xfe, 0, 0, ..] => Encoding::Utf32(u32::from_le_bytes),
@@ -97,8 +101,8 @@ impl Encoding {
         }
     }
 
-    /// Appends `bytes` to `text` as UTF-8, and returns how many it has used. The first part of a
-    /// character is left for the next call, unless the input ends with it.
+    /// Appends `bytes` to `text` as UTF-8, and returns the number of bytes consumed. An incomplete
+    /// character at the end is left for the next call, unless `is_end` is set.
     fn decode(self, bytes: &[u8], is_end: bool, text: &mut Vec<u8>) -> usize {
         let (decoded, used): (String, _) = match self {
             Encoding::Bytes => {
@@ -122,27 +126,30 @@ impl Encoding {
     }
 }
 
-/// Reads lines as [`decode`] does, with two differences that keep values whole: a
-/// carriage return alone ends a line only if the text begins with such lines, and a line has a limit.
+/// Reads lines incrementally, normalizing them like [`decode`], with two differences. Lines have a
+/// length limit. And to keep values intact, a lone carriage return ends a line only if the text
+/// starts with such line endings.
 pub struct Lines<R> {
     input: R,
     max_bytes: usize,
-    /// Known after the first bytes.
+    /// `None` until the first bytes have been read.
     encoding: Option<Encoding>,
-    /// Bytes that are not decoded yet: the first ones, or a part of a character.
+    /// Bytes that have not been decoded yet: the start of the input, or an incomplete character.
     raw: Vec<u8>,
     /// Decoded text. The next line begins at `start`.
     text: Vec<u8>,
     start: usize,
-    /// Whether a carriage return ends a line. Known after the first line end.
+    /// Whether a lone carriage return ends a line. `None` until the first line ending has been
+    /// seen.
     ends_at_cr: Option<bool>,
-    /// The last line ended at a carriage return, so a line feed may belong to it.
+    /// Whether the last line ended with a carriage return, in which case a following line feed
+    /// belongs to it.
     is_after_cr: bool,
     position: u64,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// The lines of `input`, each shorter than `max_bytes`.
+    /// Creates a reader for the lines of `input`, each of which must be shorter than `max_bytes`.
     pub fn new(input: R, max_bytes: usize) -> Self {
         Lines {
             input,
@@ -157,16 +164,16 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// How many bytes of the input have been read.
+    /// Returns the number of input bytes read so far.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// The next line without its end, or `None` after the last. It waits for no more input than it
-    /// needs.
+    /// Returns the next line without its line ending, or `None` at the end of the input. This never
+    /// waits for more input than the line needs.
     ///
     /// # Errors
-    /// Those of the input, or [`ErrorKind::FileTooLarge`] for a line that is too long.
+    /// Returns any error from the input, or [`ErrorKind::FileTooLarge`] if the line is too long.
     pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut searched = 0;
         let (length, with_end) = loop {
@@ -193,7 +200,8 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)))
     }
 
-    /// The length of the next line, if its end was read. The first `searched` bytes have none.
+    /// Returns the length of the next line if its ending has been read. The first `searched` bytes
+    /// are known to contain no line ending.
     fn find_end(&mut self, searched: usize) -> Option<usize> {
         let rest = &self.text[self.start + searched..];
         if self.ends_at_cr.is_none() && memchr::memchr2(b'\r', b'\n', rest).is_some() {
@@ -206,7 +214,7 @@ impl<R: BufRead> Lines<R> {
         Some(searched + end?)
     }
 
-    /// Decodes the next piece of the input. Returns `false` at its end.
+    /// Reads and decodes the next chunk of the input. Returns `false` at the end of the input.
     fn read_more(&mut self) -> io::Result<bool> {
         self.text.drain(..std::mem::take(&mut self.start));
         let before = self.text.len();
@@ -235,7 +243,7 @@ mod tests {
 
     use super::*;
 
-    /// `text` in each encoding, with each kind of line end.
+    /// Returns `text` in every combination of encoding and line ending.
     fn saved_forms(text: &str) -> Vec<Vec<u8>> {
         let mut forms = Vec::new();
         for text in ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end)) {

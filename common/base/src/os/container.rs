@@ -1,9 +1,9 @@
-//! Our container image.
+//! Detects whether the process runs in the project's container image.
 
-/// Only the image sets this variable.
+/// An environment variable that only the container image sets.
 const VARIABLE: &str = "STORE_IN_IMAGE";
 
-/// Whether this process runs in our image.
+/// Returns whether this process runs in the project's container image.
 #[must_use]
 pub fn is_image() -> bool {
     std::env::var_os(VARIABLE).is_some_and(|value| value == "yes")

@@ -1,37 +1,38 @@
-//! Addresses of other processes that may change, because they were given by name.
+//! Addresses of other processes, which may change over time if they were given as DNS names.
 //!
-//! In Kubernetes, for example, the name of a service stays, and the addresses behind it come and
-//! go. So a name is kept beside the address that it had, and is looked up again now and then.
+//! In Kubernetes, for example, a service keeps its name while the addresses behind it come and go.
+//! A name is therefore stored together with its last known address, and is resolved again
+//! periodically.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use serde::{Deserialize, Serialize};
 
-/// A process that is reached at an address, or by a name.
+/// The location of another process, given as an address or as a DNS name.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Remote {
-    /// An address, which stays.
+    /// A fixed address.
     Address(SocketAddr),
-    /// A name, which may have several addresses, and others later.
+    /// A DNS name, which may resolve to several addresses that change over time.
     Named {
-        /// With the port: `store-registration:5001`.
+        /// The name including the port, such as `store-registration:5001`.
         name: String,
-        /// One of the addresses that it had when it was last looked up. Before that, the IP address
-        /// is unspecified.
+        /// One of the addresses from the last lookup. Before the first lookup, its IP address is
+        /// unspecified.
         address: SocketAddr,
     },
 }
 
 impl Remote {
-    /// A name that was not looked up yet.
+    /// Creates a name that has not been resolved yet.
     pub fn named(host: &str, port: u16) -> Remote {
         let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
         Remote::Named { name: format!("{host}:{port}"), address }
     }
 
-    /// The same host with another port.
+    /// Returns the same host with a different port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Remote {
         match self {
@@ -40,7 +41,7 @@ impl Remote {
         }
     }
 
-    /// The host's name. Empty for an address.
+    /// Returns the host name, or an empty string for a fixed address.
     pub fn host(&self) -> &str {
         match self {
             Remote::Address(_) => "",
@@ -48,20 +49,20 @@ impl Remote {
         }
     }
 
-    /// Whether its address is known.
+    /// Returns whether the address is known.
     pub fn is_found(&self) -> bool {
         !self.address().ip().is_unspecified()
     }
 
-    /// The address that stands for the process, also in messages between processes.
+    /// Returns the address that identifies the process, including in messages between processes.
     pub fn address(&self) -> SocketAddr {
         match self {
             Remote::Address(address) | Remote::Named { address, .. } => *address,
         }
     }
 
-    /// All current addresses, in a fixed order. If the name cannot be looked up, this is the
-    /// address that it had. Blocks while the system looks.
+    /// Resolves the name and returns all current addresses in sorted order. If the lookup fails,
+    /// returns the last known address. Blocks during the lookup.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let mut found = match self {
             Remote::Address(_) => Vec::new(),
@@ -77,14 +78,14 @@ impl Remote {
         found
     }
 
-    /// Notes the address that was found, for when the name cannot be looked up.
+    /// Records a resolved address as the fallback for when a later lookup fails.
     pub fn note(&mut self, found: SocketAddr) {
         if let Remote::Named { address, .. } = self {
             *address = found;
         }
     }
 
-    /// The same process, with its current address.
+    /// Resolves the name and stores its current address. Blocks during the lookup.
     #[must_use]
     pub fn looked_up(self) -> Remote {
         let now = self.addresses()[0];
@@ -121,7 +122,7 @@ mod tests {
         assert_eq!(Remote::from(address).looked_up().addresses(), [address]);
         let local = named("localhost:5001").looked_up();
         assert!(local.address().ip().is_loopback(), "{local:?}");
-        // Without an answer, the last one counts.
+        // If the lookup fails, the last known address is used.
         assert_eq!(named("no.such.name.invalid:5001").addresses(), [address]);
     }
 

@@ -1,18 +1,19 @@
-//! Small files that survive a power cut as a whole, never in part.
+//! Atomic, durable writes of small files. After a power failure, a file has either its old or its
+//! new contents, never a mixture.
 //!
 //! ```text
-//! settings.json.tmp    written, synced
-//! settings.json        takes its place by a rename; then the folder is synced
-//! settings.json.copy   the same again
+//! settings.json.tmp    is written and synced
+//! settings.json        is replaced by renaming that file; then the directory is synced
+//! settings.json.copy   is written in the same way
 //! ```
 //!
-//! Without the sync before the rename, a power cut could leave an empty file; without the sync
-//! after it, the old file. Settings, identities, keys, notes and backups are all written this way
-//! ([`FileSystem::replace`]). Files that a node cannot start without exist twice, because a disk
-//! may damage one of them later ([`FileSystem::replace_twice`], [`either`]).
+//! Without the sync before the rename, a power failure could leave an empty file. Without the sync
+//! after it, the old file could reappear. Settings, identities, keys, notes and backups are all
+//! written this way ([`FileSystem::replace`]). Files that a node needs in order to start are stored
+//! twice, because the disk may damage one copy later ([`FileSystem::replace_twice`], [`either`]).
 //!
-//! Only the owner can read what is created here: files have mode 0600, folders 0700. [`narrow`]
-//! corrects the permissions of older files and folders.
+//! Everything created here is accessible only to its owner: files have mode 0600 and
+//! directories 0700. [`narrow`] tightens the permissions of existing files and directories.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -22,65 +23,66 @@ use std::path::{Path, PathBuf};
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// The permissions of a file: reading and writing, for its owner only.
+/// The mode of new files: read and write access for the owner only.
 pub const FILE_MODE: u32 = 0o600;
 
-/// The permissions of a folder: everything, for its owner only.
+/// The mode of new directories: full access for the owner only.
 pub const FOLDER_MODE: u32 = 0o700;
 
 /// The permission bits of all users except the owner.
 const OTHERS: u32 = 0o077;
 
-/// The calls that are needed to write a small file. The implementation is the operating system
-/// ([`Disk`]), or a layer above it for tests.
+/// The file system operations needed to write a small file. It is implemented by the operating
+/// system ([`Disk`]) and by wrappers in tests.
 pub trait FileSystem {
     /// An open file.
     type File: Write;
 
-    /// Creates or empties a file and opens it for writing. Only its owner can read it.
+    /// Creates an empty file, replacing any existing one, and opens it for writing. Only its owner
+    /// can read it.
     ///
     /// # Errors
-    /// The operating system's, here and below.
+    /// Returns any error from the operating system.
     fn create(path: &Path) -> io::Result<Self::File>;
 
-    /// Makes everything in the file durable.
+    /// Makes the file's contents durable.
     ///
     /// # Errors
-    /// As above.
+    /// Returns any error from the operating system.
     fn sync(file: &Self::File) -> io::Result<()>;
 
-    /// Renames `from` to `to`, and replaces what had that name.
+    /// Renames `from` to `to`, replacing any existing file of that name.
     ///
     /// # Errors
-    /// As above.
+    /// Returns any error from the operating system.
     fn rename(from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Makes the names in the folder `dir` durable.
+    /// Makes the entries of the directory `dir` durable.
     ///
     /// # Errors
-    /// As above.
+    /// Returns any error from the operating system.
     fn sync_dir(dir: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// As above.
+    /// Returns any error from the operating system.
     fn remove_file(path: &Path) -> io::Result<()>;
 
-    /// Durably renames the file or folder `from`, which is synced already, to `to`.
+    /// Durably renames the file or directory `from`, which must already be synced, to `to`.
     ///
     /// # Errors
-    /// As above.
+    /// Returns any error from the operating system.
     fn place(from: &Path, to: &Path) -> io::Result<()> {
         Self::rename(from, to)?;
         Self::sync_dir(folder_of(to))
     }
 
-    /// Durably replaces the file at `path` by what `fill` writes.
+    /// Atomically and durably replaces the file at `path` with the data that `fill` writes.
     ///
     /// # Errors
-    /// Those of `fill` and of the operating system. The old file is then untouched, unless only the
-    /// last sync failed.
+    /// Returns any error from `fill` or the operating system. The old file is then unchanged,
+    /// unless only the final directory sync failed.
     fn replace_with<T, E: From<io::Error>>(
         path: &Path,
         fill: impl FnOnce(&mut Self::File) -> Result<T, E>,
@@ -93,25 +95,25 @@ pub trait FileSystem {
             Ok(written)
         });
         if written.is_err() {
-            // A full disk must not also keep this file.
+            // Remove the temporary file, so that it does not keep using space on a full disk.
             let _ = Self::remove_file(&side);
         }
         written
     }
 
-    /// Durably replaces the file at `path` by `bytes`.
+    /// Atomically and durably replaces the file at `path` with `bytes`.
     ///
     /// # Errors
-    /// As [`FileSystem::replace_with`].
+    /// Fails in the same cases as [`FileSystem::replace_with`].
     fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Self::replace_with(path, |file| file.write_all(bytes))
     }
 
-    /// Replaces the file, then its [copy](copy_of), like [`FileSystem::replace`]. A crash leaves at
-    /// least one of them whole. If they differ, the first one counts.
+    /// Replaces the file and then its [copy](copy_of), each like [`FileSystem::replace`]. A crash
+    /// leaves at least one of them intact. If they differ, the primary file takes precedence.
     ///
     /// # Errors
-    /// As [`FileSystem::replace_with`].
+    /// Fails in the same cases as [`FileSystem::replace_with`].
     fn replace_twice(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Self::replace(path, bytes)?;
         Self::replace(&copy_of(path), bytes)
@@ -126,7 +128,8 @@ impl FileSystem for Disk {
     type File = File;
 
     fn create(path: &Path) -> io::Result<File> {
-        // In a shared folder, somebody else may have made it, and could read what is written to it.
+        // Never reuse an existing file. In a shared directory, another user may have created it and
+        // could read whatever is written to it.
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(path),
@@ -150,7 +153,8 @@ impl FileSystem for Disk {
                     io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported
                 ) =>
             {
-                // A command may make its folder before it has a log.
+                // A command may create its directory before logging is set up, so do not use up the
+                // one-time warning until it can be logged.
                 if tracing::enabled!(tracing::Level::WARN) {
                     WARNED.call_once(|| tracing::warn!(
                         "the file system of {} cannot sync directories, so a power cut may lose new files and \
@@ -167,36 +171,36 @@ impl FileSystem for Disk {
     }
 }
 
-/// The path of a file beside `path`, with `suffix` appended to the name.
+/// Returns `path` with `suffix` appended to its file name.
 pub fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
 }
 
-/// The path of the file that becomes `path` once it is complete.
+/// Returns the path of the temporary file that is renamed to `path` once it is complete.
 pub fn unfinished(path: &Path) -> PathBuf {
     beside(path, ".tmp")
 }
 
-/// The path of the copy that [`FileSystem::replace_twice`] writes.
+/// Returns the path of the copy that [`FileSystem::replace_twice`] writes.
 pub fn copy_of(path: &Path) -> PathBuf {
     beside(path, ".copy")
 }
 
-/// The folder that contains `path`.
+/// Returns the directory that contains `path`.
 pub fn folder_of(path: &Path) -> &Path {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     dir.unwrap_or(Path::new("."))
 }
 
-/// Durably creates the file `path` with `bytes`, and its folder.
+/// Durably creates the file `path` with the contents `bytes`, creating its directory if necessary.
 ///
-/// The file is written under another name and then linked to `path`. Unlike a rename, a link fails
-/// if the name is taken. So if several processes try, the first one wins.
+/// The file is written under a temporary name and then hard-linked to `path`. Unlike a rename,
+/// linking fails if the name exists, so if several processes race, the first one wins.
 ///
 /// # Errors
-/// The operating system's; `AlreadyExists` if the name is taken.
+/// Returns any error from the operating system, including `AlreadyExists` if `path` exists.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
     make_dirs(folder_of(path))?;
     let mut nonce = [0; 8];
@@ -207,7 +211,8 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
         file.write_all(bytes)?;
         Disk::sync(&file)?;
         fs::hard_link(&side, path).or_else(|_| {
-            // Shares may have no hard links. Then a lock on the folder lets only the first one rename.
+            // Network shares may not support hard links. In that case, lock the directory so that
+            // only the first process renames its file.
             let folder = File::open(folder_of(path))?;
             let _ = folder.lock();
             match path.symlink_metadata() {
@@ -216,17 +221,18 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
             }
         })
     })();
-    // The link keeps the contents. A remaining second name could expose a secret.
+    // Remove the temporary name, which could otherwise expose a secret. The hard link keeps the
+    // contents.
     let removed = if side.exists() { fs::remove_file(&side) } else { Ok(()) };
     written.and(removed)?;
     Disk::sync_dir(folder_of(path))
 }
 
-/// Reads the file at `path` with `read`, or its copy if the file is damaged or missing. Returns
-/// `None` if neither exists.
+/// Reads the file at `path` with `read`, falling back to its copy if the file is damaged or
+/// missing. Returns `None` if neither exists.
 ///
 /// # Errors
-/// The reason why the first file cannot be read, if the copy cannot be used either.
+/// Returns the error for the primary file if the copy cannot be used either.
 pub fn either<T, E: Display>(
     path: &Path,
     read: impl Fn(&Path) -> Result<Option<T>, E>,
@@ -241,10 +247,10 @@ pub fn either<T, E: Display>(
     Ok(Some(found))
 }
 
-/// Durably creates the folder `dir` and all missing folders above it.
+/// Durably creates the directory `dir` and any missing parent directories.
 ///
 /// # Errors
-/// The operating system's.
+/// Returns any error from the operating system.
 pub fn make_dirs(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -253,20 +259,21 @@ pub fn make_dirs(dir: &Path) -> io::Result<()> {
     make_dirs(above)?;
     match DirBuilder::new().mode(FOLDER_MODE).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
-        // If another process has created it, that process may not have synced it yet.
+        // Sync even if another process created the directory, because that process may not have
+        // synced it yet.
         _ => Disk::sync_dir(above),
     }
 }
 
-/// Removes the permissions of all users except the owner from `path` and, if it is a folder, from
-/// everything in it. Returns how many files and folders others could use before. Links are not
+/// Removes all group and other permissions from `path` and, if it is a directory, from everything
+/// in it. Returns the number of files and directories that were changed. Symbolic links are not
 /// followed.
 ///
 /// # Errors
-/// The operating system's, such as for a file of another user.
+/// Returns any error from the operating system, for example for a file owned by another user.
 pub fn narrow(path: &Path) -> io::Result<usize> {
     let about = match fs::symlink_metadata(path) {
-        // A running server creates and removes files.
+        // A running server may have removed the file in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         about => about?,
     };

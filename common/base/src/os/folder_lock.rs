@@ -1,4 +1,5 @@
-//! Locks the folder of a server or a load balancer, so that only one process uses it.
+//! Locks the data directory of a server or load balancer, so that only one process uses it at a
+//! time.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
@@ -13,74 +14,77 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use super::files::FILE_MODE;
 use super::sync::locked;
 
-/// The name of the locked file. It contains the process id.
+/// The name of the lock file, which contains the owner's process id.
 const LOCK: &str = "lock";
 
-/// A new owner tries this long before it reports that the folder is in use. A process that only
-/// looks ([`holder`]) also holds the lock for a moment.
+/// How long to retry before reporting that the directory is in use. Retrying is needed because a
+/// process that only checks the lock ([`holder`]) also holds it briefly.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The lock files of the folders that belong to this process until it ends.
+/// The lock files that this process holds through `lock_for_life` or a `NodeLock`.
 static FOR_LIFE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// The reason why a folder cannot be locked.
+/// An error from locking a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderLockError {
-    /// Another process uses it.
+    /// Another process is using the directory.
     #[error(
         "{dir} is in use by process {who}: stop that one first, or choose another directory",
         dir = dir.display(), who = pid.map_or("(unknown)".to_owned(), |pid| pid.to_string())
     )]
     Held {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
-        /// The id of that process, if known.
+        /// The id of the process that holds the lock, if known.
         pid: Option<u32>,
     },
-    /// The operating system refused.
+    /// The lock file could not be opened, locked or written.
     #[error("cannot lock {file}: {source}", file = file.display())]
     Io {
         /// The lock file.
         file: PathBuf,
-        /// The system's error.
+        /// The underlying IO error.
         source: io::Error,
     },
 }
 
-/// The exclusive use of a folder. It ends when this is dropped, or with the process.
+/// An exclusive lock on a directory. It is released when this value is dropped or the process
+/// exits.
 #[derive(Debug)]
 pub struct FolderLock {
     _file: File,
 }
 
-/// Locks the folder `dir`, which must exist, until this process ends. If the process replaces its
-/// program by another one (`exec`), that one finds the folder locked, and calls this again.
+/// Locks the directory `dir`, which must exist, until this process exits. The lock survives `exec`,
+/// and the new program should call this function again.
 ///
-/// Meanwhile, this process may lock the folder with [`FolderLock::acquire`], too.
+/// This process may additionally lock the same directory with [`FolderLock::acquire`].
 ///
 /// # Errors
-/// [`FolderLockError::Held`] if another process uses the folder.
+/// Returns [`FolderLockError::Held`] if another process is using the directory.
 pub fn lock_for_life(dir: &Path) -> Result<(), FolderLockError> {
-    // The program before this one may have left an open file, which has the lock.
+    // The program that ran before an `exec` may have left an open descriptor that holds the lock.
     let is_inherited = is_held_by(dir, std::process::id()) == Some(true);
     let file = lock(dir, is_inherited)?;
     if !is_inherited {
-        // If this fails, nobody has the lock while one program replaces the other.
+        // Clear close-on-exec. If this fails, the directory is unlocked for the duration of an
+        // `exec`.
         let _ = fcntl(&file, FcntlArg::F_SETFD(FdFlag::empty()));
     }
     for_life().push(file);
     Ok(())
 }
 
-/// Like [`lock_for_life`], for a node that may end before its process: until this is dropped.
+/// A lock like that of [`lock_for_life`], but released on drop, for a node that may stop before its
+/// process exits.
 #[derive(Debug)]
 pub struct NodeLock(RawFd);
 
 impl NodeLock {
-    /// Locks the folder `dir`, which must exist.
+    /// Locks the directory `dir`, which must exist.
     ///
     /// # Errors
-    /// [`FolderLockError::Held`] if another process uses the folder.
+    /// Returns [`FolderLockError::Held`] if another process is using the directory.
     pub fn acquire(dir: &Path) -> Result<NodeLock, FolderLockError> {
         let file = lock(dir, false)?;
         let held = NodeLock(file.as_raw_fd());
@@ -95,7 +99,7 @@ impl Drop for NodeLock {
     }
 }
 
-/// Whether this process has locked the folder of this lock file until it ends.
+/// Returns whether this process already holds `lock` through `lock_for_life` or a `NodeLock`.
 fn is_ours(lock: &File) -> bool {
     let id = |file: &File| file.metadata().map(|it| (it.dev(), it.ino()));
     id(lock).is_ok_and(|lock| for_life().iter().any(|ours| id(ours).is_ok_and(|it| it == lock)))
@@ -106,16 +110,18 @@ fn for_life() -> MutexGuard<'static, Vec<File>> {
 }
 
 impl FolderLock {
-    /// Locks the folder `dir`, which must exist, and writes this process's id into its `lock` file.
+    /// Locks the directory `dir`, which must exist, and writes this process's id to its `lock`
+    /// file.
     ///
     /// # Errors
-    /// [`FolderLockError::Held`] if another process uses the folder.
+    /// Returns [`FolderLockError::Held`] if another process is using the directory.
     pub fn acquire(dir: &Path) -> Result<FolderLock, FolderLockError> {
         lock(dir, false).map(|file| FolderLock { _file: file })
     }
 }
 
-/// Opens and locks the lock file. Another open file of this process may have the lock already.
+/// Opens and locks the lock file. This also succeeds if this process already holds the lock for
+/// life through another descriptor.
 fn lock(dir: &Path, is_inherited: bool) -> Result<File, FolderLockError> {
     let path = dir.join(LOCK);
     let failed = |source| FolderLockError::Io { file: path.clone(), source };
@@ -142,7 +148,8 @@ fn lock(dir: &Path, is_inherited: bool) -> Result<File, FolderLockError> {
     Ok(file)
 }
 
-/// The process that uses the folder `dir`. `None` if there is none, or no such folder.
+/// Returns the id of the process that has locked `dir`, or `None` if the directory is unlocked or
+/// does not exist.
 pub fn holder(dir: &Path) -> Option<u32> {
     let mut file = File::open(dir.join(LOCK)).ok()?;
     match file.try_lock_shared() {
@@ -151,9 +158,11 @@ pub fn holder(dir: &Path) -> Option<u32> {
     }
 }
 
-/// Whether the process `pid` of this system has the folder `dir`; `None`: that cannot be seen. A
-/// process in a container, or on another host that shares the folder, has written an id that means
-/// another process here, or none.
+/// Returns whether the local process `pid` has the lock file of `dir` open, or `None` if that
+/// cannot be determined.
+///
+/// The id in the lock file is not proof by itself. If it was written by a process in a container,
+/// or on another host that shares the directory, it refers to a different local process or to none.
 pub fn is_held_by(dir: &Path, pid: u32) -> Option<bool> {
     let lock = fs::metadata(dir.join(LOCK)).ok()?;
     let proc = Path::new("/proc");
@@ -163,7 +172,7 @@ pub fn is_held_by(dir: &Path, pid: u32) -> Option<bool> {
     let files = match fs::read_dir(proc.join(pid.to_string()).join("fd")) {
         Ok(files) => files,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(false),
-        // Another user's.
+        // The process belongs to another user.
         Err(_) => return None,
     };
     let is_lock = |file: fs::DirEntry| {
@@ -172,11 +181,12 @@ pub fn is_held_by(dir: &Path, pid: u32) -> Option<bool> {
     Some(files.flatten().any(is_lock))
 }
 
-/// Writes the process id into the locked file.
+/// Writes the process id to the locked file.
 ///
-/// The file is changed in place, because a new file of this name would not be locked. The id is
-/// always written at the same length in one write. So no reader sees half of it, and a full disk
-/// has room for it. After a power cut no process holds the lock, so the content does not matter.
+/// The file is modified in place, because a replacement file would not be locked. The id is padded
+/// to a fixed length and written in a single call, so readers never see a partial id and
+/// overwriting it needs no new disk space. The write is not synced, because no process holds the
+/// lock after a power failure.
 fn write_pid(file: &File) -> io::Result<()> {
     let pid = format!("{:<10}\n", std::process::id());
     file.write_all_at(pid.as_bytes(), 0)

@@ -1,8 +1,8 @@
-//! The sockets that outlast a restart: those that this process has inherited, and those for its
-//! successor.
+//! Tracks the sockets that survive a restart: those that this process inherited, and those that it
+//! will pass to its successor.
 //!
-//! Like descriptors, they belong to the whole process. Ports take and leave sockets here, and the
-//! program moves them between processes.
+//! Like file descriptors, this state is global to the process. Ports take sockets from this module
+//! and leave sockets in it, and the main program transfers them between processes.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -13,16 +13,16 @@ use socket2::{SockAddr, SockRef};
 
 use crate::os::sync::locked;
 
-/// A socket on its way between two processes.
+/// A socket that is being passed from one process to another.
 #[derive(Debug)]
 pub struct Passed {
-    /// Its descriptor.
+    /// The socket's file descriptor.
     pub socket: OwnedFd,
-    /// What its port knows of a connection. Empty for a socket that listens.
+    /// The port's serialized state for a connection. Empty for a listening socket.
     pub state: Vec<u8>,
 }
 
-/// While this lives, a listening socket would be passed on.
+/// A guard that keeps a listening socket registered for handover to a successor.
 #[derive(Debug)]
 pub struct Listening {
     _copy: Option<Arc<OwnedFd>>,
@@ -31,7 +31,7 @@ pub struct Listening {
 #[derive(Default)]
 struct Table {
     inherited: Vec<(SockAddr, OwnedFd)>,
-    /// The addresses of those that a supervisor holds, too.
+    /// The addresses of the inherited sockets that a supervisor also holds (socket activation).
     activated: Vec<SockAddr>,
     arrived: Vec<Passed>,
     listening: Vec<Weak<OwnedFd>>,
@@ -45,7 +45,8 @@ fn table() -> MutexGuard<'static, Table> {
     locked(&TABLE)
 }
 
-/// Takes a socket of the process before this one, or of a supervisor if it `is_activated`.
+/// Registers a socket inherited from the previous process, or from a supervisor if `is_activated`
+/// is set.
 pub fn inherit(passed: Passed, is_activated: bool) {
     let mut table = table();
     table.has_inherited = true;
@@ -58,7 +59,7 @@ pub fn inherit(passed: Passed, is_activated: bool) {
     }
 }
 
-/// Whether two sockets cannot listen at these addresses at the same time.
+/// Returns whether two sockets would conflict if they listened on these addresses at the same time.
 #[must_use]
 pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let covers = |all: SocketAddr, one: SocketAddr| {
@@ -68,8 +69,9 @@ pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     shares_ip && one.port() == other.port() && one.port() != 0
 }
 
-/// The inherited socket for this address. That of a supervisor may listen at more addresses, or at
-/// fewer. Any other that does so is closed, because it is in the way.
+/// Takes the inherited listening socket for `address`. Without an exact match, a supervisor's
+/// socket with an overlapping address is used. Other overlapping sockets are closed, because they
+/// would prevent binding.
 #[must_use]
 pub fn take_tcp(address: SocketAddr) -> Option<OwnedFd> {
     let exact = take(|at| at.as_socket() == Some(address));
@@ -78,7 +80,8 @@ pub fn take_tcp(address: SocketAddr) -> Option<OwnedFd> {
     Some(exact.or_else(|| others.find(|(at, _)| table().activated.contains(at)))?.1)
 }
 
-/// The inherited socket at this path, and whether its file is a supervisor's.
+/// Takes the inherited Unix socket at `path`. Also returns whether its file belongs to a
+/// supervisor.
 pub fn take_unix(path: &Path) -> Option<(OwnedFd, bool)> {
     let (at, socket) = take(|at| at.as_pathname() == Some(path))?;
     path.exists().then(|| (socket, table().activated.contains(&at)))
@@ -88,7 +91,7 @@ fn take(is_wanted: impl Fn(&SockAddr) -> bool) -> Option<(SockAddr, OwnedFd)> {
     table().inherited.extract_if(.., |(at, _)| is_wanted(at)).next()
 }
 
-/// Closes the listening sockets that no port has taken.
+/// Closes the inherited listening sockets that no port has taken.
 pub fn close_unused() {
     while let Some((at, _socket)) = take(|_| true) {
         if table().activated.contains(&at) {
@@ -98,7 +101,7 @@ pub fn close_unused() {
                 "nobody serves this socket of systemd: give the socket unit the node's addresses"
             );
         } else if let Some(path) = at.as_pathname().filter(|_| !is_listening_at(&at)) {
-            // If it stays, the next start with that path replaces it.
+            // If removal fails, the next start with this path replaces the file.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -110,7 +113,8 @@ fn is_listening_at(address: &SockAddr) -> bool {
     table().listening.iter().filter_map(Weak::upgrade).any(is_there)
 }
 
-/// Whether clients may have been waiting since before this process began.
+/// Returns whether any socket was inherited, in which case clients may have been waiting since
+/// before this process started.
 pub fn has_inherited() -> bool {
     table().has_inherited
 }
@@ -120,7 +124,7 @@ pub fn take_arrived() -> Vec<Passed> {
     std::mem::take(&mut table().arrived)
 }
 
-/// Notes a socket at which a port listens.
+/// Registers a port's listening socket for handover, for as long as the returned guard lives.
 #[must_use]
 pub fn listening(socket: &impl AsFd) -> Listening {
     let copy = socket.as_fd().try_clone_to_owned().ok().map(Arc::new);
@@ -130,7 +134,8 @@ pub fn listening(socket: &impl AsFd) -> Listening {
     Listening { _copy: copy }
 }
 
-/// Notes that another process will follow this one. Returns the listening sockets for it.
+/// Records that a successor process will take over, and returns the listening sockets to pass to
+/// it.
 #[must_use]
 pub fn expect_successor() -> Vec<Arc<OwnedFd>> {
     let mut table = table();
@@ -138,12 +143,13 @@ pub fn expect_successor() -> Vec<Arc<OwnedFd>> {
     table.listening.iter().filter_map(Weak::upgrade).collect()
 }
 
-/// Whether another process will take this one's sockets and connections.
+/// Returns whether a successor process will take over this process's sockets and connections.
 pub fn has_successor() -> bool {
     table().has_successor
 }
 
-/// Whether new clients at this TCP port will wait for the next process, and not be refused.
+/// Returns whether new connections to this TCP port will be queued for the next process instead of
+/// being refused.
 #[must_use]
 pub fn stays_open(port: u16) -> bool {
     let table = table();
@@ -151,12 +157,13 @@ pub fn stays_open(port: u16) -> bool {
     table.has_successor || activated.any(|at| at.port() == port)
 }
 
-/// Leaves a connection to the successor.
+/// Queues a connection to be passed to the successor.
 pub fn leave(connection: Passed) {
     table().leaving.push(connection);
 }
 
-/// Takes the connections for the successor. Another node of this process has none.
+/// Takes the connections queued for the successor. This also clears the successor flag, so that it
+/// does not apply to another node in this process.
 pub fn take_leaving() -> Vec<Passed> {
     let mut table = table();
     table.has_successor = false;

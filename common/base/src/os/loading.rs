@@ -1,15 +1,16 @@
-//! Whether this process loads data that no other host has. Readiness probes must fail meanwhile.
+//! Tracks whether this process is loading data that no other host has. Readiness probes must fail
+//! during such a load.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static IS_LOADING: AtomicBool = AtomicBool::new(false);
 
-/// The process loads until this is dropped.
+/// A guard that marks the process as loading until it is dropped.
 #[derive(Debug)]
 pub struct Loading(());
 
 impl Loading {
-    /// Notes that a load begins.
+    /// Marks the process as loading.
     #[must_use]
     pub fn begin() -> Self {
         IS_LOADING.store(true, Ordering::Relaxed);
@@ -23,7 +24,7 @@ impl Drop for Loading {
     }
 }
 
-/// Whether this process is loading data.
+/// Returns whether this process is loading data.
 #[must_use]
 pub fn is_loading() -> bool {
     IS_LOADING.load(Ordering::Relaxed)

@@ -1,8 +1,9 @@
-//! How commands find the hosts that run on this machine, whatever their ports and directories are.
+//! Lets commands discover the hosts that run on this machine, regardless of their ports and
+//! directories.
 //!
-//! Each host describes itself on an abstract Unix socket, because there may be no writable
-//! directory. Containers can share a network, and with it those sockets. So the socket's name
-//! includes the number of the PID namespace.
+//! Each host describes itself on an abstract Unix socket, which works even without a writable
+//! directory. Containers that share a network also share these sockets, so the socket's name
+//! includes the id of the PID namespace.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -19,10 +20,10 @@ use super::sync::locked;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// The limit on a host's answer, which consists of an address and a path.
+/// The maximum size of a host's reply, which consists of an address and a path.
 const MAX_ANSWER_BYTES: u64 = 8192;
 
-/// The pause after a connection that could not be accepted.
+/// The delay after a failed `accept`.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 static OWN: Mutex<Option<LocalHost>> = Mutex::new(None);
@@ -30,7 +31,7 @@ static OWN: Mutex<Option<LocalHost>> = Mutex::new(None);
 /// A running `store redis-server` or `store up --foreground`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalHost {
-    /// The host's address for clients.
+    /// The host's client address.
     pub client: SocketAddr,
     /// The host's data directory. `None` with `--memory-only`.
     pub dir: Option<PathBuf>,
@@ -40,7 +41,7 @@ fn prefix() -> io::Result<String> {
     Ok(format!("store-host-{}-", std::fs::metadata("/proc/self/ns/pid")?.ino()))
 }
 
-/// Lets commands find this process, described as `host`.
+/// Makes this process discoverable by commands, described as `host`.
 pub fn publish(host: LocalHost) {
     if locked(&OWN).replace(host).is_none()
         && let Err(error) = listen()
@@ -66,7 +67,7 @@ fn listen() -> io::Result<()> {
     std::thread::Builder::new().name("discovery".to_owned()).spawn(answer).map(drop)
 }
 
-/// The hosts that run on this machine, ordered by process id.
+/// Returns the hosts that run on this machine, ordered by process id.
 #[must_use]
 pub fn running() -> Vec<LocalHost> {
     let Ok(prefix) = prefix() else { return Vec::new() };
@@ -77,11 +78,12 @@ pub fn running() -> Vec<LocalHost> {
     names.into_iter().filter_map(ask).collect()
 }
 
-/// Picks the host for a command that names none. Returns `None` if no host runs, or if something
-/// listens at the `default` address. A container has only one host, so taking it is no guess.
+/// Chooses a host for a command that did not specify one. Returns `None` if no host is running, or
+/// if something is listening at the `default` address. In the container image there is only one
+/// host, so it is always chosen.
 ///
 /// # Errors
-/// Several hosts run, or the command may not guess. The error lists the hosts.
+/// Fails if several hosts are running, or if `may_guess` is `false`. The error lists the hosts.
 pub fn choose(default: SocketAddr, may_guess: bool) -> Result<Option<LocalHost>, String> {
     let hosts = running();
     if hosts.is_empty() || super::container::is_image() {
@@ -96,7 +98,7 @@ pub fn choose(default: SocketAddr, may_guess: bool) -> Result<Option<LocalHost>,
     }
 }
 
-/// The message that asks the user to choose among `hosts`.
+/// Formats the message that asks the user to choose one of `hosts`.
 #[must_use]
 pub fn in_words(hosts: &[LocalHost]) -> String {
     let start = "name the store with --lb or --dir. These run on this machine:".to_owned();

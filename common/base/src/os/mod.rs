@@ -1,4 +1,5 @@
-//! The operating system: files, sockets, names, clocks, terminals, systemd.
+//! Interfaces to the operating system: files, sockets, name resolution, clocks, terminals and
+//! systemd.
 
 #[cfg(target_os = "linux")]
 pub mod container;

@@ -1,14 +1,13 @@
-//! Reads files again that may change while a process runs.
+//! Periodically rereads files that may change while the process is running.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time between two looks at the files.
 const REREAD_EVERY: Duration = Duration::from_secs(5);
 
-/// Calls `read` every few seconds, on a thread that may wait for the disk. An error is logged once,
-/// with its `effect`. Never returns.
+/// Calls `read` every few seconds on a blocking thread, and never returns. An error is logged
+/// together with `effect`, but not again while it stays the same.
 pub async fn regularly(
     read: impl Fn() -> Result<(), Box<dyn Error>> + Send + Sync + 'static,
     effect: &str,

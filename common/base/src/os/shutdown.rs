@@ -1,4 +1,4 @@
-//! A client's `SHUTDOWN`, on its way from the port to the end of this process.
+//! Carries a client's `SHUTDOWN` request from the port to the code that stops the process.
 
 use std::os::fd::OwnedFd;
 use std::sync::Mutex;
@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::os::sync::locked;
 
-/// Whether the process writes Redis's snapshot before it ends.
+/// Whether the process writes a Redis snapshot before it exits.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum FinalSave {
-    /// As at any other stop.
+    /// Behave as for any other stop.
     #[default]
     Usual,
-    /// `SAVE`
+    /// Always write a snapshot (`SAVE`).
     Always,
-    /// `NOSAVE`
+    /// Never write a snapshot (`NOSAVE`).
     Never,
 }
 
@@ -22,24 +22,25 @@ static REQUESTS: Mutex<Vec<(FinalSave, Option<OwnedFd>)>> = Mutex::new(Vec::new(
 
 static CAN_SAVE: AtomicBool = AtomicBool::new(true);
 
-/// Notes that this process writes no snapshot, whatever a client asks for.
+/// Records that this process cannot write a snapshot, regardless of what a client requests.
 pub fn forbid_save() {
     CAN_SAVE.store(false, Ordering::Relaxed);
 }
 
-/// Whether a request may choose [`FinalSave::Always`].
+/// Returns whether a request may choose [`FinalSave::Always`].
 #[must_use]
 pub fn can_save() -> bool {
     CAN_SAVE.load(Ordering::Relaxed)
 }
 
-/// Notes a request, and keeps its `connection` open until the process has ended. Scripts take the close
-/// for the sign that they may copy the files, or start the next process.
+/// Records a shutdown request, and keeps its `connection` open until the process exits. Scripts
+/// treat the closed connection as the signal that they may copy the files or start the next
+/// process.
 pub fn note(save: FinalSave, connection: Option<OwnedFd>) {
     locked(&REQUESTS).push((save, connection));
 }
 
-/// What the first request has chosen.
+/// Returns the choice made by the first shutdown request.
 #[must_use]
 pub fn final_save() -> FinalSave {
     locked(&REQUESTS).first().map(|(save, _)| *save).unwrap_or_default()

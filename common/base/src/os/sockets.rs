@@ -1,4 +1,4 @@
-//! The sockets of a node, and where others reach them.
+//! A node's sockets, and the addresses at which others reach them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -6,29 +6,29 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 /// The sockets of a server or load balancer. The caller binds them, because it chooses the ports.
 #[derive(Debug)]
 pub struct Sockets {
-    /// For clients.
+    /// The listener for clients.
     pub client: TcpListener,
-    /// For the clients of a load balancer, at further addresses and ports.
+    /// A load balancer's additional client listeners, on other addresses and ports.
     pub further: Vec<TcpListener>,
-    /// For servers and load balancers.
+    /// The socket for servers and load balancers.
     pub peer: UdpSocket,
-    /// For HTTP, if the node serves it.
+    /// The HTTP listener, if the node serves HTTP.
     pub http: Option<TcpListener>,
-    /// For Sentinel's protocol, if a load balancer serves it.
+    /// The Sentinel listener, if the node is a load balancer that serves Sentinel's protocol.
     pub sentinel: Option<TcpListener>,
-    /// Where clients reach this node.
+    /// The address at which clients reach this node.
     pub client_address: SocketAddr,
-    /// Where servers and load balancers reach it.
+    /// The address at which servers and load balancers reach this node.
     pub peer_address: SocketAddr,
-    /// Where its metrics are, and the dashboard of a load balancer.
+    /// The address of the node's metrics and, for a load balancer, its dashboard.
     pub http_address: Option<SocketAddr>,
 }
 
 impl Sockets {
-    /// Takes sockets that are reached where they are bound. Neither may block.
+    /// Wraps sockets that are reachable at their bound addresses, and makes them nonblocking.
     ///
     /// # Errors
-    /// A socket has no address, or cannot be set not to block.
+    /// Fails if a socket has no local address or cannot be made nonblocking.
     pub fn new(client: TcpListener, peer: UdpSocket) -> io::Result<Self> {
         client.set_nonblocking(true)?;
         peer.set_nonblocking(true)?;
@@ -46,8 +46,8 @@ impl Sockets {
         })
     }
 
-    /// The same sockets with one for HTTP. If that listens on all addresses, it is reached at the
-    /// one for clients.
+    /// Adds an HTTP listener. If it listens on all addresses, it is advertised at the client IP
+    /// address.
     #[must_use]
     pub fn with_http(mut self, http: Option<TcpListener>) -> Self {
         let mut address = http.as_ref().and_then(|socket| socket.local_addr().ok());
@@ -58,8 +58,8 @@ impl Sockets {
         self
     }
 
-    /// The same sockets, which others reach at other IP addresses, by the same ports. A container's
-    /// network, for example, passes on what comes to the address of its host.
+    /// Overrides the IP addresses at which others reach the sockets, keeping the ports. This is
+    /// needed, for example, when a container's network forwards traffic from its host's address.
     #[must_use]
     pub fn reached_at(mut self, client: IpAddr, peer: IpAddr) -> Self {
         self.client_address.set_ip(client);

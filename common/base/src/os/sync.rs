@@ -1,4 +1,4 @@
-//! Locking.
+//! Helpers for locks.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

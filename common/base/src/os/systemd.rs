@@ -1,12 +1,13 @@
-//! Messages to the supervisor that started this process, as in systemd's `sd_notify(3)`.
+//! Sends notifications to the supervisor that started this process, as in systemd's `sd_notify(3)`.
 //!
-//! systemd ends a start that takes longer than `TimeoutStartSec=`. A server may read its disk and
-//! catch up for much longer, so a thread asks for more time until the start is complete. It does not
-//! while the node is [stuck](set_stuck): then `systemctl start` fails, and does not hang.
+//! systemd aborts a startup that takes longer than `TimeoutStartSec=`. A server may need much
+//! longer to read its disk and catch up, so a thread keeps requesting more time until startup is
+//! complete. It stops doing so while the node is [stuck](set_stuck), so that `systemctl start`
+//! fails instead of hanging.
 //!
 //! The supervisor's socket has a short queue, which fills up when many services start at once. A
-//! notification that does not fit stays pending, and a thread sends it again. A newer status replaces
-//! a pending one.
+//! notification that does not fit stays pending, and a thread resends it. A newer status replaces a
+//! pending one.
 
 use std::ffi::OsStr;
 use std::io;
@@ -20,17 +21,19 @@ use nix::errno::Errno;
 
 use super::sync::locked;
 
-/// The variable with the supervisor's socket: a path, or `@` and an abstract name.
+/// The environment variable that names the supervisor's socket: a path, or `@` followed by an
+/// abstract name.
 pub const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Set for a program that takes the place of one whose start was complete.
+/// The environment variable that is set for a program that replaces one whose startup was already
+/// complete.
 pub const STARTED: &str = "STORE_BEGAN_READY";
 
-/// How much more time a start asks for, and how often.
+/// How much additional startup time to request, and how often to request it.
 const MORE_TIME: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// A supervisor that reads nothing delays the node for so long.
+/// The send timeout, which bounds how long an unresponsive supervisor can delay the node.
 const SEND_WITHIN: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to send a pending notification.
@@ -39,7 +42,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long an exiting process waits for the supervisor to take its last notification.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
-/// Most characters of a status. systemd drops messages of more than 4 KiB.
+/// The maximum length of a status in characters. systemd drops messages larger than 4 KiB.
 const MAX_STATUS_CHARS: usize = 1000;
 
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
@@ -64,7 +67,7 @@ struct Outbox {
 enum Notification {
     /// A status line.
     Status(String),
-    /// The start is complete, with this status line.
+    /// Startup is complete, with the given status line.
     Ready(String),
     Stopping,
 }
@@ -87,23 +90,23 @@ impl Notification {
     }
 }
 
-/// Whether there is a supervisor that listens.
+/// Returns whether a supervisor is listening for notifications.
 #[must_use]
 pub fn listens() -> bool {
     std::env::var_os(SOCKET).is_some_and(|socket| !socket.is_empty())
 }
 
-/// Whether a supervisor waits for the end of this start.
+/// Returns whether a supervisor is waiting for startup to complete.
 #[must_use]
 pub fn waits() -> bool {
     listens() && !HAS_STARTED.load(Ordering::Relaxed) && std::env::var_os(STARTED).is_none()
 }
 
-/// Asks for more time while the supervisor [`waits`], on a new thread: the node's own is busy while
-/// it reads the disk.
+/// Keeps requesting more startup time while the supervisor [`waits`]. This runs on a new thread,
+/// because the node's own thread is busy while it reads the disk.
 ///
 /// # Errors
-/// The system gives no thread.
+/// Fails if the thread cannot be spawned.
 pub fn extend_start() -> io::Result<()> {
     let extend = || {
         while waits() && !is_stopping() {
@@ -119,7 +122,7 @@ pub fn extend_start() -> io::Result<()> {
     Ok(())
 }
 
-/// Notes whether the node has a problem that more time does not solve.
+/// Sets whether the node has a problem that more time will not solve.
 pub fn set_stuck(is_stuck: bool) {
     IS_STUCK.store(is_stuck, Ordering::Relaxed);
 }
@@ -129,12 +132,12 @@ pub fn status(text: &str) {
     post(Notification::Status(status_line(text)));
 }
 
-/// Says that the start is complete, with a [`status`].
+/// Reports that startup is complete, together with a [`status`].
 pub fn started(text: &str) {
     post(Notification::Ready(status_line(text)));
 }
 
-/// Says that the node stops. That is its last status.
+/// Reports that the node is stopping. Later status updates are ignored.
 pub fn stopping() {
     IS_STOPPING.store(true, Ordering::Relaxed);
     post(Notification::Stopping);
@@ -145,7 +148,7 @@ pub fn flush() {
     drop(SENT.wait_timeout_while(locked(&OUTBOX), FLUSH_WITHIN, |outbox| outbox.is_sending));
 }
 
-/// Whether [`stopping`] was called.
+/// Returns whether [`stopping`] has been called.
 #[must_use]
 pub fn is_stopping() -> bool {
     IS_STOPPING.load(Ordering::Relaxed)
@@ -172,7 +175,7 @@ fn post(notification: Notification) {
     };
     if let Err(error) = std::thread::Builder::new().name("notifier".to_owned()).spawn(retry) {
         tracing::warn!(%error, "cannot start a thread to notify the supervisor again");
-        // The notification stays pending, and leaves with the next one.
+        // The notification stays pending and is sent with the next one.
         locked(&OUTBOX).is_sending = false;
     }
 }
@@ -197,14 +200,16 @@ fn send_pending() -> bool {
     is_done
 }
 
-/// One line, because each further line would be taken for another assignment.
+/// Formats a status as a single line, because systemd would parse any further line as another
+/// assignment.
 fn status_line(text: &str) -> String {
     let plain = text.chars().map(|char| if char.is_control() { ' ' } else { char });
     "STATUS=".chars().chain(plain.take(MAX_STATUS_CHARS)).collect()
 }
 
-/// Sends assignments, one on each line. The first of several failures is logged; the process serves
-/// its clients all the same. Returns false if they were not sent, and a later attempt may succeed.
+/// Sends newline-separated assignments to the supervisor. Returns `false` if they were not sent and
+/// a later attempt may succeed. Only the first of several consecutive failures is logged, and the
+/// process keeps serving its clients regardless.
 fn tell(state: &str) -> bool {
     let Some(name) = std::env::var_os(SOCKET).filter(|_| listens()) else { return false };
     let sent = send(&name, state);
@@ -215,7 +220,8 @@ fn tell(state: &str) -> bool {
     !sent.is_err_and(|error| is_transient(&error))
 }
 
-/// Whether a send has failed only because the supervisor is busy, or a resource is short.
+/// Returns whether a send failed only because the supervisor is busy or a resource is temporarily
+/// exhausted.
 fn is_transient(error: &io::Error) -> bool {
     use Errno::{EAGAIN, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM};
     let errno = error.raw_os_error().map(Errno::from_raw);

@@ -1,12 +1,15 @@
-//! Keys and values may have any bytes, and a terminal takes some of them for commands: to clear the
-//! screen, to change the window's title, to write to the clipboard. So what goes to a terminal is
-//! escaped. What goes into a pipe or a file stays as it is.
+//! Escapes output that is written to a terminal.
+//!
+//! Keys and values may contain any bytes, and a terminal interprets some byte sequences as
+//! commands, for example to clear the screen, change the window title or write to the clipboard.
+//! Output to a pipe or a file is left unchanged.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
-/// The text with escapes for control characters and for bytes that are not UTF-8. Line feeds and
-/// tabs stay. JSON stays valid: the characters that it leaves unescaped become `\u009b`.
+/// Escapes control characters and bytes that are not valid UTF-8. Line feeds and tabs are kept.
+/// JSON remains valid, because control characters that JSON leaves unescaped are written in the
+/// form `\u009b`.
 pub fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -15,7 +18,7 @@ pub fn escaped(bytes: &[u8]) -> String {
             let _ = match character {
                 '\n' | '\t' => text.write_char(character),
                 '\0'..' ' => write!(text, "{}", (character as u8).escape_ascii()),
-                // The last two ranges show the rest of a line in another order.
+                // The last two ranges are bidirectional controls, which reorder the rest of a line.
                 '\x7f'..='\u{9f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
                     write!(text, "\\u{:04x}", u32::from(character))
                 }
@@ -27,7 +30,7 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Like [`escaped`], for a command's own text: the sequences that choose colours stay.
+/// Like [`escaped`], but keeps color sequences. Use this for a command's own output.
 pub fn escaped_but_colors(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let first = escaped(parts.next().unwrap_or_default().as_bytes());
@@ -37,16 +40,16 @@ pub fn escaped_but_colors(text: &str) -> String {
     })
 }
 
-/// An output that is [`escaped`] if it goes to a terminal.
+/// A writer whose output is [`escaped`] if it goes to a terminal.
 pub struct Output<W> {
     out: W,
     is_terminal: bool,
-    /// The first bytes of a character whose rest may come with the next write.
+    /// The leading bytes of a character that the next write may complete.
     begun: Vec<u8>,
 }
 
 impl<W: Write> Output<W> {
-    /// Wraps `out`. Flush it at the end.
+    /// Wraps `out`. The writer must be flushed after the last write.
     pub fn new(out: W, is_terminal: bool) -> Self {
         Output { out, is_terminal, begun: Vec::new() }
     }

@@ -1,8 +1,8 @@
-//! The time of day, and durations for people.
+//! Wall-clock time, and human-readable durations.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since 1970, by the clock of this machine.
+/// Returns the current Unix time in milliseconds, according to this machine's clock.
 pub fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

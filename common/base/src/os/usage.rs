@@ -1,4 +1,4 @@
-//! Measures the memory, the processor time and the disk space that a process uses.
+//! Measures the memory, CPU time and disk space that a process uses.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,34 +9,37 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::statvfs::statvfs;
 use nix::sys::time::TimeValLike as _;
 
-/// The memory that the system has given to this process; 0 if the system does not say.
+/// Returns this process's resident memory in bytes, or 0 if the system does not report it.
 pub fn resident_bytes() -> u64 {
     size_in("/proc/self/status", "VmRSS:").unwrap_or(0)
 }
 
-/// The memory that this process may use: that of its machine, or less by its cgroup.
+/// Returns the memory that this process may use: the machine's total, or its cgroup's limit if that
+/// is lower.
 pub fn usable_bytes() -> Option<u64> {
     size_in("/proc/meminfo", "MemTotal:").into_iter().chain(cgroup_limit_bytes()).min()
 }
 
-/// The bytes in a line like `VmRSS: 12 kB`.
+/// Parses the line of `file` that starts with `label`, such as `VmRSS: 12 kB`, and returns the size
+/// in bytes.
 fn size_in(file: &str, label: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
 }
 
-/// The time that processors have spent on this process: in the program, and in the system for it.
+/// Returns the user and system CPU time of this process.
 pub fn processor_times() -> (Duration, Duration) {
     times_of(UsageWho::RUSAGE_SELF)
 }
 
-/// The same for its child processes that have ended.
+/// Returns the user and system CPU time of this process's terminated children.
 pub fn children_times() -> (Duration, Duration) {
     times_of(UsageWho::RUSAGE_CHILDREN)
 }
 
-/// The same for its first thread. Zero if the system does not say.
+/// Returns the user and system CPU time of the main thread, or zero if the system does not report
+/// it.
 pub fn main_thread_times() -> (Duration, Duration) {
     let path = format!("/proc/self/task/{}/stat", std::process::id());
     let stat = fs::read_to_string(path).unwrap_or_default();
@@ -52,56 +55,59 @@ fn times_of(who: UsageWho) -> (Duration, Duration) {
     times.map(|time| Duration::from_micros(time.num_microseconds() as u64)).into()
 }
 
-/// How often this thread has got a processor so far, and for how long it had to wait for one in all.
-/// Zero if the system does not say.
+/// Returns how many times this thread has been scheduled on a CPU, and the total time it has spent
+/// waiting for one. Both are zero if the system does not report them.
 pub fn waits_for_processor() -> (u64, Duration) {
-    // The processor time, the time in the queue for a processor, and the number of runs.
+    // The fields are the CPU time, the time spent in the run queue, and the number of time slices.
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let mut fields = times.split_whitespace().skip(1).map_while(|field| field.parse().ok());
     let waited = Duration::from_nanos(fields.next().unwrap_or(0));
     (fields.next().unwrap_or(0), waited)
 }
 
-/// The room for ordinary users on the disk of `path`. Some file systems report no size at all.
+/// Returns the space available to unprivileged users on the file system of `path`, or `None` if it
+/// is unknown. Some file systems report no size at all.
 #[allow(clippy::useless_conversion, reason = "the types differ between systems")]
 pub fn free_bytes(path: &Path) -> Option<u64> {
     let disk = statvfs(path).ok().filter(|disk| disk.blocks() > 0)?;
     Some(u64::from(disk.blocks_available()).saturating_mul(u64::from(disk.fragment_size())))
 }
 
-/// The space that a file uses, or a folder with its content. Files that come or go meanwhile may be
-/// missing.
+/// Returns the disk space used by a file, or by a directory and its contents. Files that are
+/// created or removed during the scan may be missed.
 pub fn disk_bytes(path: &Path) -> u64 {
     let Ok(found) = fs::symlink_metadata(path) else { return 0 };
     let entries = found.is_dir().then(|| fs::read_dir(path).ok()).flatten();
     let inside: u64 =
         entries.into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path())).sum();
-    // These blocks have 512 bytes, whatever the block size of the disk is.
+    // `blocks` counts 512-byte units, regardless of the file system's block size.
     found.blocks() * 512 + inside
 }
 
-// The memory limit of this process's cgroup, in version 1 and 2.
+// Reads the memory limit of this process's cgroup, for cgroup versions 1 and 2.
 
-/// Version 1 says "no limit" by a number near 2⁶³.
+/// Version 1 represents "no limit" as a number close to 2⁶³.
 const NO_LIMIT_BYTES: u64 = 1 << 62;
 
-/// The memory of a cgroup that has a limit.
+/// The memory usage of a cgroup that has a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Memory {
-    /// Without the cache of files. That fills any limit, and the kernel frees it before it kills.
+    /// The memory in use, excluding the page cache. The cache grows to fill any limit, and the
+    /// kernel reclaims it before it kills a process.
     pub used_bytes: u64,
-    /// The limit.
+    /// The cgroup's limit in bytes.
     pub limit_bytes: u64,
 }
 
-/// The names in one version.
+/// The file and field names of one cgroup version.
 struct Version {
-    /// Where the hierarchy is, below `/sys/fs/cgroup`.
+    /// The location of the hierarchy, relative to `/sys/fs/cgroup`.
     mount: &'static str,
-    /// The lowest counts. Above `memory.high`, a process is slowed down until it is of no use.
+    /// The files that contain limits, of which the lowest applies. `memory.high` counts as a limit
+    /// because a process above it is throttled until it is useless.
     limits: &'static [&'static str],
     usage: &'static str,
-    /// The lines of `memory.stat` that count the cache of files.
+    /// The lines of `memory.stat` that count the page cache.
     cache: [&'static str; 2],
 }
 
@@ -119,13 +125,13 @@ const V2: Version = Version {
     cache: ["active_file", "inactive_file"],
 };
 
-/// Of this process's cgroup and those above it, the one that is nearest to its limit. `None`: none
-/// has a limit.
+/// Returns the usage of whichever of this process's cgroup and its ancestors is closest to its
+/// limit, or `None` if none has a limit.
 pub fn cgroup_memory() -> Option<Memory> {
     fullest(own_limits())
 }
 
-/// The lowest limit among them.
+/// Returns the lowest limit of this process's cgroup and its ancestors.
 fn cgroup_limit_bytes() -> Option<u64> {
     own_limits().iter().map(|it| it.limit_bytes).min()
 }
@@ -141,7 +147,8 @@ fn own_limits() -> Vec<Memory> {
     )
 }
 
-/// `own` has a line `ID:CONTROLLERS:PATH` for each hierarchy.
+/// Returns the usage of each limited cgroup that contains the process. `own` has one
+/// `ID:CONTROLLERS:PATH` line per hierarchy.
 fn limits(own: &str, root: &Path) -> Vec<Memory> {
     let hierarchies = own.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -149,7 +156,8 @@ fn limits(own: &str, root: &Path) -> Vec<Memory> {
         let version = if is_v1 { &V1 } else { controllers.is_empty().then_some(&V2)? };
         Some((version, Path::new(path.trim_start_matches('/'))))
     });
-    // A container may see its own cgroup as the root, although the path is that of the host.
+    // Check every ancestor up to the root. A container may see its own cgroup mounted as the root,
+    // even though the path is the host's.
     let all = hierarchies.flat_map(|(version, path)| {
         path.ancestors().filter_map(move |it| read(&root.join(version.mount).join(it), version))
     });
@@ -161,7 +169,7 @@ fn read(dir: &Path, version: &Version) -> Option<Memory> {
     let number = |name: &str| text(name)?.trim().parse::<u64>().ok();
     let stat = text("memory.stat")?;
     let lines = stat.lines().filter_map(|line| line.split_once(' '));
-    // Version 1 also tells of parents that a container cannot see.
+    // Version 1 also reports the limit of ancestors that a container cannot see.
     let of_parents = lines
         .clone()
         .find(|(name, _)| *name == "hierarchical_memory_limit")
@@ -193,7 +201,7 @@ mod tests {
         assert_eq!(disk_bytes(&dir.path().join("nothing")), 0);
     }
 
-    /// Makes a cgroup that has 30 bytes of cache.
+    /// Creates a cgroup directory with 30 bytes of page cache.
     fn make(root: &Path, version: &Version, path: &str, usage: u64, limit: &str) {
         let dir = root.join(version.mount).join(path);
         fs::create_dir_all(&dir).unwrap();

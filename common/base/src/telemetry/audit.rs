@@ -1,5 +1,5 @@
-//! The audit log: a line for each act of an administrator. The target `audit` stays in the log
-//! whatever its level is.
+//! The audit log, which has one line for each administrative action. Lines with the target `audit`
+//! are logged regardless of the log level.
 //!
 //! ```text
 //! INFO audit: removesrv srv-3 who=alice@host-1 from=10.0.0.7:51034
@@ -7,17 +7,18 @@
 
 use std::fmt::Display;
 
-/// The target of the lines.
+/// The tracing target of audit lines.
 pub const TARGET: &str = "audit";
 
-/// Notes what somebody wants from this process. `who` is what a command says of itself, `from` is
-/// the address that it was seen at.
+/// Logs an administrative request to this process. `who` is the identity that the command claims,
+/// and `from` is the address that the request came from.
 pub fn note(who: &str, from: impl Display, act: &str) {
     let act = act.replace(char::is_control, " ");
     tracing::info!(target: TARGET, who = who.escape_debug().to_string(), %from, "{act}");
 }
 
-/// The user of this process and its host, `alice@host-1`. Behind `sudo`, that is who typed it.
+/// Returns this process's user and host, such as `alice@host-1`. Under `sudo`, this is the invoking
+/// user.
 #[must_use]
 pub fn who() -> String {
     let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());

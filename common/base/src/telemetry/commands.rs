@@ -1,7 +1,7 @@
-//! How often each of Redis's commands was called, and how long the calls took.
+//! Counts the calls of each Redis command and how long they took.
 //!
-//! A connection counts the commands of a batch in its own [`Tally`]. Shared counters change once for
-//! each kind of command in the batch, and the clock is not read for them.
+//! A connection counts the commands of a batch in its own [`Tally`]. The shared counters are
+//! updated once per distinct command in the batch, without reading the clock again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,20 +12,21 @@ use model::commands::Spec;
 
 use crate::os::sync::locked;
 
-/// The table has more than twice as many slots as there are commands and subcommands.
+/// The size of the hash table, which is more than twice the number of commands and subcommands.
 const SLOTS: usize = 1024;
 
-/// Bucket `n` has the calls that took under 2^n microseconds. The last bound is 36 minutes.
+/// The number of latency buckets. Bucket `n` holds the calls that took less than 2^n microseconds,
+/// so the last bound is 36 minutes.
 const BUCKETS: usize = 32;
 
-/// The commands of a connection that are not in the [`CommandStats`] yet.
+/// A connection's command counts that have not been added to the [`CommandStats`] yet.
 #[derive(Default, Debug)]
 pub struct Tally {
-    /// The newest command, which is remembered after it was counted.
+    /// The most recent command. It is kept even after its calls have been added to the statistics.
     last: Option<&'static Spec>,
-    /// Its calls in a row.
+    /// The number of consecutive calls of `last`.
     calls: u64,
-    /// The calls before those. Each command is here at most once.
+    /// The calls before the current run of `last`, with at most one entry per command.
     earlier: Vec<(&'static Spec, u64)>,
 }
 
@@ -48,7 +49,7 @@ impl Tally {
         }
     }
 
-    /// Moves the calls to a tally that has none.
+    /// Moves the counted calls to `other`, which must be empty.
     #[inline]
     pub fn move_to(&mut self, other: &mut Tally) {
         other.last = self.last;
@@ -58,22 +59,23 @@ impl Tally {
         }
     }
 
-    /// Whether it has no calls.
+    /// Returns whether the tally has no calls.
     pub fn is_empty(&self) -> bool {
         self.calls == 0
     }
 
-    /// The name of the newest command.
+    /// Returns the name of the most recent command.
     pub fn last(&self) -> Option<&'static str> {
         self.last.map(|spec| spec.name)
     }
 }
 
-/// The calls of all connections: a hash table by the address of a command's [`Spec`].
+/// The command statistics of all connections, in a hash table keyed by the address of each
+/// command's [`Spec`].
 #[derive(Debug)]
 pub struct CommandStats(Box<[OnceLock<Box<Calls>>; SLOTS]>);
 
-/// The calls of one command.
+/// The call statistics of one command.
 #[derive(Debug)]
 pub struct Calls {
     /// The command.
@@ -89,7 +91,7 @@ impl Default for CommandStats {
 }
 
 impl CommandStats {
-    /// Takes the calls of a tally. Each of them `took` so long.
+    /// Drains `tally` into the statistics, recording `took` as the duration of each call.
     #[inline]
     pub fn add(&self, tally: &mut Tally, took: Duration) {
         let Some(last) = tally.last else { return };
@@ -100,7 +102,7 @@ impl CommandStats {
         }
     }
 
-    /// The commands that were called, by name.
+    /// Returns the commands that have been called, sorted by name.
     pub fn all(&self) -> Vec<&Calls> {
         let mut all: Vec<_> = self.0.iter().filter_map(|slot| Some(&**slot.get()?)).collect();
         all.retain(|calls| calls.count() > 0);
@@ -108,7 +110,7 @@ impl CommandStats {
         all
     }
 
-    /// Forgets all calls, and returns their number.
+    /// Resets the statistics, and returns the number of calls that had been recorded.
     pub fn reset(&self) -> u64 {
         let all = self.all();
         all.iter().for_each(|calls| calls.sum_us.store(0, Ordering::Relaxed));
@@ -140,17 +142,18 @@ impl Calls {
         self.sum_us.fetch_add(calls.wrapping_mul(took_us), Ordering::Relaxed);
     }
 
-    /// Their number.
+    /// Returns the number of calls.
     pub fn count(&self) -> u64 {
         self.buckets().map(|(_, calls)| calls).sum()
     }
 
-    /// The sum of their durations, in microseconds.
+    /// Returns the total duration of all calls in microseconds.
     pub fn sum_us(&self) -> u64 {
         self.sum_us.load(Ordering::Relaxed)
     }
 
-    /// A bound on the duration of so many thousandths of them. It is a power of two.
+    /// Returns an upper bound, in microseconds, on the quantile given in `thousandths`. The bound
+    /// is a power of two.
     pub fn quantile_us(&self, thousandths: u64) -> u64 {
         let mut left = (self.count() * thousandths).div_ceil(1000);
         let bucket = self.buckets().find(|(_, calls)| {
@@ -160,21 +163,23 @@ impl Calls {
         bucket.map_or(0, |(bound_us, _)| bound_us)
     }
 
-    /// The buckets that have calls: the upper bound in microseconds, and the number of calls.
+    /// Iterates over the nonempty buckets, yielding each upper bound in microseconds and its number
+    /// of calls.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let counts = self.buckets.iter().map(|calls| calls.load(Ordering::Relaxed));
         counts.enumerate().map(|(power, calls)| (1 << power, calls)).filter(|bucket| bucket.1 > 0)
     }
 }
 
-// How often Redis's clients got each kind of error.
+// Counts the errors that Redis clients received, by kind.
 
-/// Scripts can invent any number of codes.
+/// The maximum number of distinct error codes. It is needed because scripts can invent any number
+/// of codes.
 const MAX_CODES: usize = 128;
 const MAX_CODE_BYTES: usize = 32;
 
-/// Stands for the codes above the limit, and for first words that are no codes. Those may be a user's
-/// data, and all users see the counts.
+/// The code used once the limit is reached, and for errors whose first word is not a code. Such a
+/// word could be one user's data, and the counts are visible to all users.
 const OTHER: &str = "OTHER";
 
 /// The number of error replies for each code, such as `WRONGTYPE`, and for each command.
@@ -184,17 +189,17 @@ pub struct ErrorStats {
     by_command: Mutex<BTreeMap<&'static str, Failures>>,
 }
 
-/// The error replies to one command.
+/// The numbers of error replies for one command.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Failures {
     /// The calls that were refused before they ran.
     pub rejected: u64,
-    /// The others.
+    /// The calls that ran and failed.
     pub failed: u64,
 }
 
 impl ErrorStats {
-    /// Counts an error with this text.
+    /// Counts an error under the code at the start of `text`.
     pub fn add(&self, text: &[u8]) {
         let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
         let is_code = (1..=MAX_CODE_BYTES).contains(&word.len())
@@ -205,12 +210,12 @@ impl ErrorStats {
         *counts.entry(code.to_owned()).or_default() += 1;
     }
 
-    /// The counts, by the codes of the errors.
+    /// Returns the counts, keyed by error code.
     pub fn all(&self) -> BTreeMap<String, u64> {
         locked(&self.by_code).clone()
     }
 
-    /// Counts an error for its command.
+    /// Counts an error for the command `spec`.
     pub fn add_failure(&self, spec: &Spec, is_rejected: bool) {
         let mut all = locked(&self.by_command);
         let failures = all.entry(spec.name).or_default();
@@ -218,12 +223,12 @@ impl ErrorStats {
         failures.failed += u64::from(!is_rejected);
     }
 
-    /// Those counts, by the names of the commands.
+    /// Returns the error counts, keyed by command name.
     pub fn failures(&self) -> BTreeMap<&'static str, Failures> {
         locked(&self.by_command).clone()
     }
 
-    /// Forgets all counts.
+    /// Resets all counts.
     pub fn reset(&self) {
         locked(&self.by_code).clear();
         locked(&self.by_command).clear();

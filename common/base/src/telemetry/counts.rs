@@ -1,5 +1,5 @@
-//! How many requests of each kind were answered. Servers count them, reports carry them, and
-//! `stats` shows them under memcached's names.
+//! Counts the answered requests by kind. Servers keep the counts and include them in their reports,
+//! and `stats` shows them under memcached's names.
 
 use model::operation::{Arithmetic, Delta, Meta, Operation, Outcome, Plain, Store, StoreVerb};
 use model::request::{Confirm, Request};
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! counted {
     ($($what:ident $name:literal)*) => {
-        /// The counters for requests of clients.
+        /// Identifies a counter of client requests.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Counted {
             $(#[doc = concat!("`", $name, "`")] $what,)*
         }
 
-        /// Their names in memcached.
+        /// memcached's names for the counters, in the order of `Counted`.
         pub const COUNTED: &[&str] = &[$($name),*];
     };
 }
@@ -55,8 +55,8 @@ const _: () = assert!(
     "releases read `Counts` as an array of this length: give a new counter a field of its own"
 );
 
-/// How many requests were answered since the process started. Each request is counted by the server
-/// that executed it, so the counts of several servers can be added.
+/// The numbers of requests answered since the process started. Each request is counted only by the
+/// server that executed it, so the counts of several servers can be summed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Counts([u64; COUNTED.len()]);
@@ -67,12 +67,13 @@ impl Counts {
         self.0[what as usize] += more;
     }
 
-    /// The value of a counter.
+    /// Returns the value of a counter.
     pub fn of(&self, what: Counted) -> u64 {
         self.0[what as usize]
     }
 
-    /// The value of the counter with this name in memcached; 0 if there is none.
+    /// Returns the value of the counter with the given memcached name, or 0 if there is no such
+    /// counter.
     pub fn named(&self, name: &str) -> u64 {
         COUNTED.iter().position(|counted| *counted == name).map_or(0, |at| self.0[at])
     }
@@ -82,12 +83,13 @@ impl Counts {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
     }
 
-    /// Whether the process of the `earlier` counts has ended, and another one has counted these.
+    /// Returns whether any counter is lower than in `earlier`, which shows that the process has
+    /// restarted since.
     pub fn began_after(&self, earlier: &Counts) -> bool {
         self.0.iter().zip(earlier.0).any(|(now, then)| *now < then)
     }
 
-    /// What was counted since `earlier`.
+    /// Returns the increase of each counter since `earlier`.
     #[must_use]
     pub fn since(mut self, earlier: &Counts) -> Self {
         self.0.iter_mut().zip(earlier.0).for_each(|(now, then)| *now = now.saturating_sub(then));
@@ -101,7 +103,7 @@ impl Counts {
         self.add(Counted::GetMisses, keys - hits);
     }
 
-    /// Counts a read. As in memcached, `cmd_meta` counts only `me`, which is no `get`.
+    /// Counts a read. As in memcached, `me` is counted only under `cmd_meta` and not as a `get`.
     pub fn add_read(&mut self, request: &Request, lookups: &Lookups) {
         if let Request::MetaGet { debug: true, .. } = request {
             self.add(Counted::CmdMeta, 1);
@@ -111,7 +113,7 @@ impl Counts {
         self.add_missing(lookups);
     }
 
-    /// Counts what a request has missed because it had expired or was flushed.
+    /// Counts the lookups that missed because the item had expired or been flushed.
     pub fn add_missing(&mut self, lookups: &Lookups) {
         self.add(Counted::GetExpired, lookups.expired);
         self.add(Counted::GetFlushed, lookups.flushed);
@@ -166,7 +168,7 @@ impl Counts {
         }
     }
 
-    /// How many requests went through the log.
+    /// Returns the number of requests that went through the log.
     pub fn writes(&self) -> u64 {
         let others = [
             Counted::CmdSet,

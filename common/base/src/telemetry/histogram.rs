@@ -1,4 +1,4 @@
-//! Histograms of durations: how many took up to 50 µs, up to 100 µs, and so on.
+//! Histograms of durations, with buckets for up to 50 µs, up to 100 µs, and so on.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,8 +13,9 @@ pub const BOUNDS_US: [u64; 15] = [
 
 const BUCKETS: usize = BOUNDS_US.len() + 1;
 
-/// A histogram that several threads may add to. An addition takes two atomic instructions and no
-/// lock. In a server, one thread adds almost everything, so its cache keeps the counters.
+/// A histogram that several threads can update. An update takes two atomic instructions and no
+/// lock. In a server, almost all updates come from one thread, so the counters stay in its CPU
+/// cache.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [AtomicU64; BUCKETS],
@@ -22,7 +23,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Adds `times` durations of the same length.
+    /// Records the duration `took`, `times` times.
     pub fn add(&self, took: Duration, times: u64) {
         let ns = took.as_nanos() as u64;
         let bucket = BOUNDS_US.partition_point(|bound| bound * 1000 < ns);
@@ -30,40 +31,41 @@ impl Histogram {
         self.sum_ns.fetch_add(ns.wrapping_mul(times), Ordering::Relaxed);
     }
 
-    /// How many durations each bucket has.
+    /// Returns a snapshot of the bucket counts.
     pub fn durations(&self) -> Durations {
         Durations(self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed)))
     }
 
-    /// The sum of all durations.
+    /// Returns the sum of all recorded durations.
     pub fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_ns.load(Ordering::Relaxed))
     }
 }
 
-/// The content of a [`Histogram`] at one moment: for each bucket, how many durations it has. Those
-/// of several servers can be added.
+/// A snapshot of a [`Histogram`]'s bucket counts. Snapshots from several servers can be summed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Durations([u64; BUCKETS]);
 
 impl Durations {
-    /// The number of durations.
+    /// Returns the total number of durations.
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// Each bucket with its upper bound in microseconds; the last one has none.
+    /// Iterates over the buckets, yielding each upper bound in microseconds and its count. The last
+    /// bucket has no bound.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<u64>, u64)> {
         BOUNDS_US.into_iter().map(Some).chain([None]).zip(self.0)
     }
 
-    /// Adds those of another histogram.
+    /// Adds the counts of another snapshot.
     pub fn add_all(&mut self, other: &Durations) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
     }
 
-    /// What was added since `before`. If the counts began anew meanwhile, all of them are new.
+    /// Returns the counts added since `before`. If the histogram was reset in between, returns all
+    /// current counts.
     #[must_use]
     pub fn since(&self, before: &Durations) -> Durations {
         match self.0.iter().zip(before.0).all(|(now, before)| *now >= before) {
@@ -72,14 +74,14 @@ impl Durations {
         }
     }
 
-    /// The duration in microseconds that a part of all durations does not exceed, e.g. `0.99`. It
-    /// is an estimate: durations are taken as evenly spread within a bucket. `None` if there are
-    /// none.
+    /// Estimates the quantile `part`, such as `0.99`, in microseconds, assuming that durations are
+    /// spread evenly within each bucket. Returns `None` if there are no durations.
     pub fn quantile_us(&self, part: f64) -> Option<f64> {
         let rank = part * self.count() as f64;
         let (mut below, mut lower) = (0.0, 0.0);
         for (bound, count) in self.buckets().map(|(bound, count)| (bound, count as f64)) {
-            // The last bucket has no bound. Its durations count as the bound before it.
+            // The last bucket has no upper bound, so its durations are treated as equal to its
+            // lower bound.
             let upper = bound.map_or(lower, |us| us as f64);
             if count > 0.0 && below + count >= rank {
                 return Some(lower + (upper - lower) * (rank - below) / count);

@@ -1,4 +1,4 @@
-//! Log lines about refused peers and clients, limited in number.
+//! Rate-limited logging of refused peers and clients.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -7,28 +7,28 @@ use std::time::{Duration, Instant};
 
 use crate::os::sync::locked;
 
-/// The least time between two lines about the same address.
+/// The minimum time between two lines about the same address.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Most addresses that are remembered. If as many are refused within one interval, further ones are
-/// not logged.
+/// The maximum number of addresses to track. Once this many have been refused within one interval,
+/// further addresses are not logged.
 const MAX_ADDRESSES: usize = 256;
 
-/// When each address was last logged.
+/// A per-address rate limiter, which records when each address was last logged.
 #[derive(Debug, Default)]
 pub struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 
 impl LimitedLog {
-    /// Logs that a peer was refused, unless its address was logged a moment ago.
+    /// Logs that a peer was refused, unless its address was logged recently.
     pub fn warn(&self, remote: SocketAddr, why: &str) {
         if self.is_due(remote, tokio::time::Instant::now().into_std()) {
-            // Whoever calls may have chosen the text. It must not look like lines of this log.
+            // The peer may control this text, so prevent it from forging log lines.
             let why = why.replace(char::is_control, " ");
             tracing::warn!(%remote, "refused a peer: {why}");
         }
     }
 
-    /// Whether a line about this address may be logged now.
+    /// Returns whether a line about this address may be logged now, and if so records that it was.
     pub fn is_due(&self, remote: SocketAddr, now: Instant) -> bool {
         let mut mentioned = locked(&self.0);
         if mentioned.len() >= MAX_ADDRESSES {

@@ -1,26 +1,26 @@
-//! Log lines on their way from a node to their reader, which writes them somewhere. A node never
-//! waits for it: lines for which there is no room are left out, and counted.
+//! A bounded queue that carries log lines from a node to a reader that writes them out. The node
+//! never blocks on it: lines that do not fit are dropped and counted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-/// The end of the node.
+/// The sending half of the queue, used by the node.
 #[derive(Debug)]
 pub struct LogQueue<T> {
-    /// Lines, each with the number of those that are missing before it.
+    /// The queued lines, each with the number of lines that were dropped just before it.
     waiting: SyncSender<(u64, T)>,
     missing: Arc<AtomicU64>,
 }
 
-/// The end of the reader.
+/// The receiving half of the queue.
 #[derive(Debug)]
 pub struct LogReader<T> {
     waiting: Receiver<(u64, T)>,
     missing: Arc<AtomicU64>,
 }
 
-/// A queue with room for so many lines.
+/// Creates a queue that holds up to `capacity` lines.
 pub fn log_queue<T>(capacity: usize) -> (LogQueue<T>, LogReader<T>) {
     let (sender, waiting) = sync_channel(capacity);
     let missing = Arc::<AtomicU64>::default();
@@ -28,7 +28,7 @@ pub fn log_queue<T>(capacity: usize) -> (LogQueue<T>, LogReader<T>) {
 }
 
 impl<T> LogQueue<T> {
-    /// Adds a line. Returns false if there is no room, so that it will be missing.
+    /// Queues a line. If the queue is full, counts the line as dropped and returns `false`.
     pub fn add_line(&self, line: T) -> bool {
         let missing = self.missing.swap(0, Ordering::Relaxed);
         let has_room = self.waiting.try_send((missing, line)).is_ok();
@@ -38,7 +38,8 @@ impl<T> LogQueue<T> {
         has_room
     }
 
-    /// Adds something for the reader that is no line. Returns false if there is no room.
+    /// Queues an item for the reader that is not a log line, and so is not counted if dropped.
+    /// Returns `false` if the queue is full.
     pub fn add(&self, task: T) -> bool {
         self.waiting.try_send((0, task)).is_ok()
     }
@@ -51,18 +52,18 @@ impl<T> Clone for LogQueue<T> {
 }
 
 impl<T> LogReader<T> {
-    /// Waits for the next line. Returns it with the number of lines that are missing before it.
-    /// `None`: the node has ended.
+    /// Waits for the next line, and returns it with the number of lines dropped just before it.
+    /// Returns `None` once the node has stopped and the queue is empty.
     pub fn wait(&self) -> Option<(u64, T)> {
         self.waiting.recv().ok()
     }
 
-    /// Takes the lines that wait now, as [`LogReader::wait`] does.
+    /// Takes the currently queued lines without blocking, in the same form as [`LogReader::wait`].
     pub fn waiting(&self) -> impl Iterator<Item = (u64, T)> {
         self.waiting.try_iter()
     }
 
-    /// The number of lines that are missing after the last one, since the last call.
+    /// Returns and resets the number of lines dropped after the last queued line.
     pub fn missing(&self) -> u64 {
         self.missing.swap(0, Ordering::Relaxed)
     }

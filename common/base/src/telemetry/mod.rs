@@ -1,4 +1,4 @@
-//! What a node counts, measures and logs.
+//! A node's counters, measurements and logs.
 
 pub mod audit;
 pub mod commands;

@@ -1,16 +1,17 @@
-//! Certificates instead of a shared key, for those who have a certificate authority.
+//! Authentication with certificates instead of a shared key, for deployments that have a
+//! certificate authority.
 //!
-//! The key file then has no secret, but names the files of this host:
+//! In this mode the key file contains no secret. It names this host's files instead:
 //!
 //! ```text
-//! ca    /etc/store/ca.pem         who has a certificate of these authorities is a member
-//! cert  /etc/store/host-1.pem     this host's certificate, then those that lead to an authority
-//! key   /etc/store/host-1.key     its private key
-//! crl   /etc/store/revoked.pem    optional: lists of revoked certificates
+//! ca    /etc/store/ca.pem         any holder of a certificate from these authorities is a member
+//! cert  /etc/store/host-1.pem     this host's certificate, followed by any intermediates
+//! key   /etc/store/host-1.key     this host's private key
+//! crl   /etc/store/revoked.pem    optional: certificate revocation lists
 //! ```
 //!
-//! Both sides of a link check the other's certificate in the same way: as that of a TLS client. Names
-//! in it do not count, because nodes move, and commands have no address.
+//! Both sides of a link verify the peer's certificate as a TLS client certificate. The names in the
+//! certificate are ignored, because nodes can move and commands have no address.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,17 +31,17 @@ use super::provider::crypto_provider;
 use crate::auth::pki::{self, PkiFile, Usage};
 use crate::input::text_file::FileError;
 
-/// The first words of the lines of such a key file.
+/// The keywords that may start a line of a key file that names certificates.
 const WORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
 
-/// The certificate of this host, and the rules for those of others.
+/// This host's certificate, and the verifier for its peers' certificates.
 #[derive(Debug)]
 pub struct Certificates {
     pub(super) own: Arc<CertifiedKey>,
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// A hash of the private key. It takes the place of the shared key for secrets of this host.
+    /// A hash of the private key. It replaces the shared key when deriving this host's own secrets.
     pub(super) secret: [u8; 32],
-    /// A hash of all files, which shows whether one has changed.
+    /// A hash of all the named files, used to detect changes.
     contents: [u8; 32],
 }
 
@@ -53,16 +54,17 @@ impl PartialEq for Certificates {
 impl Eq for Certificates {}
 
 impl Certificates {
-    /// Whether the text of a key file names certificates.
+    /// Returns whether the contents of a key file name certificates rather than shared keys.
     pub(super) fn are_named_in(text: &str) -> bool {
         let first = lines(text).next().and_then(|(_, line)| line.split_whitespace().next());
         first.is_some_and(|word| WORDS.contains(&word))
     }
 
-    /// Reads the files that `text` names. Relative paths begin at `folder`.
+    /// Reads the files named in `text`. Relative paths are resolved against `folder`.
     ///
     /// # Errors
-    /// What is wrong, and in which file. Also if others would refuse this host's certificate.
+    /// Fails if a file is unusable, or if peers would reject this host's certificate. The message
+    /// names the problem and the file.
     pub(super) fn read(text: &str, folder: &Path) -> Result<Self, String> {
         let files = read_named(text, folder)?;
         let file = |word| files.get(word).ok_or_else(|| format!("a line `{word} FILE` is missing"));
@@ -74,7 +76,8 @@ impl Certificates {
             return Err(weak[0].to_string());
         }
         let revoked = files.get("crl").map_or(Ok(Vec::new()), PkiFile::revocation_lists);
-        // While one authority replaces another, the lists may be of one of them only.
+        // While one authority is replacing another, revocation lists may exist for only one of
+        // them, so allow an unknown revocation status.
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider().into())
                 .with_crls(revoked.map_err(text)?)
@@ -98,29 +101,29 @@ impl Certificates {
         self.verifier.verify_client_cert(first, rest, at).map(drop)
     }
 
-    /// Whether this host's certificate will be refused in two weeks.
+    /// Returns whether this host's certificate will be rejected two weeks from now.
     pub(super) fn expire_soon(&self) -> bool {
         let then = Duration::from_secs(UnixTime::now().as_secs()) + EXPIRES_SOON;
         self.check(&self.own.cert, UnixTime::since_unix_epoch(then)).is_err()
     }
 
-    /// Whether a certificate of this chain is revoked.
+    /// Returns whether any certificate in `chain` has been revoked.
     pub fn revoke(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.check(chain, UnixTime::now()) == Err(rustls::CertificateError::Revoked.into())
     }
 }
 
-/// The lines that are neither empty nor comments, with their numbers.
+/// Iterates over the lines that are neither empty nor comments, with their line numbers.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// The files that `text` names, by the first words of their lines.
+/// Reads the files named in `text`, keyed by the keyword of their line.
 fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiFile>, String> {
     let mut files = BTreeMap::new();
     for (number, line) in lines(text) {
-        // The line is not quoted, as it may be a shared key.
+        // Do not quote the line in the error, because it may be a shared key.
         let named = line.split_once(char::is_whitespace).filter(|(word, _)| WORDS.contains(word));
         let Some((word, path)) = named else {
             return Err(format!("line {number} must be `ca`, `cert`, `key` or `crl`, and a file"));

@@ -1,9 +1,9 @@
-//! What can be wrong with a key file, in words for the operator.
+//! Errors for key files, with messages written for operators.
 
 use std::io;
 use std::path::PathBuf;
 
-/// The reason why there is no cluster key.
+/// An error from loading or creating the cluster key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
@@ -21,10 +21,10 @@ pub enum KeyError {
     Read {
         /// The path of the file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying IO error.
         source: io::Error,
     },
-    /// The file contains something else.
+    /// The file does not contain a valid key.
     #[error(
         "{} is not a cluster key ({why}): it must hold 64 hexadecimal digits on a line; copy cluster.key again from a host of the cluster",
         path.display()
@@ -32,7 +32,7 @@ pub enum KeyError {
     Malformed {
         /// The path of the file.
         path: PathBuf,
-        /// The error in the content.
+        /// What is wrong with the contents.
         why: &'static str,
     },
     /// The file names certificates that cannot be used.
@@ -48,7 +48,7 @@ pub enum KeyError {
     Write {
         /// The path of the file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying IO error.
         source: io::Error,
     },
 }

@@ -1,14 +1,14 @@
-//! The cluster key: 32 secret bytes that every process of a cluster has.
+//! The cluster key: 32 secret bytes shared by every process of a cluster.
 //!
-//! While the key is replaced, a file has several keys, one on each line. A process shows the first
-//! one to others, and accepts all of them:
+//! During a key rotation, the file holds several keys, one per line. A process presents the first
+//! key to its peers and accepts all of them:
 //!
 //! ```text
 //! 5f1c...   the old key         5f1c...   old          c07a...   new          c07a...   new
 //!                               c07a...   new          5f1c...   old
 //! ```
 //!
-//! Instead of keys, the file can name certificates: see `certificates.rs`.
+//! Instead of keys, the file can name certificates. See `certificates.rs`.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -25,31 +25,31 @@ use super::error::KeyError;
 use crate::input::text_file;
 use crate::os::files;
 
-/// The length of the key.
 const KEY_BYTES: usize = 32;
 
-/// Most keys in a file. Two are needed to replace one.
+/// The maximum number of keys in a file. A rotation needs two.
 const MAX_KEYS: usize = 4;
 
-/// Separates the keys that are derived here from those of any other use of the same secret.
+/// The HKDF salt, which separates the keys derived here from any other use of the same secret.
 const SALT: &[u8] = b"store cluster key 1";
 
-/// The secret that proves that a process belongs to the cluster. All keys of links are
-/// derived from it by HKDF. The secret itself is never sent.
+/// The secret that proves that a process belongs to the cluster. All link keys are derived from it
+/// with HKDF, and the secret itself is never sent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterKey {
     own: [u8; KEY_BYTES],
-    /// Further keys that are accepted from others.
+    /// Additional keys that are accepted from peers.
     also: Vec<[u8; KEY_BYTES]>,
-    /// If there are certificates, only they count for others, and `own` is a secret of this host.
+    /// The certificates, if the key file names any. Peers are then authenticated by certificate
+    /// only, and `own` is a secret private to this host.
     pub certificates: Option<Arc<Certificates>>,
 }
 
 impl ClusterKey {
-    /// Draws a new key.
+    /// Generates a random key.
     ///
     /// # Panics
-    /// The system cannot provide random bytes.
+    /// Panics if the system cannot provide random bytes.
     #[must_use]
     pub fn generate() -> Self {
         let mut bytes = [0; KEY_BYTES];
@@ -57,16 +57,17 @@ impl ClusterKey {
         Self::from_bytes(bytes)
     }
 
-    /// Makes a key from given bytes, for example in a test.
+    /// Creates a key from the given bytes, for example in a test.
     #[must_use]
     pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
         Self { own: bytes, also: Vec::new(), certificates: None }
     }
 
-    /// Reads a key file like [`read`](Self::read). Warns if it is [exposed](Self::exposure).
+    /// Reads a key file like [`read`](Self::read), and logs a warning if the file is
+    /// [exposed](Self::exposure) to other users.
     ///
     /// # Errors
-    /// [`KeyError`] names the file and the way out.
+    /// Returns a [`KeyError`], whose message names the file and suggests a fix.
     pub fn load(path: &Path) -> Result<Self, KeyError> {
         let key = Self::read(path)?;
         if let Some((mode, remedy)) = Self::exposure(path).filter(|_| !key.is_certificate()) {
@@ -79,8 +80,9 @@ impl ClusterKey {
         Ok(key)
     }
 
-    /// The mode of a key file that other users than its owner can read, and what to do about it. If
-    /// the owner is root, as with the secrets of a container, a group may read it.
+    /// If users other than the owner have access to the key file, returns the file's mode and
+    /// advice on fixing it. A file owned by root may be readable by its group, as is usual for
+    /// container secrets.
     pub fn exposure(path: &Path) -> Option<(u32, String)> {
         let file = fs::metadata(path).ok()?;
         let (mode, is_roots) = (file.mode() & 0o777, file.uid() == 0);
@@ -94,7 +96,7 @@ impl ClusterKey {
              the secret defaultMode: 0440, and the pod an fsGroup"
                 .to_owned()
         } else if is_roots && access(path, AccessFlags::W_OK).is_err() {
-            // With mode 600, only root could read it.
+            // Do not suggest mode 600 here, because then only root could read the file.
             format!("as root, give it to the group of the nodes' user, and run chmod 640 {shown}")
         } else {
             format!("chmod 600 {shown}")
@@ -102,18 +104,17 @@ impl ClusterKey {
         Some((mode, remedy))
     }
 
-    /// Reads a key file: 64 hexadecimal digits on a line, for each key; or the names of certificates.
-    /// A line that begins with `#` is a comment.
+    /// Reads a key file, which contains either one line of 64 hexadecimal digits per key, or the
+    /// names of certificate files. Lines that start with `#` are comments.
     ///
     /// # Errors
-    /// [`KeyError`] names the file and the way out.
+    /// Returns a [`KeyError`], whose message names the file and suggests a fix.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         let read = |source: io::Error| match source.kind() {
             io::ErrorKind::NotFound => KeyError::Missing { path: path.to_owned() },
             _ => KeyError::Read { path: path.to_owned(), source },
         };
-        // The file is read as bytes. So a file of another kind counts as malformed, not as
-        // unreadable.
+        // Read raw bytes, so that a binary file is reported as malformed rather than unreadable.
         let text = text_file::read_decoded(path).map_err(read)?;
         if let Some(text) = str::from_utf8(&text).ok().filter(|it| Certificates::are_named_in(it)) {
             let read = Certificates::read(text, files::folder_of(path))
@@ -127,11 +128,11 @@ impl ClusterKey {
         parse(&text).map_err(|why| KeyError::Malformed { path: path.to_owned(), why })
     }
 
-    /// Reads the key file, or creates it with a new key. If several processes do this at once, all
-    /// get the same key.
+    /// Reads the key file, or creates it with a new key. If several processes call this
+    /// concurrently, they all get the same key.
     ///
     /// # Errors
-    /// [`KeyError`] names the file and the way out.
+    /// Returns a [`KeyError`], whose message names the file and suggests a fix.
     pub fn load_or_create(path: &Path) -> Result<Self, KeyError> {
         match Self::load(path) {
             Err(KeyError::Missing { .. }) => {}
@@ -140,7 +141,7 @@ impl ClusterKey {
         let key = Self::generate();
         match files::create(path, key.to_text().as_bytes()) {
             Ok(()) => Ok(key),
-            // Another process was faster, so its key counts.
+            // Another process created the file first, so use its key.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Self::load(path),
             Err(source) => Err(KeyError::Write { path: path.to_owned(), source }),
         }
@@ -152,33 +153,36 @@ impl ClusterKey {
         text
     }
 
-    /// Whether this host shows a certificate, instead of a key that all hosts share.
+    /// Returns whether this host authenticates with a certificate instead of a shared key.
     pub fn is_certificate(&self) -> bool {
         self.certificates.is_some()
     }
 
-    /// Whether this host shows a certificate that expires within two weeks.
+    /// Returns whether this host uses a certificate that expires within two weeks.
     pub fn expires_soon(&self) -> bool {
         self.certificates.as_ref().is_some_and(|certificates| certificates.expire_soon())
     }
 
-    /// When the certificate that this host shows expires, in Unix milliseconds.
+    /// Returns the expiry time of this host's certificate chain in Unix milliseconds, if it uses
+    /// one.
     pub fn expires_ms(&self) -> Option<u64> {
         crate::auth::pki::expires_ms(&self.certificates.as_ref()?.own.cert)
     }
 
-    /// The accepted keys, each alone. The first is the one that this process shows to others.
+    /// Iterates over the accepted keys, each as a separate `ClusterKey`. The first is the key that
+    /// this process presents to its peers.
     pub fn each(&self) -> impl Iterator<Item = ClusterKey> {
         std::iter::once(self.own).chain(self.also.iter().copied()).map(Self::from_bytes)
     }
 
-    /// A short fingerprint for comparing the keys of two hosts. It reveals nothing about the key.
+    /// Returns a short fingerprint for comparing the keys of two hosts. It reveals nothing about
+    /// the key.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         hex(&self.derive::<4>(&[b"fingerprint"]))
     }
 
-    /// A secret for one `purpose`, which tells nothing about the key.
+    /// Derives a secret for the given `purpose`. The result reveals nothing about the key.
     pub fn derive<const N: usize>(&self, purpose: &[&[u8]]) -> [u8; N] {
         let mut out = [0; N];
         hkdf::Salt::new(hkdf::HKDF_SHA256, SALT)

@@ -1,5 +1,6 @@
-//! The cluster key, by which the processes of a cluster know each other: its file, the certificates
-//! that may take its place, and the TLS handshake that proves it.
+//! The cluster key, with which the processes of a cluster authenticate each other. This module
+//! covers the key file, the certificates that can replace the key, and the TLS handshake that
+//! proves possession.
 
 mod certificates;
 mod error;

@@ -1,9 +1,9 @@
-//! The cryptography of handshakes between the processes of a cluster.
+//! The cryptography provider for handshakes between the processes of a cluster.
 
 use rustls::crypto::{CryptoProvider, ring};
 
-/// AES-128 comes first, because its smaller number of rounds matters on links that carry
-/// everything.
+/// Returns the provider with the cluster's cipher suites. AES-128 is preferred because it has fewer
+/// rounds, which matters on links that carry all of the cluster's traffic.
 pub(super) fn crypto_provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![

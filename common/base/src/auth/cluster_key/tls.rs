@@ -1,18 +1,18 @@
-//! TLS 1.3 in which both sides prove that they have the cluster key.
+//! Mutual TLS 1.3 in which both sides prove that they have the cluster key.
 //!
-//! One Ed25519 key pair is derived from the cluster key, so all processes of a cluster have the
-//! same pair. Each side does three things:
+//! A single Ed25519 key pair is derived from the cluster key, so all processes of a cluster share
+//! the same pair. Each side does three things:
 //!
-//! - It sends the public key as a raw public key (RFC 7250). There are no certificates, so there
-//!   are no dates, names or encodings to disagree about.
+//! - It sends the public key as a raw public key (RFC 7250). Without certificates, there are no
+//!   dates, names or encodings to disagree about.
 //! - It signs the handshake with the private key.
-//! - It accepts only the same public key from the other side. While the cluster key is replaced,
-//!   it accepts those of the old and the new one.
+//! - It accepts only the same public key from its peer. During a key rotation, it accepts the
+//!   public keys of both the old and the new cluster key.
 //!
-//! Client and server sign different texts (RFC 8446, section 4.4.3), so a signature cannot be
-//! reflected.
+//! The client and the server sign different messages (RFC 8446, section 4.4.3), so a signature
+//! cannot be reflected back to its sender.
 //!
-//! With certificates (`certificates.rs`), both sides show and check these instead.
+//! If certificates are configured (`certificates.rs`), both sides present and verify those instead.
 
 use std::sync::Arc;
 
@@ -32,39 +32,41 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 use super::key::ClusterKey;
 use super::provider::crypto_provider;
 
-/// Marks handshakes over TCP, at ports for clients. No message of a link's handshake fits there.
+/// The ALPN id for handshakes over TCP on client ports. It differs from that of links, so messages
+/// of a link's handshake are not valid here.
 const ALPN_TCP: &[u8] = b"store/tcp";
 
 /// The header of a PKCS#8 document (RFC 8410, section 7) with an Ed25519 seed. The seed follows it.
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// Check the other side: a server, and a client.
+/// The verifiers for a peer that acts as the server and for a peer that acts as the client.
 pub type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);
 
 impl ClusterKey {
-    /// The TLS configuration of a command that uses a port for clients. Both sides prove that they
-    /// have the key, and neither learns it. The port expects the byte
-    /// `PROVES_KEY` before the handshake.
+    /// Returns the TLS configuration for a command that connects to a client port. Both sides prove
+    /// that they have the key without revealing it. The port expects the byte `PROVES_KEY` before
+    /// the handshake.
     pub fn dialling_tls(&self) -> Arc<rustls::ClientConfig> {
         Arc::new(over_tcp(self).0)
     }
 
-    /// The TLS configuration of the port, for the same handshake.
+    /// Returns the TLS configuration with which a client port accepts a command that proves it has
+    /// the key.
     pub fn accepting_tls(&self) -> Arc<rustls::ServerConfig> {
         Arc::new(over_tcp(self).1)
     }
 }
 
-/// The TLS configurations over TCP, for dialling and for accepting.
+/// Builds the client and server TLS configurations for TCP.
 fn over_tcp(key: &ClusterKey) -> (rustls::ClientConfig, rustls::ServerConfig) {
     sides(key, ALPN_TCP, |pin| (Arc::new(pin.clone()), Arc::new(pin)))
 }
 
-/// What this side shows: as a client, and as a server.
+/// The credentials that this side presents as a client and as a server.
 type Shown = (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>);
 
-/// What this side shows, and how it checks the other one.
+/// Returns the credentials that this side presents, and the verifiers for its peer.
 fn proofs(key: &ClusterKey, verifiers: impl FnOnce(Pin) -> Verifiers) -> (Shown, Verifiers) {
     if let Some(certificates) = &key.certificates {
         let own = Arc::new(SingleCertAndKey::from(certificates.own.clone()));
@@ -78,7 +80,7 @@ fn proofs(key: &ClusterKey, verifiers: impl FnOnce(Pin) -> Verifiers) -> (Shown,
     ((client, server), verifiers(Pin { accepted, provider: Arc::new(crypto_provider()) }))
 }
 
-/// The TLS configurations for dialling and for accepting, with the protocol name `alpn`.
+/// Builds the client and server TLS configurations with the ALPN protocol name `alpn`.
 pub fn sides(
     key: &ClusterKey,
     alpn: &[u8],
@@ -108,7 +110,7 @@ pub fn sides(
     (client, server)
 }
 
-/// The key pair that is derived from a cluster key, and its public half.
+/// Derives the key pair from a cluster key, and returns it with its public key.
 fn identity(key: &ClusterKey) -> (Arc<dyn SigningKey>, SubjectPublicKeyInfoDer<'static>) {
     let mut seed = PKCS8_ED25519.to_vec();
     seed.extend_from_slice(&key.derive::<32>(&[b"identity"]));
@@ -118,7 +120,7 @@ fn identity(key: &ClusterKey) -> (Arc<dyn SigningKey>, SubjectPublicKeyInfoDer<'
     (pair, public)
 }
 
-/// Accepts these public keys, and nothing else.
+/// A verifier that accepts only a fixed set of public keys.
 #[derive(Clone, Debug)]
 pub struct Pin {
     accepted: Arc<[SubjectPublicKeyInfoDer<'static>]>,
@@ -132,13 +134,13 @@ impl Pin {
         rest: &[CertificateDer<'_>],
     ) -> Result<&SubjectPublicKeyInfoDer<'static>, rustls::Error> {
         let found = self.accepted.iter().find(|public| public.as_ref() == shown.as_ref());
-        // This sends the alert that `quic::tls::is_key_refusal` looks for.
+        // This error causes the TLS alert that `quic::tls::is_key_refusal` looks for.
         let refusal = CertificateError::ApplicationVerificationFailure;
         found.filter(|_| rest.is_empty()).ok_or_else(|| refusal.into())
     }
 }
 
-/// The methods that rustls's verifiers of servers and of clients have in common.
+/// Implements the methods that rustls's server and client verifier traits have in common.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(
