@@ -1,4 +1,5 @@
-//! A sequence of entries in either of its forms, as a command reads and changes it.
+//! A sequence of entries, stored either packed or as a tree, in the form in which commands read and
+//! modify it.
 
 use std::cmp::Ordering;
 use std::ops::Range as Ranks;
@@ -10,7 +11,8 @@ use crate::journal::Journaled;
 use crate::splice::Splice;
 use crate::tree::{LEAF_BYTES, Range, Tree, search_packed};
 
-/// The entries of a list, a set or another type. A clone is cheap, and sees no later change.
+/// The entries of a list, a set or another collection type. Cloning is cheap, and a clone is not
+/// affected by later changes.
 #[derive(Clone, Default, Debug)]
 pub struct Collection {
     contents: Contents,
@@ -19,12 +21,12 @@ pub struct Collection {
     work_bytes: usize,
 }
 
-/// The two forms of a collection.
+/// The two representations of a collection.
 #[derive(Clone, Debug)]
 pub enum Contents {
-    /// All entries in one piece, which each change copies.
+    /// All entries in one buffer, which is copied on every change.
     Packed(Bytes),
-    /// A tree.
+    /// A B+tree, together with a journal of its changes.
     Tree(Journaled),
 }
 
@@ -45,7 +47,8 @@ impl From<Contents> for Collection {
 }
 
 impl Collection {
-    /// A stored collection: the tree of its item if that has one, or else the item's value.
+    /// Creates a collection from a stored item, using the item's tree if it has one and its packed
+    /// `value` otherwise.
     pub fn of_item(value: &[u8], tree: Option<&Tree>) -> Self {
         Collection::from(match tree {
             Some(tree) => Contents::Tree(Journaled::new(tree.clone(), None)),
@@ -53,22 +56,22 @@ impl Collection {
         })
     }
 
-    /// Its form.
+    /// Returns the underlying representation.
     pub fn into_contents(self) -> Contents {
         self.contents
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has no entry.
+    /// Returns whether the collection has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The length of its packed entries.
+    /// Returns the size of the entries in packed form, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.contents {
             Contents::Packed(packed) => packed.len(),
@@ -76,12 +79,13 @@ impl Collection {
         }
     }
 
-    /// Whether it is not a tree. A tree never becomes packed again.
+    /// Returns whether the collection is packed rather than a tree. A tree is never converted back.
     pub fn is_packed(&self) -> bool {
         matches!(self.contents, Contents::Packed(_))
     }
 
-    /// All entries if it is packed, and else none. They are faster to scan than a [`Range`].
+    /// Returns all entries of a packed collection, or no entries for a tree. This is faster to scan
+    /// than a [`Range`].
     #[inline]
     pub(crate) fn packed(&self) -> Entries<'_> {
         match &self.contents {
@@ -90,7 +94,7 @@ impl Collection {
         }
     }
 
-    /// Its tree, unless it is packed.
+    /// Returns the tree, or `None` if the collection is packed.
     #[inline]
     pub fn tree(&self) -> Option<&Tree> {
         self.journaled().map(Journaled::tree)
@@ -104,12 +108,13 @@ impl Collection {
         }
     }
 
-    /// Its changes have taken about as long as copying so many bytes. 0 if there were none.
+    /// Estimates the cost of the changes so far, as the number of bytes that could be copied in the
+    /// same time. Returns 0 if there were no changes.
     pub fn work_bytes(&self) -> usize {
         self.work_bytes
     }
 
-    /// The entries of these ranks, as far as there are any.
+    /// Iterates over the entries at `ranks`. Ranks past the end are ignored.
     pub fn range(&self, ranks: Ranks<usize>) -> Range<'_> {
         match &self.contents {
             Contents::Packed(packed) => {
@@ -119,17 +124,17 @@ impl Collection {
         }
     }
 
-    /// All entries.
+    /// Iterates over all entries.
     pub fn entries(&self) -> Range<'_> {
         self.range(0..self.len)
     }
 
-    /// The entry of this rank.
+    /// Returns the entry at `rank`.
     pub fn at(&self, rank: usize) -> Option<Entry<'_>> {
         self.range(rank..self.len).next()
     }
 
-    /// Replaces the entries of these ranks by others.
+    /// Replaces the entries at `ranks` with `new`.
     pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
         let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
         let mut inserted = Vec::new();
@@ -166,12 +171,12 @@ impl Collection {
         }
     }
 
-    /// Removes the entries of these ranks.
+    /// Removes the entries at `ranks`.
     pub fn remove_range(&mut self, ranks: Ranks<usize>) {
         self.splice(ranks, []);
     }
 
-    /// Becomes a tree with the same entries, if it is packed and longer than a leaf.
+    /// Converts a packed collection to a tree if it is larger than a leaf.
     pub fn unpack_if_long(&mut self) {
         if let Contents::Packed(packed) = &self.contents
             && packed.len() > LEAF_BYTES
@@ -180,7 +185,7 @@ impl Collection {
         }
     }
 
-    /// Becomes a new tree with these entries, sorted by their keys.
+    /// Replaces the contents with a new tree of `entries`, sorted by key.
     pub fn unpack_sorted(&mut self, mut entries: Vec<(Vec<u8>, Vec<u8>)>) {
         entries.sort_unstable();
         let mut packed = Vec::new();
@@ -196,12 +201,12 @@ impl Collection {
     }
 }
 
-/// For collections whose entries are sorted by their keys, without any key twice.
+/// Methods for collections whose entries are sorted by key and have unique keys.
 impl Collection {
-    /// The rank of `key` and its value.
+    /// Returns the rank and value of `key`.
     ///
     /// # Errors
-    /// The rank that the key would get.
+    /// If the key is missing, returns the rank at which it would be inserted.
     pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         match &self.contents {
             Contents::Packed(packed) => search_packed(packed, key, 0),
@@ -209,17 +214,17 @@ impl Collection {
         }
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         self.search(key).ok().map(|(_, value)| value)
     }
 
-    /// The number of keys before `key`.
+    /// Returns the number of keys that sort before `key`.
     pub fn rank(&self, key: &[u8]) -> usize {
         self.search(key).map_or_else(|rank| rank, |(rank, _)| rank)
     }
 
-    /// The ranks of the keys that begin with `prefix`.
+    /// Returns the ranks of the keys that start with `prefix`.
     pub fn section(&self, prefix: &[u8]) -> Ranks<usize> {
         let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| {
             let mut next = prefix[..=last].to_vec();
@@ -229,14 +234,15 @@ impl Collection {
         self.rank(prefix)..end.unwrap_or(self.len)
     }
 
-    /// Gives `key` this value. Returns whether the key is new.
+    /// Sets the value of `key`. Returns whether the key is new.
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
         let ranks = self.search(key).map_or_else(|at| at..at, |(at, _)| at..at + 1);
         self.splice(ranks.clone(), [Entry { key, value }]);
         ranks.is_empty()
     }
 
-    /// A search for keys that rise. It walks from one to the next if that is near.
+    /// Returns a lookup function that must be called with ascending keys. If the next key is
+    /// nearby, it scans forward instead of searching again.
     pub fn seeker<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<(usize, &'a [u8])> {
         const MOST_STEPS: usize = 16;
         let mut ahead = None;
@@ -257,7 +263,7 @@ impl Collection {
         }
     }
 
-    /// Removes these distinct keys, with one splice for each run of neighbours.
+    /// Removes `keys`, which must be distinct, using one splice per run of adjacent entries.
     pub fn remove_keys(&mut self, mut keys: Vec<Vec<u8>>) {
         if let [only] = &keys[..] {
             self.remove(only);
@@ -271,7 +277,7 @@ impl Collection {
         }
     }
 
-    /// Removes `key`. Returns whether it was there.
+    /// Removes `key`. Returns whether it was present.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let found = self.search(key).map(|(at, _)| at);
         found.map(|at| self.remove_range(at..at + 1)).is_ok()

@@ -1,4 +1,4 @@
-//! An entry of a collection, and entries that are packed into one piece of memory.
+//! The entries of a collection, and their packed form in a contiguous buffer.
 //!
 //! ```text
 //! entries  (key:bytes value:bytes)*
@@ -9,25 +9,26 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::packing::{put_bytes, take_bytes};
 
-/// In fewer bytes, entries are [skipped](Entries::skip_alike) one by one.
+/// The minimum buffer length for [fast skipping](Entries::skip_alike). In shorter buffers, entries
+/// are skipped one by one.
 const LEAST_ALIKE_BYTES: usize = 256;
 
-/// Two byte strings. Their type says what they mean.
+/// A key and a value. Their meaning depends on the type of the collection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Entry<'a> {
-    /// What a sorted collection is sorted by.
+    /// The key, which determines the order in a sorted collection.
     pub key: &'a [u8],
-    /// The rest.
+    /// The value, which does not affect the order.
     pub value: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
-    /// An entry of these two.
+    /// Creates an entry from a key and a value.
     pub fn new(key: &'a [u8], value: &'a [u8]) -> Self {
         Entry { key, value }
     }
 
-    /// Appends the packed form.
+    /// Appends the entry's packed form to `out`.
     #[inline]
     pub fn pack(&self, out: &mut impl BufMut) {
         put_bytes(self.key, out);
@@ -35,12 +36,12 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Packed entries. The iteration ends early at bytes that are no entry.
+/// An iterator over packed entries. It stops early at bytes that do not form a complete entry.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Entries<'a>(pub &'a [u8]);
 
 impl<'a> Entries<'a> {
-    /// Takes off the first entries, and returns their bytes.
+    /// Removes the first `count` entries and returns their bytes.
     #[inline]
     pub fn split_off(&mut self, count: usize) -> &'a [u8] {
         let all = self.0;
@@ -54,11 +55,13 @@ impl<'a> Entries<'a> {
         &all[..at]
     }
 
-    /// Skips up to `most` entries, while they have the lengths of the first and `skips` accepts their
-    /// keys. Returns their number. It may stop sooner.
+    /// Skips up to `most` entries, as long as they have the same key and value lengths as the first
+    /// entry and `skips` accepts their keys. Returns the number skipped. This is a fast path and
+    /// may stop early.
     ///
-    /// Ids, scores and numbers often have one length. The processor then reads many entries at once.
-    /// Otherwise it must read both lengths of an entry before it knows where the next one begins.
+    /// Ids, scores and numbers often have equal lengths, which lets the CPU read many entries in
+    /// parallel. Otherwise it must read both lengths of an entry before it knows where the next
+    /// entry starts.
     #[inline]
     pub(crate) fn skip_alike(&mut self, most: usize, skips: impl Fn(&[u8]) -> bool) -> usize {
         let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()
@@ -83,7 +86,7 @@ impl<'a> Entries<'a> {
         count
     }
 
-    /// Takes off as many entries as fit into so many bytes, and at least one.
+    /// Removes and returns as many entries as fit into `most_bytes`, but at least one.
     pub fn split_off_bytes(&mut self, most_bytes: usize) -> &'a [u8] {
         let all = self.0;
         self.next();
@@ -94,19 +97,20 @@ impl<'a> Entries<'a> {
         &all[..all.len() - self.0.len()]
     }
 
-    /// The rank of the first entry with this key, and its value.
+    /// Returns the rank and value of the first entry with the given key.
     pub(crate) fn find_key(self, key: &[u8]) -> Option<(usize, &'a [u8])> {
-        // Keys often have the same length and beginning. The last byte spares most comparisons.
+        // Keys often share their length and prefix, so checking the last byte first avoids most
+        // comparisons.
         let is_meant = |other: &[u8]| other.last() == key.last() && other == key;
         self.enumerate().find(|(_, it)| is_meant(it.key)).map(|(rank, it)| (rank, it.value))
     }
 
-    /// Each entry as its key and its value.
+    /// Iterates over the entries as `(key, value)` pairs.
     pub fn pairs(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.map(|entry| (entry.key, entry.value))
     }
 
-    /// Whether all bytes belong to entries.
+    /// Returns whether the buffer consists entirely of complete entries.
     pub fn are_whole(mut self) -> bool {
         self.split_off(usize::MAX);
         self.0.is_empty()
@@ -137,13 +141,14 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// Where the entry ends that begins at this offset, if it is whole.
+/// Returns the end offset of the entry that starts at `at`, or `None` if the entry is incomplete.
 #[inline(always)]
 fn end_of_entry(packed: &[u8], at: usize) -> Option<usize> {
     end_of_bytes(packed, end_of_bytes(packed, at)?).filter(|end| *end <= packed.len())
 }
 
-/// Where the key or value ends that begins at this offset. That may be behind `packed`.
+/// Returns the end offset of the key or value that starts at `at`. The result may lie beyond the
+/// end of `packed`.
 #[inline(always)]
 fn end_of_bytes(packed: &[u8], at: usize) -> Option<usize> {
     let low = usize::from(*packed.get(at)?);
@@ -162,12 +167,12 @@ fn end_of_long_bytes(packed: &[u8], at: usize) -> Option<usize> {
     take_bytes(&mut rest).map(|_| packed.len() - rest.len())
 }
 
-/// Sums over entries. They depend on the entries alone, not on how a tree has grouped them.
+/// Sums over a set of entries. They depend only on the entries, not on how a tree groups them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Totals {
     /// The number of entries.
     pub len: usize,
-    /// The length of their packed form.
+    /// The size of the entries in packed form, in bytes.
     pub bytes: usize,
     /// The wrapping sum of the XXH3-64 of each packed entry.
     pub hash: u64,
@@ -177,7 +182,7 @@ impl Totals {
     /// The length of the [binary form](Totals::encode).
     pub const BYTES: usize = 24;
 
-    /// Those of packed entries.
+    /// Computes the totals of packed entries.
     pub fn of(packed: &[u8]) -> Totals {
         let (mut totals, mut entries) = (Totals::default(), Entries(packed));
         while let one @ [_, ..] = entries.split_off(1) {
@@ -186,7 +191,7 @@ impl Totals {
         totals
     }
 
-    /// Those of both.
+    /// Returns the combined totals of two sets of entries.
     #[inline]
     #[must_use]
     pub fn plus(self, other: Totals) -> Totals {
@@ -200,14 +205,14 @@ impl Totals {
         Totals { len: self.len - part.len, bytes: self.bytes - part.bytes, hash }
     }
 
-    /// The memory of a tree with these entries. An eighth is for its branches and for the allocator's
-    /// rounding. It is equal on all replicas.
+    /// Estimates the memory used by a tree with these entries, adding one eighth for branches and
+    /// allocator rounding. The result is the same on all replicas.
     #[inline]
     pub fn memory_bytes(self) -> u64 {
         self.bytes as u64 + self.bytes as u64 / 8
     }
 
-    /// The three numbers, each in 8 bytes, little-endian.
+    /// Encodes the three numbers as 8 little-endian bytes each.
     pub fn encode(self) -> [u8; Totals::BYTES] {
         let numbers = [self.len as u64, self.bytes as u64, self.hash].map(u64::to_le_bytes);
         std::array::from_fn(|at| numbers[at / 8][at % 8])
@@ -228,7 +233,7 @@ mod tests {
 
     #[test]
     fn one_entry_of_other_lengths_ends_a_run() {
-        // The first has the same length in all.
+        // The first alternative has the same total length as the regular entries.
         let others = [(9, 3), (9, 4), (8, 5), (3, 0), (200, 4), (8, 200)];
         for (other, place) in others.into_iter().flat_map(|it| [0, 1, 17, 39].map(|at| (it, at))) {
             let mut packed = Vec::new();

@@ -1,10 +1,11 @@
-//! A transaction's version of a tree, with the splices that have led to it.
+//! A transaction's version of a tree, together with the splices that produced it.
 //!
-//! Changing a shared tree copies a path. But mostly nothing reads that copy: the log needs only the
-//! splices. So they are *deferred* until the next read.
+//! Modifying a shared tree copies a path of nodes. Usually nothing reads that copy, because the log
+//! needs only the splices. Splices are therefore *deferred* until the next read.
 //!
-//! **Invariant.** Each deferred splice ends where the one before it begins, or earlier. So it removes
-//! entries of the unchanged tree, which tells their length.
+//! **Invariant.** Each deferred splice ends at or before the start of the previous one. The entries
+//! that it removes are therefore still at the same ranks in the unmodified tree, where their size
+//! can be looked up.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -16,34 +17,35 @@ use crate::entry::Entries;
 use crate::splice::{Splice, Splices};
 use crate::tree::{Remains, Tree};
 
-/// A read applies at most so many splices first.
+/// The maximum number of deferred splices, which bounds the work that a read must do first.
 const MOST_DEFERRED: usize = 4;
 
-/// A record has room for so many bytes, which is enough for the splices of most commands.
+/// The capacity of a journal record in bytes, which is enough for the splices of most commands.
 const RECORD_BYTES: usize = 128;
 
-/// The numbers of a splice seldom take more bytes.
+/// The usual upper bound on the encoded size of a splice's numbers.
 const NUMBERS_BYTES: usize = 8;
 
-/// A tree that knows how it came about.
+/// A tree that records the splices applied to it.
 #[derive(Clone, Debug)]
 pub struct Journaled {
-    /// The entries before the deferred splices.
+    /// The tree before the deferred splices.
     base: Tree,
     deferred: Option<Arc<Deferred>>,
-    /// The database and the key of the stored tree that it began as. `None` if it is new.
+    /// The database and key of the stored tree from which this version is derived, or `None` for a
+    /// new tree.
     pub origin: Option<(u16, Bytes)>,
-    /// The last splices since then.
+    /// The newest record of the splices applied since the origin.
     journal: Option<Arc<Record>>,
 }
 
-/// The last splices of a journal, and what they make of its base.
+/// A summary of the journal's deferred splices and of their effect on the base tree.
 #[derive(Debug)]
 struct Deferred {
     count: usize,
-    /// The length of the journal before them.
+    /// The offset in the journal at which the deferred splices start.
     start: usize,
-    /// The entries before this rank stay.
+    /// The entries before this rank are not affected by the deferred splices.
     lowest_rank: usize,
     len: usize,
     bytes: usize,
@@ -52,13 +54,13 @@ struct Deferred {
 
 struct Record {
     splices: Vec<u8>,
-    /// The length of these splices and the earlier ones.
+    /// The total length of this record and all earlier records.
     journal_bytes: usize,
     earlier: Option<Arc<Record>>,
 }
 
 impl Record {
-    /// Applies the journal from this offset to the end of this record.
+    /// Applies the journal's splices from offset `start` up to the end of this record.
     fn replay(&self, start: usize, tree: &mut Tree) {
         let earlier_bytes = self.journal_bytes - self.splices.len();
         if let Some(earlier) = self.earlier.as_ref().filter(|_| start < earlier_bytes) {
@@ -70,7 +72,7 @@ impl Record {
 }
 
 impl Drop for Record {
-    /// A recursion would exhaust the stack.
+    /// Drops the chain of records iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         while let Some(Ok(mut earlier)) = self.earlier.take().map(Arc::try_unwrap) {
             self.earlier = earlier.earlier.take();
@@ -85,17 +87,17 @@ impl std::fmt::Debug for Record {
 }
 
 impl Journaled {
-    /// A tree without changes.
+    /// Wraps a tree with an empty journal.
     pub fn new(tree: Tree, origin: Option<(u16, Bytes)>) -> Self {
         Journaled { base: tree, deferred: None, origin, journal: None }
     }
 
-    /// Makes it a new tree with the same entries, which keeps no journal.
+    /// Turns this into a new tree with the same entries, which has no origin and keeps no journal.
     pub fn forget_origin(&mut self) {
         *self = Journaled::new(self.tree().clone(), None);
     }
 
-    /// The entries.
+    /// Returns the current tree, applying any deferred splices first.
     #[inline]
     pub fn tree(&self) -> &Tree {
         let Some(deferred) = &self.deferred else { return &self.base };
@@ -106,7 +108,7 @@ impl Journaled {
         })
     }
 
-    /// The length of the packed entries.
+    /// Returns the size of the entries in packed form, in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.deferred.as_ref().map_or(self.base.totals().bytes, |deferred| deferred.bytes)
@@ -123,12 +125,12 @@ impl Journaled {
         if stays { self.base.first_byte() } else { self.tree().first_byte() }
     }
 
-    /// The splices that lead from its origin to it.
+    /// Iterates over the splices that transform the origin into this version.
     pub fn splices(&self) -> impl Iterator<Item = Splice<'_>> {
         self.records().into_iter().flat_map(Splices)
     }
 
-    /// Those splices in their binary form.
+    /// Returns the splices since the origin in their binary form.
     pub fn encoded_splices(&self) -> Cow<'_, [u8]> {
         match self.journal.as_deref() {
             Some(Record { splices, earlier: None, .. }) => splices.into(),
@@ -143,7 +145,7 @@ impl Journaled {
         records
     }
 
-    /// The length of its splices, or of all entries if it is new.
+    /// Returns the encoded size of the splices, or the size of all entries for a new tree.
     pub fn changed_bytes(&self) -> usize {
         match self.origin {
             Some(_) => self.journal.as_ref().map_or(0, |record| record.journal_bytes),
@@ -151,7 +153,8 @@ impl Journaled {
         }
     }
 
-    /// It must have the ranks of the splice, and the inserted entries must be whole.
+    /// Applies and records a splice. Its ranks must be in bounds, and its inserted entries must be
+    /// complete.
     pub(crate) fn apply(&mut self, splice: Splice<'_>) {
         if self.origin.is_none() {
             return self.base.apply(splice, &mut Remains::default());

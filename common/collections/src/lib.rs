@@ -1,15 +1,18 @@
-//! Lists, sets, sorted sets, hashes, streams and long strings. Pure: no IO, no clock, no protocol.
+//! Lists, sets, sorted sets, hashes, streams and long strings. This crate has no IO, clock or
+//! protocol code.
 //!
-//! Each of them is a [`Collection`]: one sequence of [entries](Entry). A small one is packed into the
-//! value of its item. A large one is a [`Tree`]. The [`types`] decide what the entries mean:
+//! Each of these is a [`Collection`], which is a single sequence of [entries](Entry). The position
+//! of an entry in that sequence is its *rank*. A small collection is packed into its item's value,
+//! and a large one is a [`Tree`]. The [`types`] define what the entries mean:
 //!
 //! ```text
 //! RPUSH jobs c       List::push     splice: at rank 2, remove 0 entries, insert ("", "c")
 //! SADD seen x        Set::insert    splice: at rank 7, remove 0 entries, insert (hash + "x", "")
 //! ```
 //!
-//! **Every change is a [`Splice`], by rank.** Only the leader compares keys or scores. The log holds its
-//! splices, and all servers [apply](Tree::apply) them without knowing the type.
+//! **Every change is a [`Splice`], addressed by rank.** Only the leader compares keys or scores.
+//! The log contains the resulting splices, and all servers [apply](Tree::apply) them without
+//! knowing the type.
 
 mod collection;
 mod entry;

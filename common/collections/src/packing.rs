@@ -1,4 +1,4 @@
-//! The fields of entries, transactions, replies and effects in their binary forms.
+//! The binary encoding of the fields in entries, transactions, replies and effects.
 //!
 //! ```text
 //! number  7 bits in each byte, the lowest first; the highest bit says that another byte follows
@@ -7,10 +7,10 @@
 
 use bytes::BufMut;
 
-/// Most bytes of a number.
+/// The maximum encoded length of a number.
 const MAX_NUMBER_BYTES: usize = 10;
 
-/// Appends a number.
+/// Appends a variable-length number.
 #[inline]
 pub fn put_number(mut number: u64, out: &mut impl BufMut) {
     while number >= 0x80 {
@@ -20,20 +20,20 @@ pub fn put_number(mut number: u64, out: &mut impl BufMut) {
     out.put_u8(number as u8);
 }
 
-/// Appends bytes with their length.
+/// Appends `bytes`, prefixed with their length.
 #[inline]
 pub fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
     put_number(bytes.len() as u64, out);
     out.put_slice(bytes);
 }
 
-/// Takes one byte.
+/// Consumes one byte from `input`.
 #[inline]
 pub fn take_u8(input: &mut &[u8]) -> Option<u8> {
     input.split_off_first().copied()
 }
 
-/// Takes a number.
+/// Consumes a variable-length number from `input`.
 #[inline(always)]
 pub fn take_number(input: &mut &[u8]) -> Option<u64> {
     if let [short @ ..0x80, ref rest @ ..] = **input {
@@ -45,7 +45,8 @@ pub fn take_number(input: &mut &[u8]) -> Option<u64> {
     Some(number)
 }
 
-/// It takes no reference to its input, so the callers can keep theirs in registers.
+/// Decodes a multi-byte number. It takes the slice by value, so that callers can keep theirs in
+/// registers.
 fn split_long_number(mut input: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
     for place in 0..MAX_NUMBER_BYTES {
@@ -58,13 +59,13 @@ fn split_long_number(mut input: &[u8]) -> Option<(u64, &[u8])> {
     None
 }
 
-/// Takes a number that is a length or a count.
+/// Consumes a number that is a length or a count.
 #[inline(always)]
 pub fn take_length(input: &mut &[u8]) -> Option<usize> {
     take_number(input)?.try_into().ok()
 }
 
-/// Takes bytes with their length.
+/// Consumes a length-prefixed byte string from `input`.
 #[inline(always)]
 pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = take_length(input)?;

@@ -1,4 +1,4 @@
-//! The one change of a collection, as the log holds it.
+//! The splice, which is the only kind of change to a collection, and its encoding in the log.
 //!
 //! ```text
 //! splice  at:number removed:number entries:bytes
@@ -8,14 +8,14 @@ use bytes::BufMut;
 
 use crate::packing::{put_bytes, put_number, take_bytes, take_length};
 
-/// Replaces consecutive entries by others.
+/// Replaces a run of consecutive entries with other entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Splice<'a> {
     /// The rank of the first entry that is removed or inserted.
     pub at: usize,
     /// The number of entries that are removed.
     pub removed: usize,
-    /// The packed entries that take their place.
+    /// The packed entries that replace the removed ones.
     pub inserted: &'a [u8],
 }
 
@@ -28,7 +28,7 @@ impl Splice<'_> {
     }
 }
 
-/// Encoded splices, in their order. The iteration ends early at bytes that are no splice.
+/// An iterator over encoded splices. It stops early at bytes that do not form a complete splice.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Splices<'a>(pub &'a [u8]);
 

@@ -1,4 +1,5 @@
-//! Applies a splice to a subtree. It visits at most two paths, those to the ends of what it removes.
+//! Applies a splice to a subtree. At most two paths are visited: those to the two ends of the
+//! removed range.
 
 use std::ops::Range;
 
@@ -12,11 +13,12 @@ use super::node::{
 };
 use crate::entry::{Entries, Totals};
 
-/// Packed entries for a tree.
+/// Packed entries that are to be inserted into a tree.
 #[derive(Default)]
 pub(super) struct Inserted<'a> {
     pub(super) packed: &'a [u8],
-    /// The memory that they are in, if an entry that fills most of it may keep it.
+    /// The buffer that contains `packed`, if an entry that fills most of it may share it instead of
+    /// being copied.
     pub(super) owner: Option<&'a Bytes>,
 }
 
@@ -25,7 +27,7 @@ impl Inserted<'_> {
         self.packed.is_empty()
     }
 
-    /// As few leaves for them as possible, of about equal size.
+    /// Distributes the entries over as few leaves as possible, of roughly equal size.
     pub(super) fn leaves(&self) -> Vec<Node> {
         let mut rest = Entries(self.packed);
         let next = || {
@@ -40,8 +42,8 @@ impl Inserted<'_> {
     }
 }
 
-/// Replaces the entries of these ranks in `node`. Some entry must be left in it. Returns the nodes that
-/// it has split off, which follow it.
+/// Replaces the entries at `ranks` in `node`, which must not become empty. Returns any nodes that
+/// were split off, which belong directly after `node`.
 pub(super) fn splice(
     node: &mut Node,
     ranks: Range<usize>,
@@ -72,7 +74,7 @@ pub(super) fn splice(
     more
 }
 
-/// Changes a child of a branch, or of its copy if the branch is shared.
+/// Modifies one child of a branch, copying the branch first if it is shared.
 #[inline]
 fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node) -> T) -> T {
     if !branch.with_arc(Arc::is_unique) {
@@ -84,14 +86,15 @@ fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node
     })
 }
 
-/// Changes the number of a branch's children. Returns the nodes that it has split off.
+/// Applies a change that may alter the number of a branch's children. Returns any nodes that were
+/// split off.
 #[inline(never)]
 fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
     let Below::Children(old) = node.below() else { unreachable!("it is a branch") };
     prefetch_counts(old);
     let mut children = Vec::with_capacity(old.len() + 1);
     children.extend_from_slice(old);
-    // While the old branch lives, its children count as shared.
+    // Drop the old branch first, because its children count as shared while it exists.
     *node = Node::branch(std::iter::empty());
     change(&mut children);
     let mut parts = group(children);
@@ -99,7 +102,7 @@ fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
     parts
 }
 
-/// Like [`splice`], for a row of nodes.
+/// Like [`splice`], but for a list of sibling nodes.
 fn splice_children(
     children: &mut Vec<Node>,
     ranks: Range<usize>,
@@ -116,7 +119,7 @@ fn splice_children(
             next += 1;
         }
         if left > 0 {
-            // A node that only loses entries does not split.
+            // A node that only loses entries never splits, so the result can be ignored.
             splice(&mut children[next], 0..left, &Inserted::default(), remains);
         }
         remains.nodes.extend(children.drain(first + 1..next));
@@ -131,7 +134,7 @@ fn splice_children(
     insert_and_merge(children, first, more);
 }
 
-/// Inserts nodes after a child that has changed, and joins the small ones around them.
+/// Inserts `more` after the child at index `changed`, and merges small neighbors around them.
 fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
     let last = changed + more.len();
     if !more.is_empty() {
@@ -168,7 +171,8 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
             node.first = first_prefix(leaf);
             return Vec::new();
         }
-        // Lists and streams grow at an end. Their leaves stay full.
+        // Lists and streams grow at their ends. Adding new leaves there keeps the existing leaves
+        // full.
         (_, [], []) => return new.leaves(),
         ([], [], _) => new.leaves().into_iter().chain([node.clone()]).collect(),
         ([], _, []) => new.leaves(),
@@ -179,12 +183,12 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
     parts
 }
 
-/// Leaves with copies of these entries.
+/// Copies packed entries into new leaves.
 pub(super) fn leaves(packed: &[u8]) -> Vec<Node> {
     Inserted { packed, owner: None }.leaves()
 }
 
-/// As few branches for these nodes as possible, of about equal size.
+/// Groups nodes into as few branches as possible, of roughly equal size.
 pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
     let count = nodes.len().div_ceil(MOST_CHILDREN);
     let mut nodes = nodes.into_iter();
@@ -195,7 +199,7 @@ pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
     (1..=count).rev().map(branch).collect()
 }
 
-/// The bytes of a leaf, or the children of a branch.
+/// Returns a leaf's size in bytes, or a branch's number of children.
 fn width(node: &Node) -> usize {
     match node.below() {
         Below::Entries(packed) => packed.len(),
@@ -203,8 +207,8 @@ fn width(node: &Node) -> usize {
     }
 }
 
-/// Whether the child at `left` and the next one together are at most three quarters full. So they
-/// would not split again at once.
+/// Returns whether the child at `left` and its right neighbor would together be at most three
+/// quarters full. The margin keeps a merged node from splitting again right away.
 fn can_merge(children: &[Node], left: usize) -> bool {
     let Some([one, other]) = children.get(left..left + 2) else { return false };
     let full = if matches!(one.body, Body::Branch(_)) { MOST_CHILDREN } else { FULL_BYTES };
@@ -222,28 +226,29 @@ fn merged(one: &Node, other: &Node) -> Node {
     }
 }
 
-/// Subtrees that are no longer needed. Dropping it frees them at once; iterating frees a node at a time.
+/// Subtrees that are no longer needed. Dropping this value frees them all at once, while iterating
+/// over it frees one node at a time.
 #[derive(Default)]
 pub struct Remains {
     pub(super) nodes: Vec<Node>,
-    /// The bytes of replaced leaves that another version of the tree still has.
+    /// The size of the replaced leaves that another version of the tree still references.
     pub kept_bytes: usize,
 }
 
 impl Remains {
-    /// Takes over a whole tree.
+    /// Adds an entire tree to be freed.
     pub fn add(&mut self, tree: Tree) {
         self.nodes.extend(tree.root);
     }
 
-    /// The bytes of the entries that are left to free.
+    /// Returns the size of the entries that remain to be freed, in bytes.
     pub fn bytes(&self) -> usize {
         self.nodes.iter().map(|node| node.totals.bytes).sum()
     }
 }
 
 impl Iterator for Remains {
-    /// The bytes that were freed.
+    /// The number of entry bytes freed by one step.
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {

@@ -1,31 +1,34 @@
-//! The memory of a leaf: its packed entries, then as many spare bytes as the allocator would waste.
+//! Manages a leaf's allocation, which holds its packed entries followed by the spare bytes that the
+//! allocator would otherwise waste.
 //!
-//! So most changes of a leaf that is not shared need no new memory.
+//! Thanks to the spare bytes, most changes to an unshared leaf need no reallocation.
 
 use std::hint::black_box;
 use std::ops::Range;
 
 use triomphe::Arc;
 
-/// A leaf takes at most so many bytes, unless it has only one entry.
+/// The maximum allocation size of a leaf, unless it holds a single large entry.
 pub const LEAF_BYTES: usize = 2048;
 
-/// The reference count, which is a part of the allocation.
+/// The size of the reference count, which is part of the allocation.
 const COUNT_BYTES: usize = size_of::<u64>();
 
-/// The entries of a full leaf. With one more byte, it would take a quarter more memory.
+/// The size of the entries in a full leaf. One more byte would increase the allocation by a
+/// quarter.
 pub(super) const FULL_BYTES: usize = LEAF_BYTES - COUNT_BYTES;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-/// The room of a leaf with entries of this length. mimalloc has four sizes for each power of two.
+/// Returns the capacity of a leaf whose entries take `bytes`. It is rounded up to a size class of
+/// mimalloc, which has four classes per power of two.
 fn capacity(bytes: usize) -> usize {
     let allocated = bytes + COUNT_BYTES;
     let step = (allocated.next_power_of_two() / 8).max(16);
     ((allocated + step - 1) & !(step - 1)) - COUNT_BYTES
 }
 
-/// A leaf that begins with these parts.
+/// Allocates a leaf that starts with the concatenation of `parts`.
 pub(super) fn of_parts(parts: &[&[u8]]) -> Arc<[u8]> {
     static ZEROS: [u8; FULL_BYTES] = [0; FULL_BYTES];
     let bytes = parts.iter().map(|part| part.len()).sum();
@@ -43,7 +46,7 @@ pub(super) fn of_parts(parts: &[&[u8]]) -> Arc<[u8]> {
     leaf
 }
 
-/// Replaces some bytes of a leaf whose entries have `used` bytes.
+/// Replaces the byte range `old` with `new` in a leaf whose entries occupy `used` bytes.
 pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new: &[u8]) {
     if capacity(used - old.len() + new.len()) != leaf.len() {
         *leaf = of_parts(&[&leaf[..old.start], new, &leaf[old.end..used]]);
@@ -60,7 +63,8 @@ pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new:
     room[old.start..end].copy_from_slice(new);
 }
 
-/// Reads entries into the processor's cache at once. A scan would wait for one line after the other.
+/// Loads the entries into the CPU cache in parallel. A plain scan would wait for one cache line
+/// after another.
 #[inline]
 pub(super) fn prefetch(packed: &[u8]) {
     let (lines, _) = packed[..packed.len().min(LEAF_BYTES)].as_chunks::<CACHE_LINE_BYTES>();

@@ -1,4 +1,4 @@
-//! A counted B+tree with packed leaves and shared nodes.
+//! A counted B+tree with packed leaves and copy-on-write nodes.
 //!
 //! ```text
 //! root            [ 5 entries | 3 entries ]          each child with its totals
@@ -7,10 +7,12 @@
 //!
 //! **Invariants.**
 //!
-//! - All leaves have the same depth, and no node is empty. Neighbours merge once they are small.
-//! - A clone shares all nodes. A change copies the shared ones on its path, so no clone sees it.
-//! - The [`Totals`] depend on the entries alone. The shape does not count anywhere: it differs
-//!   between replicas after a restart.
+//! - All leaves have the same depth, and no node is empty. Neighboring nodes are merged when they
+//!   become small.
+//! - A clone shares all nodes. A change copies the shared nodes on its path, so clones never see
+//!   it.
+//! - The [`Totals`] depend only on the entries. Nothing may depend on the tree's shape, which
+//!   differs between replicas after a restart.
 
 mod edit;
 mod leaf;
@@ -33,19 +35,20 @@ pub use leaf::LEAF_BYTES;
 pub(crate) use node::search_packed;
 pub use range::Range;
 
-/// See the top of this file.
+/// A sequence of entries, stored in a counted B+tree and addressed by rank. Cloning is cheap,
+/// because clones share their nodes until one of them changes.
 #[derive(Clone, Default)]
 pub struct Tree {
     root: Option<Node>,
 }
 
 impl Tree {
-    /// A tree with these packed entries.
+    /// Builds a tree from packed entries.
     pub fn of(packed: &[u8]) -> Tree {
         Tree::above(edit::leaves(packed))
     }
 
-    /// The tree whose lowest branches have these children.
+    /// Builds a tree on top of `nodes`, which must all have the same height.
     fn above(mut nodes: Vec<Node>) -> Tree {
         while nodes.len() > 1 {
             nodes = edit::group(nodes);
@@ -53,24 +56,24 @@ impl Tree {
         Tree { root: nodes.pop() }
     }
 
-    /// The sums over all entries.
+    /// Returns the sums over all entries.
     #[inline]
     pub fn totals(&self) -> Totals {
         self.root.as_ref().map_or(Totals::default(), |root| root.totals)
     }
 
-    /// The number of entries.
+    /// Returns the number of entries.
     #[inline]
     pub fn len(&self) -> usize {
         self.totals().len
     }
 
-    /// Whether it has no entry.
+    /// Returns whether the tree has no entries.
     pub fn is_empty(&self) -> bool {
         self.root.is_none()
     }
 
-    /// The entries of these ranks, as far as there are any.
+    /// Iterates over the entries at `ranks`. Ranks past the end are ignored.
     pub fn range(&self, ranks: std::ops::Range<usize>) -> Range<'_> {
         match &self.root {
             Some(root) => Range::of_node(root, ranks.start..ranks.end.min(root.totals.len)),
@@ -78,26 +81,27 @@ impl Tree {
         }
     }
 
-    /// The rank of `key` and its value. The keys must be sorted.
+    /// Returns the rank and value of `key`. The tree's keys must be sorted.
     ///
     /// # Errors
-    /// The rank that the key would get.
+    /// If the key is missing, returns the rank at which it would be inserted.
     pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         self.root.as_ref().ok_or(0_usize)?.search(key)
     }
 
-    /// The first byte of the first key, or 0 if there is none. It needs no search.
+    /// Returns the first byte of the first key, or 0 if there is none, without descending into the
+    /// tree.
     #[inline]
     pub(crate) fn first_byte(&self) -> u8 {
         self.root.as_ref().map_or(0, |root| root.first.to_be_bytes()[0])
     }
 
-    /// The length of the packed entries before this rank.
+    /// Returns the packed size of the entries before `rank`, in bytes.
     pub fn bytes_before(&self, rank: usize) -> usize {
         self.root.as_ref().map_or(0, |root| root.bytes_before(rank))
     }
 
-    /// The length of the packed entries of these ranks.
+    /// Returns the packed size of the entries at `ranks`, in bytes.
     pub(crate) fn bytes_of(&self, ranks: std::ops::Range<usize>) -> usize {
         let Some(root) = self.root.as_ref().filter(|_| !ranks.is_empty()) else { return 0 };
         let (mut entries, count) = root.entries_from(ranks.start);
@@ -107,17 +111,18 @@ impl Tree {
         entries.split_off(ranks.len()).len()
     }
 
-    /// Whether a change would copy its whole path.
+    /// Returns whether the root is shared, in which case a change would copy its entire path.
     pub(crate) fn is_shared(&self) -> bool {
         self.root.as_ref().is_some_and(Node::is_shared)
     }
 
-    /// All entries, packed, in some pieces.
+    /// Iterates over all entries in packed form, one leaf at a time.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         self.pieces_of(0..self.len())
     }
 
-    /// The same for the entries of these ranks, which it must have.
+    /// Iterates over the entries at `ranks` in packed form, one leaf at a time. The ranks must be
+    /// in bounds.
     pub(crate) fn pieces_of(
         &self,
         mut ranks: std::ops::Range<usize>,
@@ -135,14 +140,14 @@ impl Tree {
         })
     }
 
-    /// Applies a splice. Ranks behind the last entry, and bytes that are no entries, do not count.
-    /// Whole subtrees that it removes go to `remains`.
+    /// Applies a splice. Ranks past the end and inserted bytes that do not form complete entries
+    /// are ignored. Subtrees that are removed entirely are moved to `remains`.
     pub fn apply(&mut self, splice: Splice<'_>, remains: &mut Remains) {
         self.apply_from(None, splice, remains);
     }
 
-    /// Like [`Tree::apply`], for a splice that lies in `owner`. An entry that fills most of that is not
-    /// copied.
+    /// Like [`Tree::apply`], for a splice whose bytes are inside the buffer `owner`. An entry that
+    /// fills most of that buffer is shared instead of copied.
     pub fn apply_from(&mut self, owner: Option<&Bytes>, splice: Splice<'_>, remains: &mut Remains) {
         let start = splice.at.min(self.len());
         let ranks = start..start.saturating_add(splice.removed).min(self.len());
@@ -167,13 +172,13 @@ impl Tree {
         }
     }
 
-    /// Adds packed entries at the end.
+    /// Appends packed entries.
     pub fn append(&mut self, packed: &[u8]) {
         let splice = Splice { at: self.len(), removed: 0, inserted: packed };
         self.apply(splice, &mut Remains::default());
     }
 
-    /// Gives up all entries, so that they can be freed step by step.
+    /// Consumes the tree so that it can be freed incrementally.
     pub fn into_remains(self) -> Remains {
         Remains { nodes: self.root.into_iter().collect(), kept_bytes: 0 }
     }
@@ -194,16 +199,18 @@ impl std::fmt::Debug for Tree {
     }
 }
 
-// Reads the paths to many entries into the processor's cache at once.
+// Prefetches the paths to many entries into the CPU cache.
 //
-// A change of a large tree waits for memory at each of its lower levels. Here each step reads one
-// level of all paths, so the processor waits for many of them at the same time.
+// A change to a large tree stalls on memory at each of its lower levels. Each step here reads one
+// level of all paths, so that those cache misses overlap.
 
-/// The leaves of more paths would push each other out of the cache.
+/// The maximum number of paths to prefetch. With more, the leaves would evict each other from the
+/// cache.
 const MOST_PATHS: usize = 96;
 
 impl Tree {
-    /// Makes the next changes at these ranks faster, or at the first hundred or so.
+    /// Prefetches the paths to the given ranks, to speed up upcoming changes. Only about the first
+    /// hundred are prefetched.
     pub fn prefetch<'a>(places: impl Iterator<Item = (&'a Tree, usize)>) {
         let roots = places.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
         descend(roots.take(MOST_PATHS).collect());
@@ -211,7 +218,7 @@ impl Tree {
 }
 
 fn descend(mut paths: Vec<(&Node, usize)>) {
-    // A single one gains nothing.
+    // Prefetching a single path gains nothing.
     while paths.len() > 1 {
         black_box(paths.iter().fold(false, |all, (node, _)| all ^ node.is_shared()));
         for (node, _) in &paths {

@@ -1,4 +1,4 @@
-//! The nodes of a tree, and the searches in them.
+//! The nodes of a tree, and how they are searched.
 
 use std::hint::black_box;
 use std::num::NonZeroU16;
@@ -9,50 +9,52 @@ use triomphe::{Arc, ThinArc};
 use super::leaf;
 use crate::entry::{Entries, Totals};
 
-/// Most children of a branch. A change of a shared branch counts a reference to each.
+/// The maximum number of children of a branch. Copying a shared branch increments the reference
+/// count of each child.
 pub(super) const MOST_CHILDREN: usize = 16;
 
 /// A subtree with at least one entry.
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) totals: Totals,
-    /// The [`prefix`] of its first key. It spares most searches a look into the subtree.
+    /// The [`prefix`] of the subtree's first key. It lets most searches avoid looking inside the
+    /// subtree.
     pub(super) first: u64,
     pub(super) body: Body,
 }
 
-/// It changes in place unless it is shared.
+/// The contents of a node, which are modified in place unless they are shared.
 #[derive(Clone)]
 pub(super) enum Body {
-    /// Packed entries of the length that the totals tell, then spare bytes.
+    /// Packed entries, whose length is given by the node's totals, followed by spare bytes.
     Leaf(Arc<[u8]>, Stride),
-    /// One large entry, in the memory in which it has arrived.
+    /// A single large entry, kept in the buffer in which it arrived.
     Large(Arc<Bytes>),
     /// Subtrees of equal height.
     Branch(Branch),
 }
 
-/// The length of each entry of a leaf, if they all have the same, as ids and scores often do.
-/// An entry is then found without a scan.
+/// The length of each entry in a leaf, if all its entries are equally long, as ids and scores often
+/// are. An entry can then be located without a scan.
 pub(super) type Stride = Option<NonZeroU16>;
 
 pub(super) type Branch = ThinArc<(), Node>;
 
-/// What a node holds.
+/// A borrowed view of a node's contents.
 pub(super) enum Below<'a> {
     Entries(&'a [u8]),
     Children(&'a [Node]),
 }
 
 impl Node {
-    /// A leaf with the entries of these parts.
+    /// Creates a leaf from the concatenated packed entries in `parts`.
     pub(super) fn leaf(parts: &[&[u8]], totals: Totals) -> Node {
         let leaf = leaf::of_parts(parts);
         let stride = stride_of(&leaf[..totals.bytes]);
         Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf, stride) }
     }
 
-    /// A leaf that shares this packed entry.
+    /// Creates a leaf that shares the buffer of one packed entry.
     pub(super) fn large(entry: Bytes) -> Node {
         let (totals, first) = (Totals::of(&entry), first_prefix(&entry));
         Node { totals, first, body: Body::Large(Arc::new(entry)) }
@@ -73,7 +75,7 @@ impl Node {
         }
     }
 
-    /// Whether another version of the tree refers to this very node.
+    /// Returns whether another version of the tree references this node directly.
     #[inline]
     pub(super) fn is_shared(&self) -> bool {
         match &self.body {
@@ -83,14 +85,14 @@ impl Node {
         }
     }
 
-    /// The length of each entry, if this is a leaf with a [`Stride`].
+    /// Returns the length of each entry, if this is a leaf with a [`Stride`].
     #[inline]
     pub(super) fn stride(&self) -> Option<usize> {
         let Body::Leaf(_, stride) = &self.body else { return None };
         stride.map(|bytes| bytes.get().into())
     }
 
-    /// The entries from this rank to the end of its leaf, and their number.
+    /// Returns the entries from `rank` to the end of its leaf, and their number.
     #[inline]
     pub(super) fn entries_from(&self, rank: usize) -> (Entries<'_>, usize) {
         let (node, packed, start) = self.find_leaf(rank);
@@ -102,13 +104,13 @@ impl Node {
         (entries, start + node.totals.len - rank)
     }
 
-    /// The leaf with the entry of this rank, and the ranks of the leaf's entries.
+    /// Returns the packed entries of the leaf that contains `rank`, and the ranks that they cover.
     pub(super) fn leaf_at(&self, rank: usize) -> (&[u8], std::ops::Range<usize>) {
         let (node, packed, start) = self.find_leaf(rank);
         (packed, start..start + node.totals.len)
     }
 
-    /// The leaf with the entry of this rank, its entries, and the rank of the first.
+    /// Returns the leaf that contains `rank`, its packed entries, and the rank of its first entry.
     #[inline]
     fn find_leaf(&self, rank: usize) -> (&Node, &[u8], usize) {
         let (mut node, mut start) = (self, 0);
@@ -123,7 +125,7 @@ impl Node {
         }
     }
 
-    /// The length of the entries before this rank.
+    /// Returns the packed size of the entries before `rank`, in bytes.
     pub(super) fn bytes_before(&self, rank: usize) -> usize {
         match self.below() {
             Below::Entries(packed) => Entries(packed).split_off(rank).len(),
@@ -134,7 +136,8 @@ impl Node {
         }
     }
 
-    /// The rank of `key` and its value, or else the rank that it would get. The keys must be sorted.
+    /// Returns the rank and value of `key`, or the rank at which it would be inserted. The keys
+    /// must be sorted.
     pub(super) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let wanted = prefix(key);
         let begins_in_time = |child: &Node| {
@@ -149,7 +152,8 @@ impl Node {
                     return search_packed(packed, key, start);
                 }
                 Below::Children(children) => {
-                    // Unlike those of a binary search, these reads do not wait for each other.
+                    // Scan linearly, because unlike in a binary search, the loads do not depend on
+                    // each other.
                     let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
                     if children.get(at + 1).is_some_and(|child| child.first == wanted) {
                         at += children[at + 1..].partition_point(begins_in_time);
@@ -162,7 +166,7 @@ impl Node {
     }
 }
 
-/// Like [`Node::search`], for packed entries of which the first has the rank `start`.
+/// Like [`Node::search`], but for packed entries whose first entry has the rank `start`.
 pub(crate) fn search_packed<'a>(
     packed: &'a [u8],
     key: &[u8],
@@ -182,7 +186,7 @@ pub(crate) fn search_packed<'a>(
     Err(rank)
 }
 
-/// The [`Stride`] of packed entries.
+/// Computes the [`Stride`] of packed entries.
 pub(super) fn stride_of(packed: &[u8]) -> Stride {
     let mut rest = Entries(packed);
     let bytes = rest.split_off(1).len();
@@ -198,19 +202,19 @@ fn totals_of(children: &[Node]) -> Totals {
     children.iter().fold(Totals::default(), |sum, child| sum.plus(child.totals))
 }
 
-/// Reads the reference counts of these nodes into the processor's cache at once. Changing them
-/// would wait for one after the other.
+/// Loads the reference counts of these nodes into the CPU cache in parallel. Incrementing them
+/// directly would wait for one cache miss after another.
 pub(super) fn prefetch_counts(children: &[Node]) {
     black_box(children.iter().fold(false, |all, child| all ^ child.is_shared()));
 }
 
-/// The [`prefix`] of the first key of packed entries.
+/// Returns the [`prefix`] of the first key in packed entries.
 pub(super) fn first_prefix(packed: &[u8]) -> u64 {
     prefix(Entries(packed).next().unwrap_or_default().key)
 }
 
-/// The place of the child with the entry of this rank, and the number of entries before that child.
-/// A rank behind all entries belongs to the last child.
+/// Returns the index of the child that contains `rank`, and the number of entries before that
+/// child. A rank past the end belongs to the last child.
 pub(super) fn child_at(children: &[Node], rank: usize) -> (usize, usize) {
     let (mut at, mut before) = (0, 0);
     while at + 1 < children.len() && before + children[at].totals.len <= rank {
@@ -220,8 +224,8 @@ pub(super) fn child_at(children: &[Node], rank: usize) -> (usize, usize) {
     (at, before)
 }
 
-/// The first 8 bytes of a key, filled up with zeros. If two of these differ, they have the order of
-/// their keys.
+/// Returns the first 8 bytes of a key as a number, padded with zeros. If two prefixes differ, they
+/// compare in the same order as their keys.
 #[inline]
 fn prefix(key: &[u8]) -> u64 {
     match key.first_chunk() {

@@ -1,17 +1,18 @@
-//! Iterates over the entries of some ranks, from both ends.
+//! A double-ended iterator over a range of ranks.
 
 use super::node::Node;
 use crate::entry::{Entries, Entry};
 
-/// Consecutive entries of a collection. Skipping any number of them takes one search.
+/// An iterator over consecutive entries of a collection. Skipping any number of entries costs a
+/// single search.
 #[derive(Clone)]
 pub struct Range<'a> {
     leaves: Leaves<'a>,
-    /// The ranks that are left.
+    /// The ranks that have not been yielded yet.
     ranks: std::ops::Range<usize>,
-    /// The entries of a leaf from the first of these on.
+    /// The rest of the current leaf, starting at the first remaining rank.
     front: Entries<'a>,
-    /// The entries of a leaf up to the last of these.
+    /// The buffered entries of a leaf, ending at the last remaining rank.
     back: Vec<Entry<'a>>,
 }
 
@@ -22,7 +23,7 @@ enum Leaves<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// The entries must have these ranks.
+    /// Iterates over packed entries. `ranks` must be in bounds.
     pub(crate) fn of_packed(packed: &'a [u8], ranks: std::ops::Range<usize>) -> Self {
         Range { leaves: Leaves::One(packed), ranks, front: Entries::default(), back: Vec::new() }
     }
@@ -31,7 +32,7 @@ impl<'a> Range<'a> {
         Range { leaves: Leaves::Of(node), ..Range::of_packed(&[], ranks) }
     }
 
-    /// The entries of the leaf that has this rank, and the rank of the first one.
+    /// Returns the entries of the leaf that contains `rank`, and the rank of its first entry.
     fn leaf_at(&self, rank: usize) -> (Entries<'a>, usize) {
         match self.leaves {
             Leaves::One(packed) => (Entries(packed), 0),

@@ -1,4 +1,4 @@
-//! The tree against a naive twin: a vector.
+//! Tests the tree against a vector as a reference model.
 
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -20,7 +20,7 @@ impl Dice {
         self.0.next_u32() as usize % bound
     }
 
-    /// Mostly small, and now and then up to `most`.
+    /// Returns a size that is usually small, and occasionally up to `most`.
     fn size(&mut self, most: usize) -> usize {
         let bound = if self.below(25) == 0 { most } else { most.min(2) };
         self.below(bound + 1)
@@ -110,7 +110,7 @@ fn keys_are_found_as_by_a_binary_search() {
     let mut dice = Dice::new(1);
     let (mut tree, mut twin) = (Tree::default(), Twin::new());
     for _ in 0..8000 {
-        // Many keys share their first 8 bytes, or differ only by zeros at their ends.
+        // Many keys share their first 8 bytes, or differ only in trailing zeros.
         let mut key = vec![0; dice.below(3) * 4];
         key.extend((0..dice.below(7)).map(|_| dice.below(3) as u8));
         let found = twin.binary_search_by(|(other, _)| other.cmp(&key));
@@ -134,7 +134,7 @@ fn leaves_stay_filled_in_any_order_of_changes() {
         for _ in 0..2 {
             let (height, leaves) = check(tree.root.as_ref().unwrap());
             assert!(height <= 3 && leaves * LEAF_BYTES <= 4 * tree.totals().bytes, "{leaves}");
-            // Nine of ten entries go.
+            // Remove nine out of every ten entries.
             (0..tree.len() / 10).for_each(|at| splice(&mut tree, at, 9, &[]));
         }
     }
@@ -188,7 +188,7 @@ fn a_large_entry_stays_in_its_memory_wherever_it_goes() {
         let splice = Splice { at, removed, inserted: &owner };
         tree.apply_from(Some(&owner), splice, &mut Remains::default());
         twin.apply(splice, &mut Remains::default());
-        // Its neighbours come, and then it is replaced.
+        // Insert a neighbor on each side of the large entry, then replace it.
         for (at, removed) in [(at + 1, 0), (at, 0), (at + 1, 1)] {
             assert!(tree.pieces().any(|piece| piece.as_ptr() == owner.as_ptr()));
             for it in [&mut tree, &mut twin] {

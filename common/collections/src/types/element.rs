@@ -1,4 +1,5 @@
-//! The elements of all types, as RDB files, pages and printed files have them.
+//! A common representation of the elements of all types, used for RDB files, pages and printed
+//! files.
 
 use super::stream::StreamId;
 
@@ -9,56 +10,57 @@ pub enum Element<'a> {
     Member(&'a [u8]),
     /// A member with its score, which is never NaN.
     Scored(&'a [u8], f64),
-    /// A field with its value and its expiry.
+    /// A hash field with its value and its expiry time.
     Field(&'a [u8], &'a [u8], Option<u64>),
-    /// An entry with at least one name and value. Its id is above all earlier ones.
+    /// A stream entry with at least one name-value pair. Its id is greater than those of all
+    /// earlier entries.
     Entry(StreamId, &'a [[&'a [u8]; 2]]),
     /// A consumer group.
     Group {
-        /// Its name.
+        /// The group's name.
         name: &'a [u8],
-        /// The last id that it has got.
+        /// The id of the last entry delivered to the group.
         last_id: StreamId,
-        /// How many entries it has read, if that is known.
+        /// The number of entries that the group has read, if known.
         entries_read: Option<u64>,
     },
-    /// A consumer. It comes after its group.
+    /// A consumer. It follows the element for its group.
     Consumer {
-        /// The name of that group.
+        /// The name of the consumer's group.
         group: &'a [u8],
-        /// Its name.
+        /// The consumer's name.
         name: &'a [u8],
-        /// When it last asked for entries.
+        /// The time at which the consumer last asked for entries.
         seen_ms: u64,
-        /// When it last got one.
+        /// The time at which the consumer last received an entry.
         active_ms: Option<u64>,
     },
-    /// An entry that is pending for a consumer. It comes after that.
+    /// An entry that is pending for a consumer. It follows the element for that consumer.
     Pending {
         /// The name of the group.
         group: &'a [u8],
         /// The name of the consumer.
         consumer: &'a [u8],
-        /// The id of the entry, which may be gone.
+        /// The id of the entry, which may have been deleted since.
         id: StreamId,
-        /// When it was last delivered.
+        /// The time of the entry's last delivery.
         delivered_ms: u64,
-        /// How often it was delivered.
+        /// The number of times the entry has been delivered.
         deliveries: u64,
     },
-    /// What a stream knows about the entries that are gone.
+    /// A stream's metadata about its history, including entries that have been removed.
     Past {
-        /// No entry has a higher id.
+        /// The stream's last id. No entry has a higher id.
         last_id: StreamId,
-        /// At least the number of entries.
+        /// The number of entries ever added, which is at least the current number of entries.
         entries_added: u64,
-        /// At most the last id.
+        /// The highest id that was deleted, which is at most `last_id`.
         max_deleted_id: StreamId,
     },
 }
 
 impl Element<'_> {
-    /// Calls `each` with its names and values.
+    /// Calls `each` with every name and value in the element.
     pub fn for_each_text(&self, mut each: impl FnMut(&[u8])) {
         match *self {
             Element::Member(name)

@@ -1,14 +1,14 @@
-//! A hash: fields with values.
+//! The hash type, which maps fields to values.
 //!
 //! | form | key | value | order |
 //! | --- | --- | --- | --- |
 //! | packed | the field | its value | as they were added |
 //! | tree | `F`, then the field as in `hashed` | its value | by key |
 //!
-//! Format 3 has only the packed form, up to the item size.
+//! Format 3 supports only the packed form, up to the item size limit.
 //!
-//! A hash becomes a tree when a field gets a [deadline](FieldDeadlines). An expired field is hidden
-//! until it is [removed](Hash::remove_expired).
+//! A hash is converted to a tree when a field gets a [deadline](FieldDeadlines). An expired field
+//! is hidden until it is [removed](Hash::remove_expired).
 
 use std::ops::Range;
 
@@ -21,18 +21,20 @@ use crate::tree::{LEAF_BYTES, Remains, Tree};
 
 const FIELDS: u8 = b'F';
 
-/// Redis keeps the order of a hash with at most so many fields, if no field or value is longer.
+/// Redis preserves the insertion order of a hash that has at most `MOST_PACKED_FIELDS` fields and
+/// no field or value longer than `SHORT_BYTES`.
 const MOST_PACKED_FIELDS: usize = 512;
 const SHORT_BYTES: usize = 64;
 
-/// See the top of this file.
+/// A Redis hash. Small hashes are packed in insertion order, and large ones are trees ordered by
+/// the hash of each field.
 #[derive(Clone, Default, Debug)]
 pub struct Hash {
     entries: Collection,
     stays_packed: bool,
     /// Whether all fields and values are known to be short.
     is_short: bool,
-    /// Fields with deadlines up to this time have expired.
+    /// Fields whose deadlines are at or before this time have expired.
     clock_ms: u64,
 }
 
@@ -53,27 +55,29 @@ impl Type for Hash {
 }
 
 impl Hash {
-    /// Keeps it packed at any size, for a cluster that writes format 3.
+    /// Keeps the hash packed at any size, for a cluster that still writes format 3.
     pub fn stay_packed(&mut self) {
         self.stays_packed = true;
     }
 
-    /// The field in an entry of a tree, with its value, if the entry is a field.
+    /// Decodes an entry of a hash's tree into a field and its value. Returns `None` for entries
+    /// that are not fields.
     pub fn field_in(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
         entry.key.starts_with(&[FIELDS]).then(|| (hashed::member(entry.key), entry.value))
     }
 
-    /// The number of fields.
+    /// Returns the number of fields that have not expired.
     pub fn len(&self) -> usize {
         self.ranks().len() - self.expired()
     }
 
-    /// Whether it has no field.
+    /// Returns whether the hash has no unexpired fields.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A lookup takes about as long as copying so many bytes.
+    /// Estimates the cost of one lookup, as the number of bytes that could be copied in the same
+    /// time.
     pub fn lookup_bytes(&self) -> usize {
         match self.entries.is_packed() {
             true => 16 * (1 + self.entries.len()),
@@ -82,14 +86,15 @@ impl Hash {
         }
     }
 
-    /// A change may make it a tree first. That takes about as long as copying so many bytes, where
-    /// it is worth counting: format 3 has packed hashes of any size.
+    /// Estimates the cost of the conversion to a tree that the next change may trigger, as the
+    /// number of bytes that could be copied in the same time. It is nonzero only for oversized
+    /// packed hashes, which format 3 allows.
     pub fn unpack_bytes(&self) -> usize {
         let is_long = self.entries.is_packed() && self.entries.len() > MOST_PACKED_FIELDS;
         if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }
     }
 
-    /// Its length in the packed form, or a little less.
+    /// Returns the size of the hash in packed form. The result may be slightly too low.
     pub fn packed_bytes(&self) -> usize {
         let added = if self.entries.is_packed() { 0 } else { hashed::HEAD_BYTES + 1 };
         let fields = self.ranks();
@@ -100,25 +105,26 @@ impl Hash {
         (self.entries.bytes() - deadline_bytes).saturating_sub(added * fields.len())
     }
 
-    /// The packed form, which events and dumps have.
+    /// Returns the hash in packed form, as used by events and dumps.
     pub fn to_packed(&self) -> Vec<u8> {
         let mut packed = Vec::with_capacity(self.packed_bytes());
         self.fields().for_each(|(field, value)| Entry::new(field, value).pack(&mut packed));
         packed
     }
 
-    /// All fields with their values.
+    /// Iterates over all unexpired fields and their values.
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.fields_of(self.ranks())
     }
 
-    /// The field of this rank among [all fields](Hash::fields), with its value. No field may
-    /// have [expired](Hash::expired).
+    /// Returns the field at `rank` among [all fields](Hash::fields), with its value. The hash must
+    /// not contain any [expired](Hash::expired) fields.
     pub fn at(&self, rank: usize) -> Option<(&[u8], &[u8])> {
         self.entries.at(self.ranks().start + rank).map(|entry| self.field(entry))
     }
 
-    /// About `count` fields from a cursor on, and the next cursor. A packed hash is one page.
+    /// Returns about `count` fields starting at `cursor`, and the next cursor. A packed hash is
+    /// returned as a single page.
     pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = (&[u8], &[u8])>, u64) {
         let (ranks, next) = match self.entries.is_packed() {
             true => (0..self.len(), 0),
@@ -127,7 +133,7 @@ impl Hash {
         (self.fields_of(ranks), next)
     }
 
-    /// The value of a field.
+    /// Returns the value of a field.
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
         match self.entries.is_packed() {
             true => self.entries.packed().find_key(field).map(|(_, value)| value),
@@ -136,13 +142,13 @@ impl Hash {
         }
     }
 
-    /// Gives a field this value, and no deadline. Returns whether the field is new.
+    /// Sets a field's value and removes its deadline. Returns whether the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         let had_expired = self.take_deadline(field);
         self.put(field, value) || had_expired
     }
 
-    /// Gives a field this value. It keeps its deadline, unless it has expired.
+    /// Sets a field's value. The field keeps its deadline unless that has passed.
     pub fn update(&mut self, field: &[u8], value: &[u8]) {
         if self.has_expired(field) {
             self.take_deadline(field);
@@ -161,7 +167,7 @@ impl Hash {
         found.is_none()
     }
 
-    /// Removes a field. Returns whether it was there.
+    /// Removes a field. Returns whether it was present.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         if self.entries.is_packed() && self.packed_rank(field).is_none() {
             return false;
@@ -173,7 +179,8 @@ impl Hash {
         self.packed_rank(field).map(|at| self.entries.remove_range(at..at + 1)).is_some()
     }
 
-    /// With the last field, the expired ones go, too.
+    /// Removes a field from the tree form. If no unexpired field remains, the expired fields are
+    /// removed too.
     fn remove_from_tree(&mut self, field: &[u8]) -> bool {
         self.take_deadline(field);
         let was_there = self.entries.remove(&hashed::key(FIELDS, field));
@@ -183,7 +190,7 @@ impl Hash {
         was_there
     }
 
-    /// The ranks of the fields, expired or not.
+    /// Returns the ranks of all fields, including expired ones.
     fn ranks(&self) -> Range<usize> {
         self.deadlines().map_or(0, FieldDeadlines::entries)..self.entries.len()
     }
@@ -202,7 +209,8 @@ impl Hash {
         (if self.entries.is_packed() { entry.key } else { hashed::member(entry.key) }, entry.value)
     }
 
-    /// Becomes a tree if it is too large for a packed hash with a field or value of this length.
+    /// Converts the hash to a tree if it could not stay packed with a new field or value of length
+    /// `new_bytes`.
     fn unpack_for(&mut self, new_bytes: usize) {
         if !self.entries.is_packed() || self.stays_packed {
             return;
@@ -223,14 +231,14 @@ impl Hash {
     }
 }
 
-/// The deadlines of fields, on the replicated clock.
+/// Methods for field deadlines, which are measured on the replicated clock.
 impl Hash {
-    /// The deadline of a field, if it has one.
+    /// Returns the deadline of a field, if it has one.
     pub fn deadline_ms(&self, field: &[u8]) -> Option<u64> {
         self.deadlines()?.get(field)
     }
 
-    /// Gives a field this deadline, or none. The field must be there.
+    /// Sets or removes the deadline of a field, which must exist.
     pub fn set_deadline(&mut self, field: &[u8], deadline_ms: Option<u64>) {
         let Some(deadline_ms) = deadline_ms else {
             self.take_deadline(field);
@@ -242,17 +250,19 @@ impl Hash {
         set_deadline(&mut self.entries, field, deadline_ms);
     }
 
-    /// Notes the [deadline of its item](FieldDeadlines::item_ms), if a field has one.
+    /// Records the [deadline of the item itself](FieldDeadlines::item_ms). Does nothing unless a
+    /// field has a deadline.
     pub fn set_item_deadline(&mut self, deadline_ms: u64) {
         set_item_ms(&mut self.entries, deadline_ms);
     }
 
-    /// The number of hidden fields.
+    /// Returns the number of fields that have expired but have not been removed yet.
     pub fn expired(&self) -> usize {
         self.deadlines().map_or(0, |deadlines| deadlines.count_through(self.clock_ms))
     }
 
-    /// Removes the field that has expired first. Returns the length of its name, if there is one.
+    /// Removes the field that expired first and returns the length of its name, or `None` if no
+    /// field has expired.
     pub fn remove_expired(&mut self) -> Option<usize> {
         let (_, field) = self.deadlines()?.nth(0).filter(|(at_ms, _)| *at_ms <= self.clock_ms)?;
         let field = field.to_vec();
@@ -270,7 +280,7 @@ impl Hash {
         due.and_then(|deadlines| deadlines.get(field)).is_some_and(|at_ms| at_ms <= self.clock_ms)
     }
 
-    /// Returns whether the field had expired.
+    /// Removes a field's deadline, and returns whether the field had expired.
     fn take_deadline(&mut self, field: &[u8]) -> bool {
         remove_deadline(&mut self.entries, field).is_some_and(|at_ms| at_ms <= self.clock_ms)
     }
@@ -280,7 +290,7 @@ const HEAD: &[u8] = b"A";
 const BY_TIME: u8 = b'D';
 const BY_FIELD: u8 = b'E';
 
-/// The length of what precedes the field in a key of `D`.
+/// The length of the section byte and the time, which precede the field in a key of section `D`.
 const TIME_KEY_BYTES: usize = 9;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -307,7 +317,8 @@ impl Head {
     }
 }
 
-/// The deadlines of a hash's fields. While a field has one, the tree begins with these sections:
+/// A view of the deadlines of a hash's fields. While any field has a deadline, the tree starts with
+/// these sections:
 ///
 /// | key | value | purpose |
 /// | --- | --- | --- |
@@ -315,13 +326,14 @@ impl Head {
 /// | `D`, `time:u64`, the field | empty | the fields in the order of their deadlines |
 /// | `E`, then the field as in `hashed` | `time:u64` | the deadline of each field |
 ///
-/// Numbers are big-endian. A deadline is a time plus the shift, in milliseconds on the replicated
-/// clock. So one change postpones all deadlines.
+/// Numbers are big-endian. A deadline is the stored time plus the shift, in milliseconds on the
+/// replicated clock, so changing the shift postpones all deadlines at once.
 ///
-/// If all fields have deadlines, the item is stored with the last of them, and expires like any
-/// other. The head keeps the deadline that clients have given the item itself; 0 is none.
+/// If every field has a deadline, the item is stored with the latest of them and expires like any
+/// other item. The head keeps the deadline that clients set on the item itself, with 0 meaning
+/// none.
 ///
-/// Each of its answers takes a lookup or two.
+/// Each query takes one or two lookups.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldDeadlines<'a> {
     tree: &'a Tree,
@@ -329,7 +341,7 @@ pub struct FieldDeadlines<'a> {
 }
 
 impl<'a> FieldDeadlines<'a> {
-    /// Those in the tree of a hash. `None` if no field has a deadline.
+    /// Returns the deadlines in a hash's tree, or `None` if no field has a deadline.
     #[inline]
     pub fn of(tree: &'a Tree) -> Option<Self> {
         if tree.first_byte() != HEAD[0] {
@@ -341,20 +353,22 @@ impl<'a> FieldDeadlines<'a> {
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
     }
 
-    /// Like [`FieldDeadlines::of`]. If there are none, it mostly leaves the splices deferred.
+    /// Like [`FieldDeadlines::of`], but usually avoids applying deferred splices if there are no
+    /// deadlines.
     #[inline]
     pub fn of_journaled(journaled: &'a Journaled) -> Option<Self> {
         (journaled.first_byte() == HEAD[0]).then(|| FieldDeadlines::of(journaled.tree()))?
     }
 
-    /// The field in an entry of a tree, with its deadline, if the entry is one. The deadline is too
-    /// early by as much as the tree was [postponed](FieldDeadlines::postponed).
+    /// Decodes an entry of a hash's tree into a field and its deadline, or returns `None` for other
+    /// entries. The deadline does not include the time by which the tree was
+    /// [postponed](FieldDeadlines::postponed).
     pub fn deadline_in(entry: Entry<'_>) -> Option<(&[u8], u64)> {
         let time = entry.key.starts_with(&[BY_FIELD]).then_some(entry.value)?;
         Some((hashed::member(entry.key), Head::default().deadline_of(time)?))
     }
 
-    /// The deadline that clients have given the item; 0 for none.
+    /// Returns the deadline that clients set on the item itself, or 0 if there is none.
     pub fn item_ms(self) -> u64 {
         match self.head.item_time {
             0 => 0,
@@ -362,23 +376,23 @@ impl<'a> FieldDeadlines<'a> {
         }
     }
 
-    /// When the last field expires, if all of them do.
+    /// Returns the time at which the last field expires, if every field has a deadline.
     pub fn end_ms(self) -> Option<u64> {
         let count = self.count();
         self.nth(count.checked_sub(1)?).filter(|_| self.tree.len() == 1 + 3 * count).map(|it| it.0)
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub fn first_ms(self) -> Option<u64> {
         self.nth(0).map(|(deadline_ms, _)| deadline_ms)
     }
 
-    /// The earliest deadline after this time.
+    /// Returns the earliest deadline after `clock_ms`.
     pub fn first_after(self, clock_ms: u64) -> Option<u64> {
         self.nth(self.count_through(clock_ms)).map(|(deadline_ms, _)| deadline_ms)
     }
 
-    /// The tree in which all deadlines are so much later, also that of the item.
+    /// Returns a copy of the tree in which all deadlines, including the item's, are `by_ms` later.
     pub fn postponed(self, by_ms: u64) -> Tree {
         let head = Head { shift_ms: self.head.shift_ms.saturating_add(by_ms), ..self.head };
         let (mut tree, mut inserted) = (self.tree.clone(), Vec::new());
@@ -387,17 +401,17 @@ impl<'a> FieldDeadlines<'a> {
         tree
     }
 
-    /// The number of entries in its sections.
+    /// Returns the number of tree entries in the deadline sections.
     fn entries(self) -> usize {
         1 + 2 * self.count()
     }
 
-    /// Whether there is a deadline up to this time. It needs no search.
+    /// Returns whether any deadline is at or before `clock_ms`. This needs no key search.
     fn has_any_through(self, clock_ms: u64) -> bool {
         self.first_ms().is_some_and(|first_ms| first_ms <= clock_ms)
     }
 
-    /// The number of deadlines up to this time.
+    /// Returns the number of deadlines at or before `clock_ms`.
     fn count_through(self, clock_ms: u64) -> usize {
         if !self.has_any_through(clock_ms) {
             return 0;
@@ -409,7 +423,7 @@ impl<'a> FieldDeadlines<'a> {
         self.head.deadline_of(self.tree.search(&hashed::key(BY_FIELD, field)).ok()?.1)
     }
 
-    /// The deadline of this rank, with its field.
+    /// Returns the deadline at `rank` in time order, with its field.
     fn nth(self, rank: usize) -> Option<(u64, &'a [u8])> {
         let entry = self.tree.range(1 + rank..2 + rank).next()?;
         let (head, field) = entry.key.split_at_checked(TIME_KEY_BYTES)?;
@@ -429,7 +443,8 @@ fn deadline_of(entries: &Collection) -> Option<FieldDeadlines<'_>> {
     FieldDeadlines::of_journaled(entries.journaled()?)
 }
 
-/// Gives a field of a tree this deadline. Its splices fall in rank, so none has to see the others.
+/// Sets the deadline of a field in a hash's tree. The splices are applied in descending rank order,
+/// so that none depends on the result of another.
 fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
     let head = deadline_of(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
         entries.insert(HEAD, &Head::default().encode());
@@ -452,7 +467,7 @@ fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
     }
 }
 
-/// Takes a field's deadline away, and returns it.
+/// Removes a field's deadline and returns it.
 fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
     let deadlines = deadline_of(entries)?;
     let (head, deadline_ms) = (deadlines.head, deadlines.get(field)?);
@@ -474,20 +489,21 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
     }
 }
 
-// Makes a hash of many fields. Inserting each would scan and copy all earlier ones while it is packed.
+// Builds a hash from many fields. While a hash is packed, inserting the fields one by one would
+// scan and copy all earlier fields each time.
 
-/// The words of the filter. It has 16 bits for each field of the longest packed hash.
+/// The number of words in the filter, which gives 16 bits per field of the largest packed hash.
 const FILTER_WORDS: usize = MOST_PACKED_FIELDS / 4;
 
-/// Its hash is the same as if each field were [inserted](Hash::insert).
+/// Builds a hash efficiently, with the same result as [inserting](Hash::insert) each field.
 #[derive(Debug)]
 pub struct HashBuilder {
-    /// The first fields, while they are few and short.
+    /// The fields so far in packed form, as long as they are few and short.
     packed: Vec<u8>,
     count: usize,
-    /// The hash of each of them sets a bit. A field whose bit is not set is new.
+    /// A Bloom filter with one bit per packed field. A field whose bit is clear is known to be new.
     filter: [u64; FILTER_WORDS],
-    /// All fields, after that.
+    /// The hash that holds all fields once the fast path no longer applies.
     hash: Option<Hash>,
 }
 
@@ -511,14 +527,14 @@ impl HashBuilder {
         true
     }
 
-    /// The hash with the fields so far.
+    /// Returns the hash with the fields inserted so far.
     pub fn hash(&mut self) -> &mut Hash {
         let packed = &mut self.packed;
         self.hash
             .get_or_insert_with(|| Hash::of(Contents::Packed(std::mem::take(packed).into()).into()))
     }
 
-    /// Adds a field to the filter. Returns whether it is among the packed ones.
+    /// Adds a field to the filter, and returns whether it is already among the packed fields.
     fn has_seen(&mut self, field: &[u8]) -> bool {
         let hash = hashed::hash(field);
         let word = &mut self.filter[(hash / u64::BITS) as usize % FILTER_WORDS];
@@ -535,7 +551,8 @@ mod tests {
 
     #[test]
     fn it_builds_what_inserts_do() {
-        // The number of fields, the one with a long value, and the one that repeats a name.
+        // Each case gives the number of fields, which field has a long value, and which repeats a
+        // name.
         let cases =
             [(9, 4, 0), (400, 300, 0), (400, 0, 300), (512, 0, 0), (513, 0, 0), (520, 0, 518)];
         for (count, long, repeated) in cases {

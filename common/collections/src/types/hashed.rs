@@ -1,11 +1,12 @@
-//! A section of a tree whose members are in the order of their hashes.
+//! A section of a tree whose members are ordered by their hashes.
 //!
 //! ```text
 //! key  section:u8 hash:u32 member        the hash is big-endian: the top of its XXH3-64
 //! ```
 //!
-//! A hash is a cursor that stays valid through all changes, and on all servers. It needs no secret
-//! seed: members with equal hashes are sorted by their bytes, and cost a tree no more than others.
+//! A hash value serves as a scan cursor that stays valid across all changes and on all servers. No
+//! secret seed is needed, because members with equal hashes are sorted by their bytes and so cost
+//! the tree no more than other members.
 
 use std::ops::Range;
 
@@ -13,20 +14,20 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::collection::Collection;
 
-/// The length of what precedes the member in a key.
+/// The length of the section byte and the hash, which precede the member in a key.
 pub(super) const HEAD_BYTES: usize = 5;
 
-/// The key of a member.
+/// Returns the tree key for `member`.
 pub(super) fn key(section: u8, member: &[u8]) -> Vec<u8> {
     [&head(section, hash(member)), member].concat()
 }
 
-/// What members are sorted by first.
+/// Returns the hash by which members are primarily sorted.
 pub(super) fn hash(member: &[u8]) -> u32 {
     (xxh3_64(member) >> 32) as u32
 }
 
-/// The member of a key.
+/// Extracts the member from a tree key.
 pub(super) fn member(key: &[u8]) -> &[u8] {
     key.get(HEAD_BYTES..).unwrap_or_default()
 }
@@ -36,8 +37,8 @@ fn head(section: u8, hash: u32) -> [u8; HEAD_BYTES] {
     [section, a, b, c, d]
 }
 
-/// The ranks of about `count` members from a cursor on, and the next cursor. 0 is the first cursor, and
-/// follows the last.
+/// Returns the ranks of about `count` members starting at `cursor`, and the next cursor. A scan
+/// starts with cursor 0, and 0 is returned after the last page.
 pub(super) fn page(
     all: &Collection,
     section: u8,

@@ -1,4 +1,4 @@
-//! Sorted integers of one width: the members of a small set.
+//! The encoding of a small set of integers as a sorted array with a fixed width.
 //!
 //! ```text
 //! integers  width:u8 integer*      each in `width` bytes, 1 to 8: little-endian, two's complement
@@ -42,7 +42,8 @@ impl<'a> Integers<'a> {
         (0..self.len()).map(move |rank| self.at(rank))
     }
 
-    /// Binary search: `Ok` with the rank of `wanted`, or `Err` with the rank that it would get.
+    /// Searches for `wanted`. Returns `Ok` with its rank, or `Err` with the rank at which it would
+    /// be inserted.
     pub(super) fn search(self, wanted: i64) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -52,7 +53,7 @@ impl<'a> Integers<'a> {
         if low < self.len() && self.at(low) == wanted { Ok(low) } else { Err(low) }
     }
 
-    /// The binary form with `new` inserted at `rank`.
+    /// Returns the binary form with `new` inserted at `rank`.
     pub(super) fn with(self, rank: usize, new: i64) -> Vec<u8> {
         if width_of(new) > self.width {
             let mut all: Vec<i64> = self.iter().collect();
@@ -63,14 +64,14 @@ impl<'a> Integers<'a> {
         [&[self.width as u8], front, &new.to_le_bytes()[..self.width], back].concat()
     }
 
-    /// The binary form without the integers at `ranks`, which must be in bounds.
+    /// Returns the binary form without the integers at `ranks`, which must be in bounds.
     pub(super) fn without(self, ranks: std::ops::Range<usize>) -> Vec<u8> {
         let (front, back) = (ranks.start * self.width, ranks.end * self.width);
         [&[self.width as u8], &self.bytes[..front], &self.bytes[back..]].concat()
     }
 }
 
-/// The bytes that an integer needs, with its sign.
+/// Returns the number of bytes needed for an integer, including its sign bit.
 fn width_of(integer: i64) -> usize {
     (1 + i64::BITS - (integer ^ integer >> 63).leading_zeros()).div_ceil(8) as usize
 }

@@ -1,6 +1,6 @@
-//! A list: elements in the order that its commands have given them.
+//! The list type, whose elements are in the order in which commands placed them.
 //!
-//! In both forms, an entry has an empty key, and its value is the element.
+//! In both the packed and the tree form, each entry has an empty key and the element as its value.
 
 use std::ops::Range;
 
@@ -14,11 +14,11 @@ use crate::tree::LEAF_BYTES;
 pub enum End {
     /// The end with rank 0.
     Left,
-    /// The other one.
+    /// The end with the highest rank.
     Right,
 }
 
-/// See the top of this file.
+/// A Redis list.
 #[derive(Clone, Default, Debug)]
 pub struct List {
     entries: Collection,
@@ -37,27 +37,28 @@ impl Type for List {
 }
 
 impl List {
-    /// The number of elements.
+    /// Returns the number of elements.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether it has no element.
+    /// Returns whether the list has no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Finding a rank takes about as long as copying so many bytes.
+    /// Estimates the cost of locating a rank, as the number of bytes that could be copied in the
+    /// same time.
     pub fn lookup_bytes(&self) -> usize {
         self.entries.bytes().min(LEAF_BYTES)
     }
 
-    /// The element of this rank.
+    /// Returns the element at `rank`.
     pub fn at(&self, rank: usize) -> Option<&[u8]> {
         self.entries.at(rank).map(|entry| entry.value)
     }
 
-    /// The elements of these ranks, as far as there are any.
+    /// Iterates over the elements at `ranks`. Ranks past the end are ignored.
     pub fn range(
         &self,
         ranks: Range<usize>,
@@ -65,7 +66,7 @@ impl List {
         self.entries.range(ranks).map(|entry| entry.value)
     }
 
-    /// Up to `count` elements with their ranks, beginning at one end.
+    /// Iterates over up to `count` elements and their ranks, starting at the end `from`.
     pub fn walk(&self, from: End, count: usize) -> impl Iterator<Item = (usize, &[u8])> {
         let mut ranks = self.ranks_at(from, count);
         let mut elements = self.range(ranks.clone());
@@ -75,7 +76,7 @@ impl List {
         })
     }
 
-    /// Adds elements at one end, one after the other. So the last one becomes the outermost.
+    /// Pushes `elements` onto one end in order, so that the last of them ends up outermost.
     pub fn push(&mut self, end: End, elements: &[impl AsRef<[u8]>]) {
         let elements = elements.iter().map(AsRef::as_ref);
         match end {
@@ -84,17 +85,17 @@ impl List {
         }
     }
 
-    /// Removes up to `count` elements at one end.
+    /// Removes up to `count` elements from one end.
     pub fn remove_at(&mut self, end: End, count: usize) {
         self.remove_range(self.ranks_at(end, count));
     }
 
-    /// Removes the elements of these ranks.
+    /// Removes the elements at `ranks`.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         self.entries.remove_range(ranks);
     }
 
-    /// Replaces the elements of these ranks by others.
+    /// Replaces the elements at `ranks` with `new`.
     pub fn splice<'e>(&mut self, ranks: Range<usize>, new: impl IntoIterator<Item = &'e [u8]>) {
         self.entries.splice(ranks, new.into_iter().map(|element| Entry::new(b"", element)));
         self.entries.unpack_if_long();

@@ -1,5 +1,5 @@
-//! The types of collections. Each file says what the entries of its type are, in both forms. That is
-//! a part of the format of logs and checkpoints.
+//! The collection types. Each file documents its type's entries in both the packed and the tree
+//! form. These layouts are part of the format of logs and checkpoints.
 
 mod element;
 mod hash;
@@ -21,17 +21,17 @@ pub use sorted_set::{Scored, SortedSet};
 pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId, StreamPart};
 pub use string::{CHUNK_BYTES, Chunks, StringView};
 
-/// A collection whose entries have a meaning. Without entries, it does not exist.
+/// A typed view of a collection. A collection with no entries is treated as nonexistent.
 pub trait Type: Sized {
-    /// Its code on disks.
+    /// The code that identifies the type on disk.
     const CODE: u8;
 
-    /// The entries must be those of this type.
+    /// Wraps a collection, whose entries must have this type's layout.
     fn of(collection: Collection) -> Self;
 
-    /// Hides the elements that have expired when the replicated clock shows this time.
+    /// Hides the elements that have expired at the given time on the replicated clock.
     fn hide_expired(&mut self, _clock_ms: u64) {}
 
-    /// Its entries.
+    /// Returns the underlying collection.
     fn into_collection(self) -> Collection;
 }

@@ -1,4 +1,4 @@
-//! A set: distinct members.
+//! The set type, which holds distinct members.
 //!
 //! | form | key | value | order |
 //! | --- | --- | --- | --- |
@@ -6,7 +6,8 @@
 //! | integers, from format 7 on | empty; one entry | all members, as in `integers` | ascending |
 //! | tree | `M`, then the member as in `hashed` | empty | by key |
 //!
-//! Redis promises no order. But its small sets have this one, and programs have come to expect it.
+//! Redis does not guarantee any order, but its small sets have this one and programs have come to
+//! rely on it.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -47,7 +48,8 @@ impl Type for Set {
 }
 
 impl Set {
-    /// The set of these members, which must be distinct. It is faster than inserting each.
+    /// Creates a set from `members`, which must be distinct. This is faster than inserting them one
+    /// by one.
     pub fn of_distinct(mut members: Vec<&[u8]>) -> Set {
         let mut entries = Collection::default();
         if fit_packed(members.iter().copied(), members.len()) {
@@ -59,7 +61,7 @@ impl Set {
         Set::of(entries)
     }
 
-    /// Whether the packed entries of a set are in the integer form.
+    /// Returns whether the packed entries of a set are in the integer form.
     #[inline]
     pub fn has_integers(packed: &[u8]) -> bool {
         matches!(packed, [0, 1..=u8::MAX, ..])
@@ -87,7 +89,7 @@ impl Set {
         }
     }
 
-    /// The members, if the set is in the integer form.
+    /// Returns the members, if the set is in the integer form.
     #[inline]
     fn integers(&self) -> Option<Integers<'_>> {
         self.texts
@@ -101,7 +103,7 @@ impl Set {
         self.texts = Some(OnceLock::new());
     }
 
-    /// A collection with one entry per member, whatever the form of the set.
+    /// Returns a collection with one entry per member, regardless of the set's form.
     #[inline]
     fn each(&self) -> &Collection {
         let Some((texts, integers)) = self.texts.as_ref().zip(self.integers()) else {
@@ -124,32 +126,34 @@ impl Set {
         }
     }
 
-    /// The member in an entry of a tree.
+    /// Extracts the member from an entry of a set's tree.
     pub fn member_in(entry: Entry<'_>) -> &[u8] {
         hashed::member(entry.key)
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.integers().map_or(self.entries.len(), Integers::len)
     }
 
-    /// Whether the set is empty.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The cost of one lookup, as the number of bytes that could be copied in the same time.
+    /// Estimates the cost of one lookup, as the number of bytes that could be copied in the same
+    /// time.
     pub fn lookup_bytes(&self) -> usize {
         if self.entries.is_packed() { 16 * (1 + self.entries.len()) } else { LEAF_BYTES }
     }
 
-    /// All members.
+    /// Iterates over all members.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator + Clone {
         self.range(0..self.len())
     }
 
-    /// The members at `ranks` among [all members](Set::members). Ranks past the end are ignored.
+    /// Iterates over the members at `ranks` among [all members](Set::members). Ranks past the end
+    /// are ignored.
     pub fn range(
         &self,
         ranks: Range<usize>,
@@ -159,12 +163,13 @@ impl Set {
         entries.map(move |entry| if is_packed { entry.key } else { hashed::member(entry.key) })
     }
 
-    /// The member of this rank.
+    /// Returns the member at `rank`.
     pub fn at(&self, rank: usize) -> Option<&[u8]> {
         self.range(rank..self.len()).next()
     }
 
-    /// About `count` members from a cursor on, and the next cursor. A packed set is one page.
+    /// Returns about `count` members starting at `cursor`, and the next cursor. A packed set is
+    /// returned as a single page.
     pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = &[u8]>, u64) {
         let (ranks, next) = match self.entries.is_packed() {
             true => (0..self.len(), 0),
@@ -173,14 +178,14 @@ impl Set {
         (self.range(ranks), next)
     }
 
-    /// Whether the set has this member.
+    /// Returns whether the set contains `member`.
     pub fn contains(&self, member: &[u8]) -> bool {
         self.rank(member).is_some()
     }
 
-    /// Returns a [`Set::contains`] for the members of `other`, to be called in their order. All
-    /// trees have the same order, so two trees of similar size are walked together, without
-    /// searches.
+    /// Returns a function equivalent to [`Set::contains`], which must be called with the members of
+    /// `other` in their order. All trees use the same order, so two trees of similar size are
+    /// walked in step instead of being searched.
     pub fn finder_for<'a>(&'a self, other: &Set) -> impl FnMut(&[u8]) -> bool + use<'a> {
         let are_trees = !self.entries.is_packed() && !other.entries.is_packed();
         let walks = are_trees && self.len() / 8 <= other.len();
@@ -197,7 +202,8 @@ impl Set {
         let with_hash = |(at, member)| (hashed::hash(member), member, at);
         let mut all: Vec<(u32, &[u8], usize)> =
             members.into_iter().enumerate().map(with_hash).collect();
-        // The members of a tree are sorted already, and this sort merges such runs.
+        // Members that come from a tree are already sorted, and the stable sort merges such runs
+        // cheaply.
         all.sort_by_key(|&(hash, member, _)| (hash, member));
         all.dedup_by_key(|&mut (hash, member, _)| (hash, member));
         if all.len() <= MOST_PACKED_INTEGERS {
@@ -236,12 +242,12 @@ impl Set {
         true
     }
 
-    /// Removes a member. Returns whether it was there.
+    /// Removes a member. Returns whether it was present.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         self.rank(member).map(|at| self.remove_range(at..at + 1)).is_some()
     }
 
-    /// Removes the members of these ranks.
+    /// Removes the members at `ranks`.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         match self.integers() {
             Some(all) if ranks.start < ranks.end.min(all.len()) => {
@@ -262,7 +268,8 @@ impl Set {
         }
     }
 
-    /// The rank that a new integer gets, if all members are integers in ascending order.
+    /// Returns the rank at which to insert `member`, provided that it and all existing members are
+    /// integers and the existing members are in ascending order.
     fn rank_among_integers(&self, member: &[u8]) -> Option<usize> {
         let new = integer(member)?;
         let (rank, _) = self.members().try_fold((0, i64::MIN), |(rank, last), other| {
@@ -273,7 +280,7 @@ impl Set {
     }
 }
 
-/// Whether these `len` members fit the packed form.
+/// Returns whether the `len` given members fit the packed form.
 fn fit_packed<'a>(mut members: impl Iterator<Item = &'a [u8]> + Clone, len: usize) -> bool {
     if len > MOST_PACKED_MEMBERS {
         return len <= MOST_PACKED_INTEGERS && members.all(|member| integer(member).is_some());

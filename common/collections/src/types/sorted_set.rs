@@ -1,4 +1,4 @@
-//! A sorted set: distinct members, in the order of their scores and then of their bytes.
+//! The sorted set type, whose distinct members are ordered by score and then by their bytes.
 //!
 //! | form | key | value | order |
 //! | --- | --- | --- | --- |
@@ -6,10 +6,10 @@
 //! | tree, by score | `A`, the ordered score, the member | empty | by key |
 //! | tree, by member | `M`, then the name as in `hashed` | ordered score, separator | by key |
 //!
-//! **A long member is stored once.** The *name* of a short member is the member, and its separator
-//! is empty. The name of a long one is its SHA-256. Its *separator* is a beginning of the member
-//! that sorts after all earlier members with the same score, so a scan finds the member with one
-//! search:
+//! **A long member is stored only once.** The section by member stores a *name* for each member. A
+//! short member is its own name and has an empty separator. A long member's name is its SHA-256
+//! digest. Its *separator* is a prefix of the member that sorts after all earlier members with the
+//! same score, so a scan can find the member in the section by score with a single search:
 //!
 //! ```text
 //! score  member              separator
@@ -18,7 +18,8 @@
 //! 7      {"job":"sync",…}    {"job":"s
 //! ```
 //!
-//! A new member may lengthen the separator of the next one. A removal leaves all separators valid.
+//! Inserting a member may lengthen the separator of the next member. Removing a member leaves all
+//! separators valid.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -30,30 +31,31 @@ use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::tree::LEAF_BYTES;
 
-/// This section comes first, so its ranks are those of the members.
+/// The section by score comes first, so its ranks equal the ranks of the members.
 const BY_SCORE: u8 = b'A';
 const BY_MEMBER: u8 = b'M';
 
-/// Redis scans a sorted set in one page if it has at most so many members, and none is longer.
+/// Redis scans a sorted set in a single page if it has at most `MOST_PACKED_MEMBERS` members and
+/// none is longer than `SHORT_BYTES`.
 const MOST_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
 
 /// A member with its score, which is never NaN.
 pub type Scored<'a> = (&'a [u8], f64);
 
-/// See the top of this file.
+/// A Redis sorted set, ordered by score and then by member.
 #[derive(Clone, Default, Debug)]
 pub struct SortedSet {
     entries: Collection,
 }
 
-/// What the lookup of a member has found.
+/// The result of looking up a member.
 struct Found {
-    /// Its key in the section by member. Empty in the packed form.
+    /// The member's key in the section by member. Empty for the packed form.
     key: Vec<u8>,
-    /// The rank that this key has or would get, or that of its packed entry.
+    /// The rank at which `key` is or would be stored, or the rank of the member's packed entry.
     at: usize,
-    /// `None` if it is not there.
+    /// The member's score, or `None` if the member is missing.
     score: Option<f64>,
 }
 
@@ -70,7 +72,7 @@ impl Type for SortedSet {
 }
 
 impl SortedSet {
-    /// A sorted set of these members, which must be distinct.
+    /// Creates a sorted set from `members`, which must be distinct.
     pub fn of_members(mut members: Vec<Scored<'_>>) -> Self {
         members.sort_unstable_by(SortedSet::order);
         let mut entries = Collection::default();
@@ -84,34 +86,37 @@ impl SortedSet {
         SortedSet { entries }
     }
 
-    /// For each member, [`SortedSet::of_members`] takes about as long as copying so many bytes.
+    /// Estimates the cost of one member in [`SortedSet::of_members`], as the number of bytes that
+    /// could be copied in the same time.
     pub fn building_bytes(member: &[u8]) -> usize {
         LEAF_BYTES + 16 * member.len()
     }
 
-    /// The order of members.
+    /// Compares two members by score, and then by their bytes.
     pub fn order(one: &Scored<'_>, other: &Scored<'_>) -> Ordering {
         one.1.partial_cmp(&other.1).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(other.0))
     }
 
-    /// The member in an entry of a tree, if that is in the section by score.
+    /// Decodes an entry of a sorted set's tree, or returns `None` if it is not in the section by
+    /// score.
     pub fn member_in(entry: Entry<'_>) -> Option<Scored<'_>> {
         let (score, member) =
             entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
         Some((member, of_ordered(score)))
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         if self.entries.is_packed() { self.entries.len() } else { self.entries.len() / 2 }
     }
 
-    /// Whether it has no member.
+    /// Returns whether the set has no members.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Looking up this member takes about as long as copying so many bytes.
+    /// Estimates the cost of looking up `member`, as the number of bytes that could be copied in
+    /// the same time.
     pub fn lookup_bytes(&self, member: &[u8]) -> usize {
         match self.entries.is_packed() {
             true => 16 * (1 + self.len()),
@@ -119,7 +124,7 @@ impl SortedSet {
         }
     }
 
-    /// The members of these ranks, as far as there are any.
+    /// Iterates over the members at `ranks`. Ranks past the end are ignored.
     pub fn range(
         &self,
         ranks: Range<usize>,
@@ -127,19 +132,20 @@ impl SortedSet {
         self.entries.range(ranks.start..ranks.end.min(self.len())).map(|entry| self.scored(entry))
     }
 
-    /// All members, in their order.
+    /// Iterates over all members in order.
     pub fn members(
         &self,
     ) -> impl DoubleEndedIterator<Item = Scored<'_>> + ExactSizeIterator + Clone {
         self.range(0..self.len())
     }
 
-    /// The member of this rank.
+    /// Returns the member at `rank`.
     pub fn at(&self, rank: usize) -> Option<Scored<'_>> {
         self.range(rank..self.len()).next()
     }
 
-    /// About `count` members from a cursor on, and the next cursor. A packed set is one page.
+    /// Returns about `count` members starting at `cursor`, and the next cursor. A packed set is
+    /// returned as a single page.
     pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = Scored<'_>>, u64) {
         let (ranks, next) = match self.entries.is_packed() {
             true => (0..self.len(), 0),
@@ -156,7 +162,7 @@ impl SortedSet {
         (members, next)
     }
 
-    /// The score of a member.
+    /// Returns the score of a member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self.entries.is_packed() {
             true => self.rank(member).map(|(_, score)| score),
@@ -164,7 +170,7 @@ impl SortedSet {
         }
     }
 
-    /// The rank of a member, and its score.
+    /// Returns the rank and score of a member.
     pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         if self.entries.is_packed() {
             let found = self.entries.packed().find_key(member);
@@ -173,7 +179,8 @@ impl SortedSet {
         self.score(member).map(|score| (self.count_before((member, score)), score))
     }
 
-    /// The number of members with a lower score, or also with an equal one.
+    /// Counts the members whose score is less than `score`, or also equal to it if `or_equal` is
+    /// set.
     pub fn count_below_score(&self, score: f64, or_equal: bool) -> usize {
         match or_equal {
             true if score == f64::INFINITY => self.len(),
@@ -182,8 +189,9 @@ impl SortedSet {
         }
     }
 
-    /// The number of members with lower bytes, or also with equal ones. That presumes that the
-    /// members are in the order of their bytes, as they are if all scores are equal.
+    /// Counts the members that sort before `member` by their bytes, including `member` itself if
+    /// `or_equal` is set. This assumes that the members are in byte order, as they are when all
+    /// scores are equal.
     pub fn count_below_member(&self, member: &[u8], or_equal: bool) -> usize {
         let is_below = |(other, _): &Scored<'_>| *other < member || or_equal && *other == member;
         if self.entries.is_packed() {
@@ -206,13 +214,13 @@ impl SortedSet {
         ranks.start
     }
 
-    /// Gives a member this score, which must not be NaN. Returns its old score.
+    /// Sets a member's score, which must not be NaN. Returns the previous score.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         self.update(member, |_| Some(score))
     }
 
-    /// Gives a member the score that `choose` makes of its old one, if it makes any. That must not
-    /// be NaN. Returns the old score.
+    /// Calls `choose` with a member's current score, and sets the score that it returns, if any.
+    /// The new score must not be NaN. Returns the previous score.
     pub fn update(
         &mut self,
         member: &[u8],
@@ -225,7 +233,7 @@ impl SortedSet {
         found.score
     }
 
-    /// Removes a member. Returns whether it was there.
+    /// Removes a member. Returns whether it was present.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let Found { at, score: Some(score), .. } = self.find(member) else { return false };
         let rank = (!self.entries.is_packed()).then(|| self.count_before((member, score)));
@@ -233,7 +241,7 @@ impl SortedSet {
         true
     }
 
-    /// Removes the members of these ranks. Unless these are all, each one costs a lookup.
+    /// Removes the members at `ranks`. Each costs a lookup, unless all members are removed.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         let ranks = ranks.start..ranks.end.min(self.len());
         if ranks.len() == self.len() {
@@ -246,7 +254,7 @@ impl SortedSet {
         self.entries.remove_range(ranks);
     }
 
-    /// The member of an entry that is packed, or in the section by score.
+    /// Decodes a packed entry, or an entry from the section by score.
     fn scored<'a>(&self, entry: Entry<'a>) -> Scored<'a> {
         if self.entries.is_packed() {
             return (entry.key, of_compact(entry.value));
@@ -278,7 +286,7 @@ impl SortedSet {
         }
     }
 
-    /// Adds a member, or gives it another score.
+    /// Adds a member or changes its score.
     fn put(&mut self, found: &Found, new @ (member, score): Scored<'_>) {
         if !self.entries.is_packed() {
             return self.put_in_tree(found, new);
@@ -294,7 +302,8 @@ impl SortedSet {
         let old_rank = found.score.map(|old| self.count_before((member, old)));
         let by_score = score_key(new);
         let rank = self.entries.rank(&by_score);
-        // A neighbour may be the member's old entry. Then none on that side has the new score.
+        // A neighbor may be the member's own old entry. In that case, no member on that side has
+        // the new score.
         let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
         let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
         let value = member_value(earlier, new);
@@ -311,8 +320,9 @@ impl SortedSet {
         self.move_entry(old_rank, rank, Entry::new(&by_score, b""));
     }
 
-    /// Inserts an entry, and removes the old one if there is any. Both ranks are those before the
-    /// change, so the higher one comes first. In that order, a tree can defer both splices.
+    /// Inserts `entry` at `rank` and removes the entry at `old_rank`, if given. Both ranks refer to
+    /// the state before the change, so the higher one is spliced first. That order also lets a tree
+    /// defer both splices.
     fn move_entry(&mut self, old_rank: Option<usize>, rank: usize, entry: Entry<'_>) {
         match old_rank {
             None => self.entries.splice(rank..rank, [entry]),
@@ -328,8 +338,8 @@ impl SortedSet {
         }
     }
 
-    /// Becomes a tree if it would be too large for the packed form with this new member.
-    /// Returns whether it has.
+    /// Converts the set to a tree if adding `member` would make it too large for the packed form.
+    /// Returns whether the set is now a tree.
     fn unpack_for(&mut self, member: &[u8]) -> bool {
         let lengths = self.entries.packed().map(|entry| entry.key.len()).chain([member.len()]);
         if !fit_packed(self.len() + 1, lengths) {
@@ -345,7 +355,7 @@ fn fit_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) ->
         && (lengths.clone().sum::<usize>() <= LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
 }
 
-/// The entries of both sections, for members that come in their order.
+/// Builds the entries of both sections from members that are in sorted order.
 fn tree_entries<'a>(members: impl Iterator<Item = Scored<'a>>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut earlier = None;
     let both = |scored: Scored<'a>| {
@@ -355,7 +365,8 @@ fn tree_entries<'a>(members: impl Iterator<Item = Scored<'a>>) -> Vec<(Vec<u8>, 
     members.flat_map(both).collect()
 }
 
-/// No short member has the length of a digest, so it cannot pass for the name of a long one.
+/// Returns whether a member is named by its digest. Short members are shorter than a digest, so
+/// they cannot be mistaken for the name of a long member.
 fn is_long(member: &[u8]) -> bool {
     member.len() >= SHA256_OUTPUT_LEN
 }
@@ -371,7 +382,8 @@ fn member_key(member: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The score of a member and its shortest separator, if it follows `earlier`.
+/// Returns a member's value in the section by member: its score, and the shortest separator given
+/// that it follows `earlier`.
 fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec<u8> {
     let tied = earlier.filter(|(_, other)| *other == score && is_long(member));
     let shared =
@@ -380,28 +392,28 @@ fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec
     [&ordered(score), separator].concat()
 }
 
-// The two binary forms of a score. Neither has NaN or a negative zero.
+// The two binary encodings of a score. Neither is used for NaN or negative zero.
 
 /// The length of the [`ordered`] form.
 const ORDERED_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
 
-/// Bytes that have the order of their scores.
+/// Encodes a score so that the bytes sort in the same order as the scores.
 fn ordered(score: f64) -> [u8; ORDERED_BYTES] {
     // Adding zero turns a negative zero into a positive one.
     let bits = (score + 0.0).to_bits();
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
-/// The score whose [`ordered`] form begins these bytes.
+/// Decodes the [`ordered`] form at the start of `bytes`.
 fn of_ordered(bytes: &[u8]) -> f64 {
     let bits = bytes.first_chunk().map_or(SIGN, |first| u64::from_be_bytes(*first));
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
-/// An integer in at most 7 bytes: the lowest first, with the sign in the lowest bit. Any other
-/// score has its [`ordered`] form.
+/// Encodes an integer score in at most 7 little-endian bytes, with the sign in the lowest bit. Any
+/// other score uses its [`ordered`] form.
 fn compact(score: f64) -> Vec<u8> {
     let integer = score as i64;
     let folded = (integer << 1 ^ integer >> 63).cast_unsigned();
@@ -412,7 +424,7 @@ fn compact(score: f64) -> Vec<u8> {
     }
 }
 
-/// The score with this [`compact`] form.
+/// Decodes the [`compact`] form of a score.
 fn of_compact(bytes: &[u8]) -> f64 {
     if bytes.len() >= ORDERED_BYTES {
         return of_ordered(bytes);

@@ -1,4 +1,4 @@
-//! A long string as a tree of *chunks*, so that a small change costs a small splice.
+//! Stores a long string as a tree of *chunks*, so that a small change needs only a small splice.
 //!
 //! ```text
 //! entry   key: the chunk's number, in 4 bytes, big-endian     value: its bytes
@@ -6,8 +6,9 @@
 //! SETRANGE s 200 x      splice: at rank 1, remove 1 entry, insert (1, the bytes 163 to 325)
 //! ```
 //!
-//! **Invariant.** All chunks but the last have [`CHUNK_BYTES`], and none is empty. So an offset tells
-//! its rank, and equal strings have equal entries. With the numbers, the tree's hash covers their order.
+//! **Invariant.** Every chunk except the last is [`CHUNK_BYTES`] long, and no chunk is empty. A
+//! byte offset therefore determines its chunk's rank, and equal strings have equal entries. Because
+//! each key holds the chunk's number, the tree's hash also covers the order of the chunks.
 
 use std::array::from_fn;
 use std::borrow::Cow;
@@ -20,42 +21,42 @@ use crate::journal::Journaled;
 use crate::splice::Splice;
 use crate::tree::Tree;
 
-/// The length of a chunk. Twelve of their entries fill a leaf. Longer chunks would cost the log more
-/// for each change, and shorter ones more memory for their numbers.
+/// The length of a chunk, chosen so that twelve entries fill a leaf. Longer chunks would make each
+/// change larger in the log, and shorter chunks would spend more memory on their numbers.
 pub const CHUNK_BYTES: usize = 163;
 
 /// The length of a full chunk's entry: the key, the chunk, and the lengths of both.
 const ENTRY_BYTES: usize = 1 + 4 + 2 + CHUNK_BYTES;
 
-/// One splice inserts at most so many bytes of a string.
+/// The maximum number of string bytes that one splice inserts.
 const SPLICE_BYTES: usize = 192 * CHUNK_BYTES;
 
-/// A transaction's version of a string in chunks.
+/// A transaction's version of a chunked string.
 #[derive(Clone, Debug)]
 pub struct Chunks(pub Journaled);
 
 impl Chunks {
-    /// A string that is changed in place has chunks from this length on.
+    /// The length from which a string that is modified in place is stored in chunks.
     pub const LEAST_BYTES: usize = 4 * 1024;
 
-    /// The chunks of these bytes. See [`Journaled::origin`].
+    /// Splits `string` into chunks. See [`Journaled::origin`] for `origin`.
     pub fn new(string: &[u8], origin: Option<(u16, Bytes)>) -> Self {
         Chunks(Journaled::new(Chunks::tree_of(string), origin))
     }
 
-    /// The tree with the chunks of these bytes.
+    /// Builds the tree of chunks for `string`.
     pub fn tree_of(string: &[u8]) -> Tree {
         let mut tree = Tree::default();
         Chunks::pack(string).for_each(|packed| tree.append(&packed));
         tree
     }
 
-    /// The packed entries of that tree, in pieces of about 32 KiB.
+    /// Returns the packed chunk entries for `string`, in pieces of about 32 KiB.
     pub fn pack(string: &[u8]) -> impl ExactSizeIterator<Item = Vec<u8>> {
         string.chunks(SPLICE_BYTES).enumerate().map(|(nth, it)| pack_at(nth * SPLICE_BYTES, it))
     }
 
-    /// The length of the packed entries of a string.
+    /// Returns the packed size of the chunk entries for a string of `string_bytes` bytes.
     pub fn packed_bytes(string_bytes: usize) -> usize {
         let last = match string_bytes % CHUNK_BYTES {
             0 => 0,
@@ -71,7 +72,8 @@ impl Chunks {
         packed_bytes / ENTRY_BYTES * CHUNK_BYTES + last - usize::from(last > 0x80)
     }
 
-    /// Overwrites the bytes from an offset on. The string grows as needed, with zeros in a gap.
+    /// Overwrites the string with `bytes`, starting at offset `at`. The string grows as needed, and
+    /// any gap is filled with zeros.
     pub fn write(&mut self, at: usize, bytes: &[u8]) {
         let old_bytes = Chunks::string_bytes(self.0.bytes());
         let end = at + bytes.len();
@@ -81,7 +83,7 @@ impl Chunks {
             let mut to = until.min(from + SPLICE_BYTES);
             let mut part = Vec::with_capacity(to - from);
             if from < old_bytes {
-                // New chunks get a splice of their own. That keeps the leaves full.
+                // Append new chunks in a separate splice, which keeps the leaves full.
                 to = to.min(old_bytes.next_multiple_of(CHUNK_BYTES));
                 let old = StringView::Chunked(self.0.tree());
                 old.parts(from..to).for_each(|old| part.extend_from_slice(old));
@@ -102,7 +104,8 @@ impl Chunks {
     }
 }
 
-/// The entries for a part of a string, which begins with the chunk at `offset`.
+/// Packs the chunk entries for `part` of a string. `offset` is the position of `part`, at a chunk
+/// boundary.
 fn pack_at(offset: usize, part: &[u8]) -> Vec<u8> {
     let mut packed = Vec::with_capacity(Chunks::packed_bytes(part.len()));
     for (number, chunk) in ((offset / CHUNK_BYTES) as u32..).zip(part.chunks(CHUNK_BYTES)) {
@@ -111,23 +114,24 @@ fn pack_at(offset: usize, part: &[u8]) -> Vec<u8> {
     packed
 }
 
-/// The bytes of a string. Ranges count only as far as it goes.
+/// A read-only view of a string in either form. Ranges are clamped to the string's length.
 #[derive(Clone, Copy, Debug)]
 pub enum StringView<'a> {
-    /// In one piece.
+    /// A contiguous string.
     Flat(&'a [u8]),
-    /// As [`Chunks`].
+    /// A string that is stored as [`Chunks`].
     Chunked(&'a Tree),
 }
 
 impl<'a> StringView<'a> {
-    /// A stored string: the tree of its item if that has one, or else the item's value.
+    /// Creates a view of a stored string, using the item's tree if it has one and its `value`
+    /// otherwise.
     #[inline]
     pub fn of_item(value: &'a [u8], tree: Option<&'a Tree>) -> Self {
         tree.map_or(StringView::Flat(value), StringView::Chunked)
     }
 
-    /// The number of bytes.
+    /// Returns the length of the string in bytes.
     #[inline]
     pub fn len(self) -> usize {
         match self {
@@ -136,17 +140,17 @@ impl<'a> StringView<'a> {
         }
     }
 
-    /// Whether it has no byte.
+    /// Returns whether the string is empty.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The byte at an offset.
+    /// Returns the byte at `offset`.
     pub fn at(self, offset: usize) -> Option<u8> {
         self.parts(offset..offset + 1).next()?.first().copied()
     }
 
-    /// The bytes of a range in some parts, without a copy.
+    /// Iterates over the bytes in `range` as a series of slices, without copying.
     pub fn parts(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let Range { start, end } = self.clamp(range);
         let ranks = start / CHUNK_BYTES..end.div_ceil(CHUNK_BYTES);
@@ -160,7 +164,7 @@ impl<'a> StringView<'a> {
         }))
     }
 
-    /// The bytes of a range. Those of chunks are copied.
+    /// Returns the bytes in `range`. They are copied if the string is chunked.
     #[inline]
     pub fn slice(self, range: Range<usize>) -> Cow<'a, [u8]> {
         match self {
@@ -169,27 +173,29 @@ impl<'a> StringView<'a> {
         }
     }
 
-    /// Like [`StringView::slice`], for all bytes.
+    /// Like [`StringView::slice`], but returns the entire string.
     #[inline]
     pub fn whole(self) -> Cow<'a, [u8]> {
         self.slice(0..usize::MAX)
     }
 
-    /// Whether it has exactly these bytes.
+    /// Returns whether the string is equal to `other`.
     pub fn equals(self, mut other: &[u8]) -> bool {
         self.len() == other.len()
             && self.parts(0..usize::MAX).all(|part| other.split_off(..part.len()) == Some(part))
     }
 
-    /// The number of set bits in a range.
+    /// Counts the set bits in a byte range.
     pub fn count_ones(self, range: Range<usize>) -> u64 {
-        /// Those in the two lengths of a full chunk's entry. The second takes two bytes.
+        /// The number of set bits in the two length prefixes of a full chunk's entry. The second
+        /// prefix takes two bytes.
         const IN_LENGTHS: u32 = 4_u8.count_ones() + CHUNK_BYTES.count_ones() + 1;
         let by_parts = |range| self.parts(range).map(count_ones).sum::<u64>();
         let Range { start, end } = self.clamp(range);
         let full = start.div_ceil(CHUNK_BYTES)..end / CHUNK_BYTES;
         match self {
-            // Whole leaves are much faster to count than their chunks.
+            // Counting entire leaves and subtracting the entry headers is much faster than counting
+            // chunk by chunk.
             StringView::Chunked(tree) if !full.is_empty() => {
                 let in_entries = count_in_leaves(tree.pieces_of(full.clone()));
                 let at_ends = by_parts(start..full.start * CHUNK_BYTES)
@@ -214,22 +220,23 @@ impl<'a> StringView<'a> {
     }
 }
 
-/// The chunks of these ranks. Their entries have a fixed length, so none needs to be parsed.
+/// Iterates over the chunks at `ranks`. Their entries have a fixed length, so they need no parsing.
 fn chunks_of(tree: &Tree, ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
     let entries = tree.pieces_of(ranks).flat_map(|piece| piece.chunks(ENTRY_BYTES));
     entries.map(|entry| &entry[entry.len() - Chunks::string_bytes(entry.len())..])
 }
 
-// Counts set bits by the method of Harley and Seal, which needs no instruction for that.
+// Counts set bits with the Harley-Seal method, which does not depend on a popcount instruction.
 //
-// Carry-save adders reduce 16 words to one whose bits count 16 each. Only that word is counted.
+// Carry-save adders reduce 16 words to one word in which each bit has a weight of 16, and only that
+// word is counted.
 
-/// So many words are added side by side, which the compiler does with vectors.
+/// The number of words that are added in parallel, which the compiler vectorizes.
 const LANES: usize = 4;
 
 type Block = [[[u8; 8]; LANES]; 16];
 
-/// Leaves are joined up to this length, which stays in the processor's first cache.
+/// The size of the buffer into which leaves are concatenated, chosen to stay in the L1 cache.
 const JOINED_BYTES: usize = 16 * 1024;
 
 fn count_ones(bytes: &[u8]) -> u64 {
@@ -254,7 +261,7 @@ fn count_in_leaves<'a>(leaves: impl Iterator<Item = &'a [u8]>) -> u64 {
 
 #[inline(never)]
 fn count_in_blocks(blocks: &[Block]) -> u64 {
-    // The bits of these count 1, 2, 4 and 8.
+    // The bits of these four accumulators have the weights 1, 2, 4 and 8.
     let mut sums = [[0_u64; LANES]; 4];
     let mut sixteens = [0_u64; LANES];
     for block in blocks {
@@ -288,7 +295,7 @@ mod tests {
         (seed..seed + length).map(|number| (number % 251) as u8).collect()
     }
 
-    /// Often at the edge of a chunk or of a splice.
+    /// Generates lengths that are often at the boundary of a chunk or a splice.
     fn length() -> impl Strategy<Value = usize> {
         let near =
             |step: usize| (1..3_usize, 0..3_usize).prop_map(move |(n, by)| n * step + by - 1);

@@ -1,7 +1,8 @@
-//! The consumer groups of a stream, with their consumers and their pending entries.
+//! A stream's consumer groups, with their consumers and pending entries.
 //!
-//! Groups and consumers have numbers, so that a pending entry does not repeat their names. A
-//! [`Group`] or [`Consumer`] is a copy: a change counts once it is stored.
+//! Groups and consumers are identified by numbers, so that pending entries do not have to repeat
+//! their names. A [`Group`] or [`Consumer`] value is a copy, and changes to it take effect only
+//! when it is stored.
 
 use std::ops::RangeInclusive;
 
@@ -21,9 +22,9 @@ pub(super) const PENDING: u8 = b'P';
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
     number: u64,
-    /// The entries up to this id are not new to it.
+    /// The last delivered id. Only entries after it are new to the group.
     pub last_id: StreamId,
-    /// How many entries the stream had got up to that id, if that is known.
+    /// The number of entries added to the stream up to `last_id`, if known.
     pub entries_read: Option<u64>,
 }
 
@@ -31,21 +32,21 @@ pub struct Group {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Consumer {
     number: u64,
-    /// When it last asked for entries, in Unix milliseconds.
+    /// The time at which the consumer last asked for entries, in Unix milliseconds.
     pub seen_ms: u64,
-    /// When it last got a pending entry.
+    /// The time at which the consumer last received a pending entry, in Unix milliseconds.
     pub active_ms: Option<u64>,
 }
 
-/// An entry that was delivered, and not acknowledged yet.
+/// An entry that has been delivered but not yet acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pending {
-    /// The id of the entry, which may be gone.
+    /// The id of the entry, which may have been deleted since.
     pub id: StreamId,
     owner: u64,
-    /// When it was last delivered, in Unix milliseconds.
+    /// The time of the last delivery, in Unix milliseconds.
     pub delivered_ms: u64,
-    /// How often it was delivered.
+    /// The number of times the entry has been delivered.
     pub deliveries: u64,
 }
 
@@ -55,7 +56,7 @@ impl Group {
         Group { number, last_id: StreamId { ms, sequence }, entries_read: read.checked_sub(1) }
     }
 
-    /// What all keys of its consumers and pending entries begin with.
+    /// Returns the common key prefix of the group's consumers and pending entries.
     fn prefix(&self) -> Vec<u8> {
         let mut prefix = Vec::with_capacity(32);
         prefix.push(OF_GROUP);
@@ -76,7 +77,8 @@ impl Group {
         key
     }
 
-    /// What comes before the ids that are pending for a consumer, or for any.
+    /// Returns the key prefix of the pending ids of `consumer`, or of the entire group if it is
+    /// `None`.
     fn pending_prefix(&self, consumer: Option<&Consumer>) -> Vec<u8> {
         consumer.map_or_else(|| self.key(PENDING, &[]), |it| self.key_of(OWNED, it.number))
     }
@@ -88,7 +90,7 @@ impl Consumer {
         Consumer { number, seen_ms, active_ms: active.checked_sub(1) }
     }
 
-    /// An entry that is pending for this consumer.
+    /// Creates a pending entry that is owned by this consumer.
     pub fn pending(&self, id: StreamId, delivered_ms: u64, deliveries: u64) -> Pending {
         Pending { id, owner: self.number, delivered_ms, deliveries }
     }
@@ -113,49 +115,50 @@ fn plus_one(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
 
-/// Groups and consumers.
+/// Methods for groups and consumers.
 impl Stream {
-    /// All groups, sorted by their names.
+    /// Iterates over all groups, sorted by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], Group)> {
         self.named(vec![GROUPS]).map(|(name, value)| (name, Group::decode(value)))
     }
 
-    /// The group with this name.
+    /// Returns the group with the given name.
     pub fn group(&self, name: &[u8]) -> Option<Group> {
         self.all.get(&group_key(name)).map(Group::decode)
     }
 
-    /// Adds a group under a name that none has.
+    /// Adds a group. No group with this name may exist yet.
     pub fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) {
         let group = Group { number: self.next_number(), last_id, entries_read };
         self.store_group(name, &group);
     }
 
-    /// Stores the group with this name.
+    /// Stores `group` under `name`.
     pub fn store_group(&mut self, name: &[u8], group: &Group) {
         let Group { number, last_id, entries_read } = *group;
         let value = ordered(&[number, last_id.ms, last_id.sequence, plus_one(entries_read)]);
         self.insert(&group_key(name), &value);
     }
 
-    /// Removes a group with all that it has. Returns whether it was there.
+    /// Removes a group with its consumers and pending entries. Returns whether the group existed.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.group(name) else { return false };
         self.all.remove_range(self.all.section(&group.prefix()));
         self.all.remove(&group_key(name))
     }
 
-    /// The consumers of a group, sorted by their names.
+    /// Iterates over a group's consumers, sorted by name.
     pub fn consumers(&self, group: &Group) -> impl ExactSizeIterator<Item = (&[u8], Consumer)> {
         self.named(group.key(CONSUMERS, &[])).map(|(name, value)| (name, Consumer::decode(value)))
     }
 
-    /// The consumer with this name.
+    /// Returns the consumer with the given name.
     pub fn consumer(&self, group: &Group, name: &[u8]) -> Option<Consumer> {
         self.all.get(&group.key(CONSUMERS, name)).map(Consumer::decode)
     }
 
-    /// The consumer with this name, or a new one, seen at this time. The caller must store it.
+    /// Returns the named consumer, creating it if necessary, with its seen time set to `seen_ms`.
+    /// The caller must store the result.
     pub fn see_consumer(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Consumer {
         if let Some(consumer) = self.consumer(group, name) {
             return Consumer { seen_ms, ..consumer };
@@ -165,13 +168,13 @@ impl Stream {
         Consumer { number, seen_ms, active_ms: None }
     }
 
-    /// Stores the consumer with this name.
+    /// Stores `consumer` under `name`.
     pub fn store_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) {
         let value = ordered(&[consumer.number, consumer.seen_ms, plus_one(consumer.active_ms)]);
         self.insert(&group.key(CONSUMERS, name), &value);
     }
 
-    /// Removes a consumer. That takes up to one splice for each of its pending entries.
+    /// Removes a consumer. This takes up to one splice for each of its pending entries.
     pub fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
         let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
         let owned = group.key_of(OWNED, number);
@@ -184,16 +187,18 @@ impl Stream {
         self.all.remove(&group.key(CONSUMERS, name));
     }
 
-    /// The entries whose keys begin with `prefix`: the rest of each key, and the value.
+    /// Iterates over the entries whose keys start with `prefix`, yielding the rest of each key and
+    /// its value.
     fn named(&self, prefix: Vec<u8>) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
         let entries = self.all.range(self.all.section(&prefix));
         entries.map(move |entry| (entry.key.get(prefix.len()..).unwrap_or_default(), entry.value))
     }
 }
 
-/// Pending entries.
+/// Methods for pending entries.
 impl Stream {
-    /// The pending entries with these ids: those of a consumer, or all of the group.
+    /// Iterates over the pending entries within `ids` that belong to `consumer`, or to the entire
+    /// group if it is `None`.
     pub fn pending_range(
         &self,
         group: &Group,
@@ -212,13 +217,13 @@ impl Stream {
         })
     }
 
-    /// The number of pending entries of a consumer, or of the whole group.
+    /// Returns the number of pending entries of `consumer`, or of the entire group if it is `None`.
     pub fn pending_count(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
         self.all.section(&group.pending_prefix(consumer)).len()
     }
 
-    /// Like [`Stream::consumers`], each with the number of its pending entries. Only a consumer with
-    /// many of them costs a search.
+    /// Like [`Stream::consumers`], but also yields each consumer's number of pending entries. A
+    /// search is needed only for consumers that have many.
     pub fn consumers_with_counts(
         &self,
         group: &Group,
@@ -246,18 +251,18 @@ impl Stream {
         })
     }
 
-    /// The pending entry with this id.
+    /// Returns the pending entry with the given id.
     pub fn pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
         let value = self.all.get(&id.key(&group.pending_prefix(None)))?;
         Some(Pending::decode(id, value))
     }
 
-    /// The name of the consumer for which an entry is pending.
+    /// Returns the name of the consumer that owns a pending entry.
     pub fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
         self.all.get(&group.key_of(NAMES, pending.owner)).unwrap_or_default()
     }
 
-    /// Stores a pending entry. Another consumer that had it loses it.
+    /// Stores a pending entry, taking it away from its previous owner if there is one.
     pub fn store_pending(&mut self, group: &Group, pending: &Pending) {
         let Pending { id, owner, .. } = *pending;
         let old_owner = self.pending(group, id).map(|old| old.owner);
@@ -270,8 +275,9 @@ impl Stream {
         self.insert(&id.key(&group.pending_prefix(None)), &pending.encode());
     }
 
-    /// Makes entries pending for a consumer, as delivered once, when it was seen. Their ids must
-    /// rise, and be above all that are pending in the group. That takes two splices.
+    /// Adds `ids` as pending for `consumer`, each delivered once at the consumer's seen time. The
+    /// ids must be ascending and greater than all ids that are pending in the group. This takes two
+    /// splices.
     pub fn append_pending(&mut self, group: &Group, consumer: &Consumer, ids: &[StreamId]) {
         let Some(first) = ids.first() else { return };
         let delivery = consumer.pending(*first, consumer.seen_ms, 1).encode();
@@ -283,7 +289,7 @@ impl Stream {
         }
     }
 
-    /// Removes a pending entry. Returns whether it was there.
+    /// Removes a pending entry. Returns whether it was pending.
     pub fn acknowledge(&mut self, group: &Group, id: StreamId) -> bool {
         let key = id.key(&group.pending_prefix(None));
         let Ok((rank, value)) = self.all.search(&key) else { return false };

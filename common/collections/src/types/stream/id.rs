@@ -1,27 +1,28 @@
-//! The ids of entries, and a short form of numbers that keeps their order in keys.
+//! Stream entry ids, and a compact encoding of numbers that preserves their order within keys.
 //!
 //! | number | first byte | further bytes |
 //! | --- | --- | --- |
 //! | below 128 | 16 + the number | none |
 //! | else | 144 + 8 × (further bytes - 1) + its highest 3 bits | the rest, big-endian |
 //!
-//! So a time in milliseconds takes 6 bytes. An id is its time, then its sequence number unless that
-//! is 0. Therefore nothing can follow an id.
+//! A time in milliseconds thus takes 6 bytes. An id is encoded as its time, followed by its
+//! sequence number unless that is 0. Because the sequence number is optional, an id must be the
+//! last part of a key.
 
 use std::fmt;
 
 use crate::packing::take_u8;
 
-/// No number begins with a lower byte. Those are free for sections.
+/// The lowest first byte of an encoded number. Lower bytes are available as section markers.
 const FIRST_SHORT: u8 = 16;
 const FIRST_LONG: u8 = 144;
 
-/// The id of an entry of a stream.
+/// The id of a stream entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct StreamId {
-    /// Mostly the Unix time at which the entry was added.
+    /// The time part, which is usually the Unix time in milliseconds at which the entry was added.
     pub ms: u64,
-    /// Tells apart the entries of one millisecond.
+    /// The sequence number, which distinguishes entries with the same time.
     pub sequence: u64,
 }
 
@@ -32,12 +33,12 @@ impl StreamId {
     /// The last possible id.
     pub const MAX: StreamId = StreamId { ms: u64::MAX, sequence: u64::MAX };
 
-    /// The lowest id above it.
+    /// Returns the next higher id, or `None` if there is none.
     pub fn next(self) -> Option<StreamId> {
         self.number().checked_add(1).map(StreamId::of_number)
     }
 
-    /// The highest id below it.
+    /// Returns the next lower id, or `None` if there is none.
     pub fn previous(self) -> Option<StreamId> {
         self.number().checked_sub(1).map(StreamId::of_number)
     }
@@ -50,7 +51,7 @@ impl StreamId {
         StreamId { ms: (number >> 64) as u64, sequence: number as u64 }
     }
 
-    /// A key of `prefix` and this id.
+    /// Returns a key that consists of `prefix` followed by this id.
     pub(super) fn key(self, prefix: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(prefix.len() + 18);
         key.extend(prefix);
@@ -61,7 +62,7 @@ impl StreamId {
         key
     }
 
-    /// The id that these bytes are.
+    /// Decodes an id that fills all of `bytes`.
     pub(super) fn decode(mut bytes: &[u8]) -> StreamId {
         StreamId { ms: take_ordered(&mut bytes), sequence: take_ordered(&mut bytes) }
     }
@@ -73,7 +74,7 @@ impl fmt::Display for StreamId {
     }
 }
 
-/// Appends a number.
+/// Appends a number in the order-preserving encoding.
 pub(super) fn put_ordered(number: u64, out: &mut Vec<u8>) {
     if number < u64::from(FIRST_LONG - FIRST_SHORT) {
         return out.push(FIRST_SHORT + number as u8);
@@ -84,7 +85,7 @@ pub(super) fn put_ordered(number: u64, out: &mut Vec<u8>) {
     out.extend(&number.to_be_bytes()[8 - further as usize..]);
 }
 
-/// Takes a number. It is 0 at the end of the input.
+/// Consumes a number in the order-preserving encoding. Returns 0 if the input is empty.
 pub(super) fn take_ordered(input: &mut &[u8]) -> u64 {
     let first = take_u8(input).unwrap_or(0);
     let Some(long) = first.checked_sub(FIRST_LONG) else {
@@ -94,14 +95,14 @@ pub(super) fn take_ordered(input: &mut &[u8]) -> u64 {
     further.iter().fold(u64::from(long % 8), |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Some numbers, one after the other.
+/// Encodes a sequence of numbers.
 pub(super) fn ordered(numbers: &[u64]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(9 * numbers.len());
     numbers.iter().for_each(|number| put_ordered(*number, &mut bytes));
     bytes
 }
 
-/// The first numbers of these bytes.
+/// Decodes the first `N` numbers in `bytes`.
 pub(super) fn numbers<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
     std::array::from_fn(|_| take_ordered(&mut bytes))
 }

@@ -1,4 +1,4 @@
-//! The entries of a stream, and its header.
+//! A stream's entries and its header.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -11,24 +11,24 @@ use crate::types::Type;
 pub(super) const NAMES: &[u8] = &[3];
 pub(super) const HEADER: &[u8] = &[4];
 
-/// Entries with rising ids, and their consumer groups.
+/// A Redis stream: entries with ascending ids, and their consumer groups.
 #[derive(Clone, Default, Debug)]
 pub struct Stream {
     pub(super) all: Collection,
     header: Header,
-    /// The number of entries with ids.
+    /// The number of stream entries, not counting the header, the common names or the groups.
     len: usize,
 }
 
-/// What the entries do not tell. Adding an entry changes none of it.
+/// The stream's metadata that cannot be derived from its entries. Adding an entry never changes it.
 #[derive(Clone, Copy, Default, Debug)]
 struct Header {
     /// The last id of the stream, unless an entry has a higher one.
     last_id: StreamId,
     max_deleted_id: StreamId,
-    /// The entries that were added and are gone.
+    /// The number of entries that were added and have since been removed.
     removed: u64,
-    /// The numbers that groups and consumers have got.
+    /// The last number assigned to a group or a consumer.
     numbers: u64,
 }
 
@@ -59,42 +59,42 @@ impl Type for Stream {
 }
 
 impl Stream {
-    /// The number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has no entry. It may exist all the same.
+    /// Returns whether the stream has no entries. An empty stream can still exist.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The id of its first entry, or `0-0`.
+    /// Returns the id of the first entry, or `0-0` if the stream is empty.
     pub fn first_id(&self) -> StreamId {
         self.id_at(self.start())
     }
 
-    /// The id of its last entry, or `0-0`.
+    /// Returns the id of the last entry, or `0-0` if the stream is empty.
     pub fn top_id(&self) -> StreamId {
         if self.is_empty() { StreamId::MIN } else { self.id_at(self.all.len() - 1) }
     }
 
-    /// The id above which the next entry must be.
+    /// Returns the stream's last id. The next entry's id must be greater.
     pub fn last_id(&self) -> StreamId {
         self.header.last_id.max(self.top_id())
     }
 
-    /// The highest id that was [removed](Stream::remove). Trimming does not count.
+    /// Returns the highest id that was [removed](Stream::remove). Trimming does not affect it.
     pub fn max_deleted_id(&self) -> StreamId {
         self.header.max_deleted_id
     }
 
-    /// The number of entries that it has ever had.
+    /// Returns the number of entries ever added to the stream.
     pub fn entries_added(&self) -> u64 {
         self.header.removed.saturating_add(self.len as u64)
     }
 
-    /// The entries with these ids.
+    /// Iterates over the entries whose ids are within `ids`.
     pub fn range(
         &self,
         ids: RangeInclusive<StreamId>,
@@ -107,18 +107,19 @@ impl Stream {
         })
     }
 
-    /// The entry with this id.
+    /// Returns the entry with the given id.
     pub fn get(&self, id: StreamId) -> Option<StreamEntry<'_>> {
         let encoded = self.all.get(&id.key(&[]))?;
         Some(StreamEntry { id, common_names: self.common_names(), encoded })
     }
 
-    /// The number of entries with lower ids.
+    /// Counts the entries whose ids are less than `id`.
     pub fn count_below(&self, id: StreamId) -> usize {
         self.all.rank(&id.key(&[])).saturating_sub(self.start())
     }
 
-    /// Adds an entry with at least one name and value. Its id must be above the last id.
+    /// Appends an entry with at least one name-value pair. `id` must be greater than the stream's
+    /// last id.
     pub fn add(&mut self, id: StreamId, fields: &[[impl AsRef<[u8]>; 2]]) {
         if self.all.is_empty() {
             self.store_header(0);
@@ -135,7 +136,8 @@ impl Stream {
         self.len += 1;
     }
 
-    /// Removes an entry. Returns whether it was there. It stays pending wherever it is.
+    /// Removes an entry and returns whether it existed. The entry remains pending in any group in
+    /// which it was pending.
     pub fn remove(&mut self, id: StreamId) -> bool {
         let Ok((rank, _)) = self.all.search(&id.key(&[])) else { return false };
         self.header.last_id = self.last_id();
@@ -145,7 +147,7 @@ impl Stream {
         true
     }
 
-    /// Like [`Stream::trim`], for the entries at these places. The first entry has the place 0.
+    /// Like [`Stream::trim`], but removes the entries at the positions `places`, counted from 0.
     pub fn trim_at(&mut self, places: Range<usize>) {
         if places.start == 0 {
             return self.trim(places.end);
@@ -158,7 +160,7 @@ impl Stream {
         self.store_header(0);
     }
 
-    /// Removes the first entries.
+    /// Removes the first `count` entries.
     pub fn trim(&mut self, count: usize) {
         let count = count.min(self.len);
         if count == 0 {
@@ -171,21 +173,23 @@ impl Stream {
         self.store_header(count);
     }
 
-    /// Sets what it tells of its past. The last id and the count must cover its entries.
+    /// Sets the stream's history metadata. `last_id` and `entries_added` must cover the existing
+    /// entries.
     pub fn set_past(&mut self, last_id: StreamId, entries_added: u64, max_deleted_id: StreamId) {
         let removed = entries_added.saturating_sub(self.len as u64);
         self.header = Header { last_id, max_deleted_id, removed, ..self.header };
         self.store_header(0);
     }
 
-    /// A number for a new group or consumer. The stream exists from then on.
+    /// Allocates a number for a new group or consumer. This writes the header, so the stream exists
+    /// afterward.
     pub(super) fn next_number(&mut self) -> u64 {
         self.header.numbers = self.header.numbers.wrapping_add(1);
         self.store_header(0);
         self.header.numbers
     }
 
-    /// The ranks of the keys that are `prefix` and one of these ids.
+    /// Returns the ranks of the keys that consist of `prefix` followed by an id within `ids`.
     pub(super) fn ranks(&self, prefix: &[u8], ids: RangeInclusive<StreamId>) -> Range<usize> {
         let start = self.all.rank(&ids.start().key(prefix));
         let last = self.all.search(&ids.end().key(prefix));
@@ -206,7 +210,8 @@ impl Stream {
         self.all.unpack_if_long();
     }
 
-    /// Stores the header in place of the old one and of the first entries.
+    /// Replaces the old header and the first `trimmed` entries with the current header, in one
+    /// splice.
     fn store_header(&mut self, trimmed: usize) {
         let start = self.start();
         let header = self.header.encode();
@@ -214,7 +219,7 @@ impl Stream {
         self.len -= trimmed;
     }
 
-    /// The rank of the first entry with an id.
+    /// Returns the rank of the first stream entry in the underlying collection.
     fn start(&self) -> usize {
         self.all.len() - self.len
     }
@@ -228,7 +233,8 @@ impl Stream {
     }
 }
 
-// The fields of an entry. Most entries of a stream have the same names, which it stores once.
+// The encoding of an entry's fields. Most entries of a stream have the same field names, so the
+// stream stores those *common names* only once.
 //
 // ```text
 // fields  0, then each value as bytes             if it has the common names
@@ -236,19 +242,20 @@ impl Stream {
 // names   each name as bytes
 // ```
 //
-// The last value has no length: it is the rest.
+// The last value has no length prefix and extends to the end.
 
 /// An entry of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamEntry<'a> {
-    /// Its id.
+    /// The entry's id.
     pub id: StreamId,
     pub(super) common_names: &'a [u8],
     pub(super) encoded: &'a [u8],
 }
 
 impl<'a> StreamEntry<'a> {
-    /// Its names and values, as they were given. A name may occur twice.
+    /// Iterates over the entry's names and values in their original order. A name may occur more
+    /// than once.
     pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let mut rest = self.encoded;
         let mut own_names = take_number(&mut rest).unwrap_or(0);
@@ -261,13 +268,14 @@ impl<'a> StreamEntry<'a> {
         })
     }
 
-    /// Its values as they are stored, if it has the common names and these are not known. Only the
-    /// number of the names tells where the last value begins.
+    /// Returns the raw encoded values if the entry uses the common names and those are not known.
+    /// The values cannot be split in that case, because finding the last one requires the number of
+    /// names.
     pub fn values_without_names(&self) -> Option<&'a [u8]> {
         self.encoded.strip_prefix(&[0]).filter(|_| self.common_names.is_empty())
     }
 
-    /// The length of its stored fields.
+    /// Returns the encoded size of the entry's fields in bytes.
     pub fn bytes(&self) -> usize {
         self.encoded.len()
     }

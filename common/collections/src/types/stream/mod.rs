@@ -1,21 +1,22 @@
-//! A stream: entries with rising ids, and the consumer groups that read them.
+//! The stream type: entries with ascending ids, and the consumer groups that read them.
 //!
-//! Both forms are sorted by key, and have the same sections. `id` has the form of numbers and ids.
+//! The packed and the tree form are both sorted by key and have the same sections. The `id` module
+//! describes how numbers and ids are encoded.
 //!
 //! | key | value |
 //! | --- | --- |
-//! | 1, a group's name | its number, its last delivered id, its entries read + 1 or 0 |
-//! | 2, a group's number, then: | |
-//! | … `C`, a consumer's name | its number, when it was seen, when it was active + 1 or 0 |
-//! | … `N`, a consumer's number | its name |
-//! | … `O`, a consumer's number, a pending id | nothing |
-//! | … `P`, a pending id | its consumer's number, the time of its delivery, its deliveries |
-//! | 3 | the common names of `fields`: those of the last entry that found the stream empty |
-//! | 4 | the header, which even an empty stream has: see `log` |
-//! | an id | the `fields` of its entry |
+//! | 1, group name | group number, last delivered id, entries read + 1 (0 if unknown) |
+//! | 2, group number, then: | |
+//! | … `C`, consumer name | consumer number, seen time, active time + 1 (0 if none) |
+//! | … `N`, consumer number | consumer name |
+//! | … `O`, consumer number, pending id | empty |
+//! | … `P`, pending id | consumer number, delivery time, delivery count |
+//! | 3 | the common field names, taken from the last entry that was added to an empty stream |
+//! | 4 | the header, which even an empty stream has (see `log`) |
+//! | entry id | the entry's `fields` |
 //!
-//! The entries come last, right after the header. So adding one is one splice at the end, and
-//! trimming is one splice that also replaces the header.
+//! The entries come last, directly after the header. Adding an entry is therefore a single splice
+//! at the end, and trimming is a single splice that also replaces the header.
 
 mod groups;
 mod id;
@@ -32,10 +33,10 @@ pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
 pub use log::{Stream, StreamEntry};
 
-/// A part of a stream.
+/// One decoded entry of a stream's underlying collection.
 #[derive(Clone, Copy, Debug)]
 pub enum StreamPart<'a> {
-    /// The names that most entries have, as they are stored.
+    /// The encoded field names that most entries share.
     CommonNames(&'a [u8]),
     /// An entry.
     Entry(StreamEntry<'a>),
@@ -48,8 +49,8 @@ pub enum StreamPart<'a> {
 }
 
 impl<'a> StreamPart<'a> {
-    /// The part that this is. `None` for the header and the indexes. `common_names` is empty if
-    /// they are not known.
+    /// Decodes an entry of the underlying collection. Returns `None` for the header and for index
+    /// entries. Pass an empty `common_names` if they are not known.
     pub fn of(Entry { key, value }: Entry<'a>, common_names: &'a [u8]) -> Option<Self> {
         match key {
             HEADER => None,

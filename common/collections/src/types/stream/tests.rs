@@ -1,4 +1,4 @@
-//! A stream against a naive twin, from the packed form to a tree.
+//! Tests a stream against a naive reference model as it grows from the packed form into a tree.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ const ALL: std::ops::RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
 type Fields = Vec<[Vec<u8>; 2]>;
 
-/// Each pending id with its consumer, its time and its deliveries.
+/// Maps each pending id to its consumer, delivery time and delivery count.
 type Deliveries = BTreeMap<StreamId, (Vec<u8>, u64, u64)>;
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Random {
         (self.0 >> 33) % bound
     }
 
-    /// One of a few, of which each is the beginning of the next.
+    /// Returns one of a few names, each of which is a prefix of the next.
     fn name(&mut self) -> Vec<u8> {
         vec![0xff; self.below(3) as usize]
     }
