@@ -1,17 +1,17 @@
-//! Corrects Lua 5.1.5, which its authors no longer change.
+//! Patches Lua 5.1.5, which is no longer maintained upstream.
 //!
-//! mlua builds the sources of the crate `lua-src` as a static library. This script compiles
-//! corrected copies of some files. They are linked whole, and before that library, so the linker
-//! never takes the originals. `src/tests/corrections.rs` fails if it does.
+//! mlua builds the sources of the `lua-src` crate into a static library. This script compiles
+//! patched copies of some of those files. They are linked as a whole archive ahead of that library,
+//! so the linker never picks the originals. `src/tests/corrections.rs` fails if it does.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs};
 
-/// A file, and each text in it with its replacement.
+/// The files to patch, each with a list of texts and their replacements.
 const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
-    // Lua hashes at most 32 bytes of a string. Strings that differ only elsewhere take quadratic
-    // time.
+    // Lua hashes at most 32 bytes of a string, so interning strings that differ only in other bytes
+    // takes quadratic time.
     ("lstring.c", &[("for (l1=l; l1>=step; l1-=step)", HASH_ALL_BYTES)]),
     // CVE-2025-49844: the name of a chunk must be on the stack, or the collector may free it.
     (
@@ -25,19 +25,20 @@ const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("close_func(&lexstate);", "close_func(&lexstate); L->top--;"),
         ],
     ),
-    // Lua compares strings piece by piece between their zero bytes, which is up to 200 times as slow.
+    // Lua compares strings one zero-terminated segment at a time, which is up to 200 times slower.
     ("lvm.c", &[("int temp = strcoll(l, r);", COMPARE_BYTES)]),
-    // CVE-2025-46817: the least index overflows.
+    // CVE-2025-46817: the computation overflows for the smallest index.
     ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
-    // Redis's `redis.call` takes the 7,999 values of `unpack`, and more beside them. mlua needs a slot for
-    // each, besides its own. Lua's pseudo-indexes allow at most 9,999.
+    // In Redis, `redis.call` accepts the 7,999 values from `unpack` plus further arguments. mlua
+    // needs a stack slot for each, in addition to its own. Lua's pseudo-indexes limit the stack to
+    // 9,999 slots.
     ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK)]),
 ];
 
 const LARGER_STACK: &str = "#include \"lvm.h\"\n#undef LUAI_MAXCSTACK\n#define LUAI_MAXCSTACK 9000";
 
-/// Hashes a long string by words; the last one overlaps. Short strings keep their hash, and so
-/// their order in tables.
+/// Hashes all bytes of a long string, one word at a time, with the last word overlapping the
+/// previous one. Short strings keep their original hash, and therefore their order in tables.
 const HASH_ALL_BYTES: &str = "
   if (step > 1) {
     unsigned long long sum = l, word;
@@ -50,12 +51,14 @@ const HASH_ALL_BYTES: &str = "
   }
   else for (l1=l; l1>=step; l1-=step)";
 
-/// The same order as in the locale "C", which this program never leaves.
+/// Compares strings bytewise. This gives the same order as the "C" locale, which this program
+/// always uses.
 const COMPARE_BYTES: &str = "
     int temp = memcmp(l, r, ll < lr ? ll : lr);
     if (temp == 0) return (ll > lr) - (ll < lr);";
 
-/// Set while this program looks for the sources: the link that it makes to them.
+/// An environment variable that is set while this program runs as its own child to locate the Lua
+/// sources. It holds the path of the symlink to create.
 const LINK: &str = "LINK_TO_LUA";
 
 fn main() -> ExitCode {
@@ -76,7 +79,7 @@ fn main() -> ExitCode {
         fs::write(out.join(name), text).expect(name);
         build.file(out.join(name));
     }
-    // As in `lua-src`.
+    // Match the configuration of `lua-src`.
     if cfg!(debug_assertions) {
         build.define("LUA_USE_APICHECK", None);
     }
@@ -85,8 +88,8 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// `lua-src` tells only the C compiler where its files are. So a child begins a build, with this
-/// program as the compiler.
+/// Finds the Lua sources. `lua-src` reveals their location only to the C compiler, so a child
+/// process starts a build with this program acting as the compiler.
 fn find_sources(out: &Path) -> PathBuf {
     let this = env::current_exe().expect("the path of this program");
     let link = out.join("sources");
@@ -99,7 +102,8 @@ fn find_sources(out: &Path) -> PathBuf {
     sources
 }
 
-/// The work of that child, and of its compiler.
+/// Runs in the child processes of `find_sources`. Without arguments it starts the build, and as the
+/// compiler it creates the symlink to the sources.
 fn link_to_sources(link: &Path) {
     let arguments: Vec<_> = env::args_os().skip(1).map(PathBuf::from).collect();
     if arguments.is_empty() {
@@ -107,7 +111,7 @@ fn link_to_sources(link: &Path) {
         let mut build = lua_src::Build::new();
         eprintln!("{:?}", build.target("x86_64-unknown-linux-gnu").try_build(lua_src::Lua51));
     } else if let Some(folder) = arguments.iter().find(|it| it.join("lstring.c").is_file()) {
-        // Another call may have been first.
+        // An earlier compiler invocation may already have created the link.
         let _ = std::os::unix::fs::symlink(folder, link);
     }
 }

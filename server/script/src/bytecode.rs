@@ -1,15 +1,18 @@
-//! The bytecode of sources that are too large for the loop's compiler. A thread compiles such a source once,
-//! and the loop loads the result, which takes only linear time. No bytecode ever comes from a client.
+//! Caches the bytecode of sources that are too large to compile on the server's event loop.
+//!
+//! A separate thread compiles such a source once, and the loop loads the result, which takes only
+//! linear time. Bytecode is never accepted from a client.
 
 use std::collections::VecDeque;
 
 use crate::limits::MAX_CACHE_BYTES;
 use crate::source::Kind;
 
-/// More takes too long to load on the loop.
+/// The maximum size of one cached bytecode. Anything larger takes too long to load on the event
+/// loop.
 const MOST_BYTES: usize = MAX_CACHE_BYTES / 4;
 
-/// By kind and SHA-1, oldest first.
+/// The cached bytecodes, keyed by kind and SHA-1, oldest first.
 #[derive(Default)]
 pub(crate) struct Bytecodes(VecDeque<(Kind, Box<str>, Vec<u8>)>);
 

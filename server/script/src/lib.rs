@@ -1,26 +1,29 @@
 //! Runs the Lua scripts and functions of Redis clients.
 //!
-//! A leader has one interpreter on its loop, with small [`Limits`], and one for a thread, where a
-//! script that needs more runs again. All users share their Lua states. Hence two promises:
+//! A leader has two interpreters. One runs on its event loop with small [`Limits`]. A script that
+//! exceeds them is run again in the second interpreter, on a separate thread. All users share these
+//! Lua states, so this crate makes two guarantees:
 //!
-//! - **A script ends soon.** A hook checks time and memory every few instructions. It cannot
-//!   interrupt a function of Lua's library, so those that could take long are replaced or guarded.
-//! - **A script leaves no trace.** All that outlives a run is read-only, or is made anew for the
-//!   next.
+//! - **A script terminates promptly.** A hook checks time and memory every few instructions. The
+//!   hook cannot interrupt a function of Lua's standard library, so functions that could run for
+//!   long are replaced or guarded.
+//! - **A script leaves no trace.** Everything that survives a run is either read-only or recreated
+//!   for the next run.
 //!
-//! One instruction can still be quadratic: Lua 5.1 hashes numbers without a seed, so keys can be
-//! crafted to collide when their table is resized. On the loop, no table is large enough for that to
-//! matter. A thread that stalls so is abandoned by its server.
+//! A single instruction can still take quadratic time. Lua 5.1 hashes numbers without a seed, so
+//! keys can be crafted to collide when their table is resized. On the event loop, no table can grow
+//! large enough for this to matter. If the separate thread stalls in this way, the server abandons
+//! it.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `limits`, `meter` | the limits; the time of a transaction; the checks during a run |
-//! | `machine`, `source` | the Lua state with its compiled scripts; what may be compiled |
-//! | `bytecode` | how a large source gets from the thread to the loop |
+//! | `limits`, `meter` | the limits; timing a transaction; the checks during a run |
+//! | `machine`, `source` | the Lua state with its compiled scripts; which sources may be compiled |
+//! | `bytecode` | passing a large compiled source from the thread to the event loop |
 //! | `sandbox.lua` | the globals that a script sees |
-//! | `functions.lua` | how a library registers its functions, and how one is called |
+//! | `functions.lua` | how a library registers its functions, and how they are called |
 //! | `native`, `libraries/` | the functions that are written in Rust |
-//! | `replies`, `numbers` | conversions between Lua's values and those of commands |
+//! | `replies`, `numbers` | conversions between Lua values and command arguments and replies |
 
 mod bytecode;
 mod libraries;
@@ -47,7 +50,7 @@ use source::Kind;
 
 use crate::bytecode::Bytecodes;
 
-/// The interpreter of one server. It makes its Lua state for the first script.
+/// A server's script interpreter. The Lua state is created lazily, for the first script.
 #[derive(Default)]
 pub struct Scripts {
     meter: Arc<Meter>,
@@ -59,29 +62,31 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    /// An interpreter with these limits. The default has those of a turn.
+    /// Creates an interpreter with the given limits. `Scripts::default` uses the limits for the
+    /// event loop.
     pub fn new(limits: Limits) -> Scripts {
         Scripts { meter: Arc::new(Meter::new(limits)), ..Scripts::default() }
     }
 
-    /// Its limits.
+    /// Returns the interpreter's limits.
     pub fn limits(&self) -> Limits {
         self.meter.limits
     }
 
-    /// Takes over the large sources that `other` has compiled, so that they can run here from now on.
+    /// Takes the bytecode of the large sources that `other` has compiled, so that they can run in
+    /// this interpreter too.
     pub fn learn_from(&mut self, other: &mut Scripts) {
         self.bytecodes.take_from(&mut other.bytecodes);
     }
 
-    /// A new switch for the next transaction.
+    /// Installs and returns a new kill switch for the next transaction.
     pub fn kill_switch(&mut self) -> KillSwitch {
         let switch = KillSwitch::default();
         self.meter.set_kill_switch(switch.clone());
         switch
     }
 
-    /// Ends a transaction. Returns the processor time of its scripts.
+    /// Ends the current transaction, and returns the CPU time that its scripts used.
     pub fn take_time(&mut self) -> Duration {
         self.has_exceeded = false;
         match std::mem::take(&mut self.is_timing) {
@@ -90,14 +95,13 @@ impl Scripts {
         }
     }
 
-    /// Makes the limit a count of steps, and the time an estimate from it. Runs are then
-    /// repeatable.
+    /// Measures time by counting steps instead of reading a clock, which makes runs deterministic.
     pub fn ignore_the_clock(&mut self) {
         self.meter.ignore_the_clock();
     }
 
-    /// Does `work` within the limits. The Lua state is dropped if it has failed, or if the state
-    /// has become too large. That frees all at once, and the next script starts afresh.
+    /// Runs `work` within the limits. The Lua state is dropped afterward if it has failed or grown
+    /// too large, which frees all its memory at once. The next script then creates a new state.
     fn within_limits<T>(
         &mut self,
         purpose: Purpose<'_>,
@@ -124,7 +128,7 @@ impl Scripts {
     }
 }
 
-/// The end of a transaction whose error no script has raised.
+/// Converts an error that no script raised into the reason for aborting the transaction.
 fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
     match native::cause(error) {
         mlua::Error::MemoryError(_) => limits.error(limits::Limit::Memory),

@@ -1,4 +1,4 @@
-//! The limits of scripts. A transaction that exceeds one has no effect.
+//! The resource limits of scripts. A transaction that exceeds a limit has no effect.
 
 use std::time::Duration;
 
@@ -6,28 +6,32 @@ use model::limits::{MAX_ITEM_BYTES, MAX_READ_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_S
 use model::transaction::{Aborted, REPLY_TOO_LARGE, Reply};
 use model::units::duration_text;
 
-/// The time that a step counts for when the clock is ignored. A step is about one instruction.
+/// The time charged for one step when the clock is ignored. A step corresponds to about one
+/// instruction.
 pub const STEP_TIME: Duration = Duration::from_nanos(250);
 
-/// What the scripts of one transaction may take.
+/// The resources that the scripts of one transaction may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Most processor time for all of them.
+    /// The maximum CPU time of all the transaction's scripts together.
     pub time: Duration,
-    /// Most memory of one script.
+    /// The maximum memory of one script, in bytes.
     pub memory_bytes: usize,
-    /// Longest source. Nothing can interrupt the compiler.
+    /// The maximum size of a source in bytes. This limit is needed because the compiler cannot be
+    /// interrupted.
     pub source_bytes: usize,
-    /// Most steps of the compiler where it is quadratic. Each takes less than a nanosecond.
+    /// The maximum number of steps in the compiler's quadratic parts. Each step takes less than a
+    /// nanosecond.
     pub compiler_steps: usize,
-    /// Most bytes of a reply.
+    /// The maximum size of a reply in bytes.
     pub reply_bytes: usize,
-    /// Most instructions between two checks of these limits.
+    /// The maximum number of instructions between two checks of these limits.
     pub interval: usize,
 }
 
 impl Limits {
-    /// Those on a server's loop. With so little memory, even the slowest instruction is short.
+    /// The limits on a server's event loop. With so little memory, even the slowest instruction
+    /// finishes quickly.
     pub const TURN: Limits = Limits {
         time: Duration::from_millis(5),
         memory_bytes: 512 * 1024,
@@ -37,7 +41,8 @@ impl Limits {
         interval: 128,
     };
 
-    /// Those on a thread of their own, with the time that the cluster's setting gives.
+    /// Returns the limits for scripts on a separate thread. `time` comes from the cluster's
+    /// settings.
     pub const fn whole(time: Duration) -> Limits {
         Limits {
             time,
@@ -49,7 +54,7 @@ impl Limits {
         }
     }
 
-    /// The error for a script that has not ended in time.
+    /// Returns the error reply for a script that exceeded its time limit.
     pub fn too_slow(&self) -> Reply {
         self.error(Limit::Time).0
     }
@@ -61,19 +66,19 @@ impl Default for Limits {
     }
 }
 
-/// Most memory of the Lua state between runs, in bytes. It is nearly all compiled scripts. Beyond
-/// it they are dropped, and each is compiled again when it is needed.
+/// The maximum memory of the Lua state between runs, in bytes, nearly all of which is compiled
+/// scripts. Above this size, the scripts are dropped and compiled again on demand.
 pub const MAX_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
-/// Most tables within each other in JSON and MessagePack, and most choices that a pattern may have
-/// open. Each takes room on the thread's stack.
+/// The maximum nesting depth of tables in JSON and MessagePack, and the maximum number of open
+/// choices in a pattern. Each level uses space on the thread's stack.
 pub const MAX_NESTING: usize = 100;
 
-/// Most results of a function. mlua can refer to 9,000 values at a time.
+/// The maximum number of results of a function. mlua can reference 9,000 values at a time.
 pub(crate) const MAX_RESULTS: usize = 8_000;
 
-/// Most steps of a library's code outside of its functions. Redis allows half a second, which is
-/// about as much.
+/// The maximum number of steps for a library's top-level code. This is roughly the half second that
+/// Redis allows.
 pub(crate) const MAX_LOAD_STEPS: usize = 50_000_000;
 
 /// A limit that a script has exceeded.
@@ -88,7 +93,7 @@ pub(crate) enum Limit {
     Results,
     ReplyDepth,
     ReplySize,
-    /// One of the transaction, which a command has met.
+    /// A limit of the transaction, which a command called by the script has hit.
     Command(Aborted),
 }
 

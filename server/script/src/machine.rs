@@ -1,4 +1,4 @@
-//! The Lua state, with the scripts that it has compiled.
+//! The Lua state and its cache of compiled scripts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Machine {
     libraries: Sources,
     meter: Arc<Meter>,
     state: Arc<RunState>,
-    /// Lua's own `xpcall`, and the handler that notes the line of an error.
+    /// Lua's original `xpcall`, and the error handler that records the line of an error.
     xpcall: Function,
     locate: Function,
     keys: Slot,
@@ -34,17 +34,17 @@ pub(crate) struct Machine {
     lua: Lua,
 }
 
-/// The sources of one [`Kind`].
+/// The compiled sources of one [`Kind`].
 struct Sources {
-    /// By their SHA-1.
+    /// The compiled functions, keyed by the SHA-1 of their source.
     compiled: BTreeMap<Box<str>, RegistryKey>,
-    /// The globals as they see them: read-only.
+    /// The read-only globals that these sources see.
     environment: Table,
     /// Wraps a compiled source for `xpcall`.
     wrap: Function,
 }
 
-/// A field that each run sets anew.
+/// A table field that is set again for each run.
 struct Slot(Table, LuaString);
 
 impl Slot {
@@ -88,12 +88,12 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Comes before each use.
+    /// Prepares the machine. Must be called before each use.
     pub(crate) fn begin(&self, purpose: Purpose<'_>) -> Result<()> {
         self.meter.begin(&self.lua, purpose)
     }
 
-    /// Comes after each use. Returns whether the machine should be kept.
+    /// Cleans up after each use. Returns whether the machine should be kept.
     pub(crate) fn end(&self) -> bool {
         let rest = || {
             lift_memory_limit(&self.lua)?;
@@ -104,7 +104,7 @@ impl Machine {
         !self.meter.wants_rest(&self.lua) || rest().unwrap_or(false)
     }
 
-    /// The function of a script, or the reply that says why it has none.
+    /// Returns the compiled function for a source, or the error reply if it does not compile.
     pub(crate) fn compile(
         &mut self,
         kind: Kind,
@@ -146,7 +146,8 @@ impl Machine {
             }
             Err(other) => Err(other),
         };
-        // The function is kept even if this run has no time left for it.
+        // Charge for the compilation after caching, so that the function is kept even if this run
+        // is out of time.
         self.meter.spend(&self.lua, source.len())?;
         result
     }

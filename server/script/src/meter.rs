@@ -1,10 +1,10 @@
-//! Checks the time and memory of a running script, and collects its garbage.
+//! Enforces the time and memory limits of a running script, and collects its garbage.
 //!
-//! One instruction can take long: joining two strings of 100 MB copies and hashes them. So the more
-//! memory a script has, the fewer instructions run between two checks.
+//! A single instruction can be slow: concatenating two 100 MB strings copies and hashes them. The
+//! more memory a script uses, the fewer instructions therefore run between two checks.
 //!
-//! Lua's collector is stopped, and runs only from here. So no finalizer runs where an error of it
-//! would jump over Rust's frames.
+//! Lua's automatic collector is stopped, and collections run only from this module. This ensures
+//! that no finalizer runs in a place where its error would jump across Rust frames.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,24 +17,25 @@ use nix::time::ClockId;
 use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS, STEP_TIME};
 use crate::source::Kind;
 
-/// Less garbage than this is not worth a collection.
+/// The minimum amount of garbage that is worth a collection.
 const GARBAGE_BYTES: usize = 128 * 1024;
 
-/// A collection between runs visits all compiled scripts, so it waits for this much garbage.
+/// The minimum amount of garbage for a collection between runs. It is larger because such a
+/// collection visits all compiled scripts.
 const RESTING_GARBAGE_BYTES: usize = 512 * 1024;
 
-/// Between runs, collections are repeated while each frees this much.
+/// Between runs, collections are repeated as long as each frees more than this.
 const SHRINK_BYTES: usize = 32 * 1024;
 
-/// The sum of all `resting_bytes`.
+/// The sum of `resting_bytes` over all meters in the process.
 static RESTING_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The memory of this process's Lua states, after their last collections between runs.
+/// Returns the memory used by this process's Lua states, as of their last collections between runs.
 pub fn interpreter_bytes() -> u64 {
     RESTING_BYTES.load(Ordering::Relaxed) as u64
 }
 
-/// What the hook and the library functions share.
+/// The resource accounting that is shared by the instruction hook and the library functions.
 #[derive(Default)]
 pub(crate) struct Meter {
     pub(crate) limits: Limits,
@@ -44,22 +45,22 @@ pub(crate) struct Meter {
 #[derive(Default)]
 struct Readings {
     clock: Clock,
-    /// Only a script on a thread has one.
+    /// Set only for scripts that run on a separate thread.
     kill_switch: Option<KillSwitch>,
     kind: Kind,
-    /// The steps so far, if a library is being loaded.
+    /// The number of steps so far, if a library is being loaded.
     load_steps: Option<usize>,
-    /// Why the script must end. Once it is set, every check fails.
+    /// The reason why the script must stop. Once this is set, every check fails.
     aborted: Option<Limit>,
-    /// The memory that the Lua state may have during this run.
+    /// The memory limit of the Lua state during this run.
     most_bytes: usize,
-    /// The instructions between two calls of the hook.
+    /// The number of instructions between two calls of the hook.
     interval: usize,
-    /// The memory after the last collection between runs.
+    /// The memory in use after the last collection between runs.
     resting_bytes: usize,
-    /// The memory that is not the running script's.
+    /// The memory that does not belong to the running script.
     base_bytes: usize,
-    /// The memory at which the running script's garbage is collected.
+    /// The memory usage at which the next collection runs.
     collect_at_bytes: usize,
 }
 
@@ -119,7 +120,7 @@ impl Meter {
         self.readings().kill_switch = Some(switch);
     }
 
-    /// The name of the running source in error messages.
+    /// Returns the name of the running source, as it appears in error messages.
     pub(crate) fn source_name(&self) -> &'static str {
         self.readings().kind.name()
     }
@@ -136,12 +137,12 @@ impl Meter {
         self.readings().clock.take(self.limits.time)
     }
 
-    /// The time of this transaction's scripts so far.
+    /// Returns the time that this transaction's scripts have used so far.
     pub(crate) fn time(&self) -> Duration {
         self.readings().clock.so_far(self.limits.time)
     }
 
-    /// Ends the script. Returns the error that unwinds it.
+    /// Aborts the script, and returns the error that unwinds it.
     pub(crate) fn abort(&self, reason: impl Into<Limit>) -> mlua::Error {
         self.readings().abort(reason)
     }
@@ -150,7 +151,7 @@ impl Meter {
         self.readings().aborted.take().map(|limit| self.limits.error(limit))
     }
 
-    /// Takes charge of a new Lua state.
+    /// Starts metering a new Lua state.
     pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
         let mut readings = self.readings();
         readings.rest_at(collect(lua)?);
@@ -158,7 +159,7 @@ impl Meter {
         Ok(())
     }
 
-    /// Begins a run.
+    /// Starts metering a run.
     pub(crate) fn begin(&self, lua: &Lua, purpose: Purpose<'_>) -> Result<()> {
         let (mut readings, used) = (self.readings(), lua.used_memory());
         if let Some(switch) = &readings.kill_switch {
@@ -172,16 +173,16 @@ impl Meter {
         readings.spend(1, used, &self.limits)
     }
 
-    /// Whether the runs so far have left enough garbage for [`Meter::rest`].
+    /// Returns whether earlier runs have left enough garbage to justify [`Meter::rest`].
     pub(crate) fn wants_rest(&self, lua: &Lua) -> bool {
         let resting_bytes = self.readings().resting_bytes;
         lua.used_memory() > resting_bytes + resting_bytes.max(RESTING_GARBAGE_BYTES)
     }
 
-    /// Collects the garbage between runs. Returns whether the rest is small enough to keep.
+    /// Collects garbage between runs. Returns whether the Lua state is then small enough to keep.
     pub(crate) fn rest(&self, lua: &Lua) -> Result<bool> {
         let (mut readings, mut left) = (self.readings(), collect(lua)?);
-        // A collection only halves Lua's buffer, its stack and its table of strings.
+        // Repeat, because one collection only halves Lua's buffer, stack and string table.
         let mut before = usize::MAX;
         while left > readings.resting_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
             (before, left) = (left, collect(lua)?);
@@ -190,24 +191,26 @@ impl Meter {
         Ok(left <= MAX_CACHE_BYTES)
     }
 
-    /// Checks the limits before work that nothing can interrupt, so that all its time counts.
+    /// Checks the limits and reads the CPU clock before uninterruptible work, so that the work's
+    /// full time is counted.
     pub(crate) fn before_long_step(&self, lua: &Lua) -> Result<()> {
         self.readings().clock.read_next_time();
         self.spend(lua, 1)
     }
 
-    /// Counts the work of Rust code, and checks the limits.
+    /// Charges for work done in Rust code, and checks the limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
         self.readings().spend(steps, lua.used_memory(), &self.limits)
     }
 
-    /// Checks the limits before Lua's instructions go on, and sets those until the next check.
+    /// Checks the limits before Lua code continues, collects garbage if needed, and sets the number
+    /// of instructions until the next check.
     pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
         let (mut readings, mut used) = (self.readings(), lua.used_memory());
         readings.spend(steps, used, &self.limits)?;
         if used > readings.collect_at_bytes {
             used = collect(lua)?;
-            // The garbage of earlier runs is gone, too.
+            // The collection also freed the garbage of earlier runs, so lower the baseline.
             readings.base_bytes = readings.base_bytes.min(used);
             readings.most_bytes = readings.base_bytes + self.limits.memory_bytes;
             readings.plan_collection(used);
@@ -215,7 +218,7 @@ impl Meter {
         let own = used.saturating_sub(readings.base_bytes);
         lua.set_memory_limit(readings.most_bytes)?;
 
-        // The garbage of these instructions has room, too.
+        // Choose an interval that leaves space for the garbage created before the next check.
         let interval =
             1 << (self.limits.memory_bytes / own.max(1)).clamp(1, self.limits.interval).ilog2();
         if interval != readings.interval {
@@ -230,17 +233,18 @@ impl Meter {
     }
 }
 
-/// Lets Rust code allocate freely until the next [`Meter::check`]. It must call [`Meter::spend`]
-/// instead. Without a limit, mlua needs no protected call for each string and table.
+/// Lets Rust code allocate without a limit until the next [`Meter::check`]. That code must call
+/// [`Meter::spend`] instead. Without a memory limit, mlua does not need a protected call for each
+/// string and table.
 pub(crate) fn lift_memory_limit(lua: &Lua) -> Result<()> {
     lua.set_memory_limit(0).map(drop)
 }
 
-/// Returns the memory that is left.
+/// Runs a full collection, and returns the memory still in use.
 fn collect(lua: &Lua) -> Result<usize> {
     let limit = lua.set_memory_limit(0)?;
     let result = lua.gc_collect();
-    // A collection restarts the collector.
+    // A manual collection restarts the automatic collector, so stop it again.
     lua.gc_stop();
     lua.set_memory_limit(limit)?;
     result.map(|()| lua.used_memory())
@@ -250,35 +254,38 @@ fn next_collection(used_bytes: usize) -> usize {
     used_bytes + used_bytes.max(GARBAGE_BYTES)
 }
 
-// The time that the scripts of one transaction have taken.
+// Measures the time that the scripts of one transaction have used.
 //
-// The limit is on the thread's processor time, so that a busy machine ends no script. Reading that
-// is a system call. So the wall clock, which is cheap and never slower, says when to read it.
+// The limit applies to the thread's CPU time, so that scripts are not aborted just because the
+// machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
+// slower than CPU time, so it is used to decide when to read the CPU time.
 //
-// The time before the first reading may have been one slow instruction, or a wait for the
-// processor. The limit counts a millisecond for it. The server's pacing is told all of it.
+// The time before the first reading may have been spent in one slow instruction or waiting for a
+// CPU. At most one millisecond of it counts toward the limit, but all of it is reported to the
+// server for pacing.
 
-/// A transaction that ends within this time never reads the processor's clock.
+/// A transaction that finishes within this time never reads the CPU clock.
 const SHORT: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(crate) enum Clock {
-    /// No script of this transaction has begun.
+    /// No script of this transaction has started yet.
     #[default]
     Idle,
     Running {
         started: Instant,
-        /// The processor time at the first reading, and the wall time until then.
+        /// The CPU time at the first reading, and the wall time that had elapsed by then.
         first: Option<(Duration, Duration)>,
-        /// The limit cannot be reached before this much has elapsed.
+        /// The elapsed wall time before which the limit cannot be reached.
         next_reading: Duration,
     },
-    /// Steps are counted instead.
+    /// The clock is ignored, and this many steps have been counted instead.
     Steps(usize),
 }
 
 impl Clock {
-    /// Counts `steps`, and tells whether the time is up. The first call starts the clock.
+    /// Counts `steps` and returns whether the time limit has been reached. The first call starts
+    /// the clock.
     pub(crate) fn is_up(&mut self, steps: usize, limit: Duration) -> bool {
         match self {
             Clock::Idle => {
@@ -304,14 +311,14 @@ impl Clock {
         }
     }
 
-    /// Makes the next check read the processor's clock.
+    /// Forces the next check to read the CPU clock.
     pub(crate) fn read_next_time(&mut self) {
         if let Clock::Running { next_reading, .. } = self {
             *next_reading = Duration::ZERO;
         }
     }
 
-    /// Returns the time so far, and begins anew.
+    /// Returns the time used so far and resets the clock.
     pub(crate) fn take(&mut self, limit: Duration) -> Duration {
         let time = self.so_far(limit);
         *self = if let Clock::Steps(_) = self { Clock::Steps(0) } else { Clock::Idle };
@@ -335,7 +342,8 @@ fn time_of(steps: usize) -> Duration {
     STEP_TIME * u32::try_from(steps).unwrap_or(u32::MAX)
 }
 
-/// `None` on a system without that clock. The wall clock then takes its place.
+/// Returns the thread's CPU time, or `None` if the system has no such clock. Callers then use the
+/// wall clock.
 fn processor_time() -> Option<Duration> {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from)
 }

@@ -1,4 +1,5 @@
-//! What the library functions in Rust share: arguments, errors and the count of their work.
+//! Support for the library functions written in Rust: argument handling, errors and work
+//! accounting.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -12,27 +13,29 @@ use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
 use crate::meter::{Meter, lift_memory_limit};
 use crate::numbers;
 
-/// The limits are checked after so many steps.
+/// The number of steps between two checks of the limits.
 const STEPS_PER_CHECK: usize = 256;
 
-/// Copying so many bytes counts as a step.
+/// The number of copied bytes that count as one step.
 const BYTES_PER_STEP: usize = 256;
 
-/// An array of so many strings, each of up to a step's bytes, is made without a check in between.
+/// The maximum number of short strings from which an array is built without intermediate checks. A
+/// string is short if it costs a single step.
 const FEW_STRINGS: usize = 64;
 
-/// Work in Rust on behalf of a script.
+/// The context of a call from a script into Rust.
 pub(crate) struct Native<'a> {
     pub(crate) lua: &'a Lua,
     pub(crate) meter: &'a Arc<Meter>,
     pub(crate) arguments: MultiValue,
     name: &'static str,
-    /// The steps that the meter does not know of yet.
+    /// The steps that have not been reported to the meter yet.
     steps: Cell<usize>,
 }
 
 impl<'a> Native<'a> {
-    /// Does `work`, then hands the control back to the meter.
+    /// Runs `work` with Lua's memory limit lifted, then lets the meter check and restore the
+    /// limits.
     pub(crate) fn run<T>(
         (lua, meter): (&'a Lua, &'a Arc<Meter>),
         name: &'static str,
@@ -47,7 +50,7 @@ impl<'a> Native<'a> {
         result
     }
 
-    /// Counts work. Every loop whose length a script chooses must call this.
+    /// Charges `steps` of work. Every loop whose length a script controls must call this.
     #[inline]
     pub(crate) fn spend(&self, steps: usize) -> Result<()> {
         self.steps.set(self.steps.get() + steps);
@@ -57,12 +60,12 @@ impl<'a> Native<'a> {
         self.meter.spend(self.lua, self.steps.take())
     }
 
-    /// Counts the work of going through so many bytes.
+    /// Charges for the work of processing `bytes` bytes.
     pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<()> {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }
 
-    /// Checks the length of a string before it is made.
+    /// Checks that a string of length `bytes` may be created, and aborts the script if not.
     pub(crate) fn allow(&self, bytes: usize) -> Result<()> {
         if bytes > self.meter.limits.memory_bytes / 4 {
             Err(self.meter.abort(Limit::Memory))
@@ -71,14 +74,14 @@ impl<'a> Native<'a> {
         }
     }
 
-    /// Appends to a string in the making.
+    /// Appends to a string that is being built, enforcing the limits.
     pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.allow(out.len() + bytes.len())?;
         out.extend_from_slice(bytes);
         self.spend_bytes(bytes.len())
     }
 
-    /// Appends to the results of the function.
+    /// Appends a value to the function's results, enforcing the limit on their number.
     pub(crate) fn add_result(&self, results: &mut MultiValue, value: Value) -> Result<()> {
         results.push_back(value);
         if results.len() > MAX_RESULTS { Err(self.meter.abort(Limit::Results)) } else { Ok(()) }
@@ -91,11 +94,12 @@ impl<'a> Native<'a> {
         mut visit: impl FnMut(Value, Value) -> Result<()>,
     ) -> Result<()> {
         table.for_each(|key, value| self.spend(1).and_then(|()| visit(key, value)))?;
-        // Even an empty table may have a million empty slots.
+        // Check the clock now, because even an empty table can have a million empty slots to scan.
         self.meter.spend(self.lua, self.steps.take())
     }
 
-    /// The number of a table's entries and, if all keys are positive integers, the greatest.
+    /// Returns the number of entries in a table and, if all its keys are positive integers, the
+    /// largest key.
     pub(crate) fn shape(&self, table: &Table) -> Result<(usize, Option<usize>)> {
         let (mut entries, mut greatest) = (0, Some(0));
         self.for_each(table, |key, _| {
@@ -111,14 +115,14 @@ impl<'a> Native<'a> {
         self.lua.create_string(bytes).map(Value::String)
     }
 
-    /// An array of these strings.
+    /// Creates a Lua array of the given strings.
     pub(crate) fn new_strings<'s>(
         &self,
         strings: impl ExactSizeIterator<Item = &'s [u8]> + Clone,
     ) -> Result<Value> {
         if strings.len() <= FEW_STRINGS && strings.clone().all(|it| it.len() < BYTES_PER_STEP) {
             self.spend(strings.len())?;
-            // mlua hands text straight to Lua. For other bytes it makes a reference first.
+            // mlua passes a `&str` straight to Lua, but creates a reference first for other bytes.
             let values = strings.map(|bytes| match str::from_utf8(bytes) {
                 Ok(text) => Either::Left(text),
                 Err(_) => Either::Right(LuaString::wrap(bytes)),
@@ -132,12 +136,12 @@ impl<'a> Native<'a> {
         Ok(Value::Table(table))
     }
 
-    /// A table with one field.
+    /// Creates a table with a single field.
     pub(crate) fn new_record(&self, name: &str, value: Value) -> Result<Value> {
         self.lua.create_table_from([(name, value)]).map(Value::Table)
     }
 
-    /// An error that the script may catch. It names the script's line.
+    /// Creates an error that the script can catch, prefixed with the script's current line.
     pub(crate) fn error(&self, text: impl Display) -> Error {
         let source = self.meter.source_name();
         match script_line(self.lua, source) {
@@ -155,7 +159,7 @@ impl<'a> Native<'a> {
         self.bad_argument(position, format_args!("{expected} expected, got {found}"))
     }
 
-    /// An argument, or nil. The first has position 1.
+    /// Returns the argument at `position`, counted from 1, or nil if it is missing.
     pub(crate) fn value(&self, position: usize) -> &Value {
         self.arguments.get(position - 1).unwrap_or(&Value::Nil)
     }
@@ -164,7 +168,7 @@ impl<'a> Native<'a> {
         self.text_of(self.value(position))?.ok_or_else(|| self.wrong_type(position, "string"))
     }
 
-    /// A string, or a number as Lua prints it.
+    /// Converts a string or a number to a Lua string. Returns `None` for other types.
     pub(crate) fn text_of(&self, value: &Value) -> Result<Option<LuaString>> {
         match value {
             Value::String(string) => Ok(Some(string.clone())),
@@ -197,7 +201,7 @@ impl<'a> Native<'a> {
     }
 }
 
-/// A table to which functions are added.
+/// A Lua table to which Rust functions are added.
 pub(crate) struct Library<'a> {
     pub(crate) lua: &'a Lua,
     pub(crate) meter: &'a Arc<Meter>,
@@ -205,7 +209,8 @@ pub(crate) struct Library<'a> {
 }
 
 impl Library<'_> {
-    /// Adds a function. Its result must be a finished Lua value: see [`Native::new_string`].
+    /// Adds a function to the table. It must return already created Lua values. See
+    /// [`Native::new_string`].
     pub(crate) fn add<T: IntoLuaMulti>(
         &self,
         name: &'static str,
@@ -219,7 +224,8 @@ impl Library<'_> {
     }
 }
 
-/// mlua tells whole numbers from others, although Lua 5.1 does not.
+/// Returns the value as a number. mlua distinguishes integers from other numbers, although Lua 5.1
+/// does not.
 pub(crate) fn as_number(value: &Value) -> Option<f64> {
     match *value {
         Value::Integer(number) => Some(number as f64),
@@ -228,7 +234,7 @@ pub(crate) fn as_number(value: &Value) -> Option<f64> {
     }
 }
 
-/// What Lua's `type` returns.
+/// Returns the name that Lua's `type` function gives for a value.
 pub(crate) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",
@@ -237,9 +243,9 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// The line at which the script is. `None` if it has left by a tail call.
+/// Returns the script's current line, or `None` if its frame was replaced by a tail call.
 pub(crate) fn script_line(lua: &Lua, source: &str) -> Option<usize> {
-    // Above it are a few functions of the sandbox, and one for each table that is being visited.
+    // The script's frame is below a few sandbox functions, plus one frame per table being visited.
     let frames = (0..MAX_NESTING + 8).map_while(|level| {
         lua.inspect_stack(level, |frame| {
             frame.current_line().filter(|_| frame.source().short_src.as_deref() == Some(source))
@@ -248,7 +254,7 @@ pub(crate) fn script_line(lua: &Lua, source: &str) -> Option<usize> {
     frames.flatten().next()
 }
 
-/// The error that a Rust function has returned, without what mlua has put around it.
+/// Unwraps mlua's callback errors to get the error that a Rust function returned.
 pub(crate) fn cause(error: &Error) -> &Error {
     match error {
         Error::CallbackError { cause: inner, .. } => cause(inner),

@@ -1,11 +1,12 @@
-//! Lua's numbers as text.
+//! Formats and converts Lua numbers.
 
-/// As Redis prints the argument of a command: like a score, but a zero has no sign.
+/// Formats a number as a command argument, as Redis does. This is the format of a score, except
+/// that zero has no sign.
 pub(crate) fn argument(number: f64) -> String {
     model::commands::double_text(number + 0.0)
 }
 
-/// A finite number with up to 14 significant digits, as C's `%.*g` prints it.
+/// Formats a finite number with `digits` significant digits, at most 14, like C's `%.*g`.
 pub(crate) fn rounded(number: f64, digits: i32) -> String {
     fn trim(text: &str) -> &str {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
@@ -29,7 +30,7 @@ fn split(scientific: &str) -> (&str, i32) {
     (mantissa, exponent.parse().unwrap_or(0))
 }
 
-/// Drops the fraction. A number that does not fit gives the least integer, as in Redis on x86.
+/// Truncates a number to an integer. An out-of-range number becomes `i64::MIN`, as in Redis on x86.
 pub(crate) fn truncated(number: f64) -> i64 {
     if number.abs() < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }

@@ -1,4 +1,4 @@
-//! Converts the replies of commands to Lua's values, and the result of a script to a reply.
+//! Converts command replies to Lua values, and a script's result to a reply.
 //!
 //! | reply | in Lua | after `redis.setresp(3)` |
 //! | --- | --- | --- |
@@ -60,7 +60,8 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
     }
 }
 
-/// No metamethod is called, so the script cannot run any more.
+/// Converts a script's result to a reply. No metamethods are called, so no more script code can
+/// run.
 pub(crate) fn from_lua(native: &Native<'_>, value: &Value, is_resp3: bool) -> Result<Reply> {
     Conversion { native, is_resp3, bytes: 0 }.value(value, 0)
 }
@@ -68,7 +69,8 @@ pub(crate) fn from_lua(native: &Native<'_>, value: &Value, is_resp3: bool) -> Re
 struct Conversion<'a> {
     native: &'a Native<'a>,
     is_resp3: bool,
-    /// The size of the reply so far. A small table may stand for a huge one: `t = {t, t}`.
+    /// The size of the reply so far. It must be tracked because a small table such as `t = {t, t}`
+    /// can expand to a huge reply.
     bytes: usize,
 }
 
@@ -129,7 +131,7 @@ impl Conversion<'_> {
     }
 }
 
-/// The reply for a table that stands for a single value.
+/// Returns the reply for a table that represents a single value, such as `{ok = text}`.
 fn scalar(table: &Table) -> Result<Option<Reply>> {
     if let Value::String(text) = table.raw_get("err")? {
         return Ok(Some(Reply::error(&*text.as_bytes())));

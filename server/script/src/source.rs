@@ -1,14 +1,14 @@
-//! The kinds of sources. Refuses those that could take long to compile.
+//! The kinds of Lua source, and a check that rejects sources that could take long to compile.
 //!
-//! Lua's compiler is quadratic in two places. It walks a list of jumps for each branch that joins
-//! the list, and it walks the variables in scope for each name. Counting words gives an upper bound
-//! for both. Words in comments and strings count, too.
+//! Lua's compiler is quadratic in two places. It walks a list of jumps for each branch that is
+//! added to the list, and it walks the variables in scope for each name. Counting words gives an
+//! upper bound for both. Words in comments and strings are counted too.
 
 use model::transaction::Purpose;
 
 use crate::limits::{Limit, Limits};
 
-/// Following one jump takes as long as so many steps.
+/// The cost of following one jump, in steps.
 const JUMP_STEPS: usize = 4;
 
 /// Lua's limit of local variables in one function.
@@ -26,7 +26,7 @@ impl Kind {
         if matches!(purpose, Purpose::Eval) { Kind::Script } else { Kind::Library }
     }
 
-    /// The name of such a source in error messages.
+    /// Returns the name of this kind of source in error messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Script => "user_script",
@@ -49,7 +49,7 @@ pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
             _ => words += 1,
         }
     }
-    // A name may have no letter.
+    // Count underscores too, because a name need not contain a letter.
     words += memchr::memchr_iter(b'_', source).count();
     let steps =
         JUMP_STEPS * branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);

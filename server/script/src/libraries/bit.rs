@@ -1,4 +1,4 @@
-//! The table `bit`: operations on signed numbers of 32 bits, as LuaBitOp defines them.
+//! The `bit` library: operations on signed 32-bit integers, as defined by LuaBitOp.
 
 use mlua::Result;
 
@@ -30,14 +30,15 @@ pub(super) fn add(bit: &Library<'_>) -> Result<()> {
     }
     bit.add("tohex", |native| {
         let number = bits(native, 1)?;
-        // A negative count of digits asks for capitals.
+        // A negative digit count selects uppercase digits.
         let digits = if native.value(2).is_nil() { 8 } else { bits(native, 2)? };
         let text = if digits < 0 { format!("{number:08X}") } else { format!("{number:08x}") };
         native.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])
     })
 }
 
-/// The lowest 32 bits of an argument, up to 2^51. The sum rounds it, and has them at its end.
+/// Returns the low 32 bits of an argument whose magnitude is below 2^51. Adding the constant rounds
+/// the number to an integer and leaves those bits at the low end of the mantissa.
 fn bits(native: &Native<'_>, position: usize) -> Result<i32> {
     Ok((native.number(position)? + (3_u64 << 51) as f64).to_bits() as i32)
 }

@@ -1,7 +1,7 @@
-//! Errors as scripts and clients see them.
+//! Converts errors into the forms that scripts and clients see.
 //!
-//! The error of a Rust function travels through Lua as an object of mlua. No script gets hold of
-//! one: `pcall` and `xpcall` pass it through [`caught`] first.
+//! An error from a Rust function propagates through Lua as an mlua object. Scripts never get hold
+//! of such an object, because `pcall` and `xpcall` pass it through [`caught`] first.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,13 +15,15 @@ use super::RunState;
 use crate::limits::Limit;
 use crate::native::{Library, Native, cause, script_line, type_name};
 
-/// The name of our own Lua files in Lua's messages. Their lines mean nothing to a user.
+/// The chunk name of our own Lua files in Lua's error messages. Their line numbers mean nothing to
+/// a user.
 pub(crate) const SANDBOX_NAME: &str = "[sandbox]";
 
-/// What Lua raises when an allocation fails.
+/// The message that Lua raises when an allocation fails.
 const NO_MEMORY: &[u8] = b"not enough memory";
 
-/// An error with a code, such as that of a command. In Lua it is `{err = text}`.
+/// An error that starts with a Redis error code, such as a command's error. In Lua it appears as
+/// `{err = text}`.
 #[derive(Debug)]
 struct Coded(Bytes);
 
@@ -33,7 +35,7 @@ impl fmt::Display for Coded {
 
 impl std::error::Error for Coded {}
 
-/// Raises an error whose text begins with its code.
+/// Creates an error whose text starts with its error code.
 pub(super) fn coded(text: impl Into<Bytes>) -> Error {
     Error::external(Coded(text.into()))
 }
@@ -42,7 +44,8 @@ pub(super) fn add(helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.add("caught", |native| caught(native, native.value(1).clone(), None))?;
     let state = Arc::clone(state);
     let meter = Arc::clone(helpers.meter);
-    // It checks no limit: Lua would call it again for its own error.
+    // This error handler must not check any limit, because Lua would call it again for the
+    // resulting error.
     let locate = helpers.lua.create_function(move |lua, error: Value| {
         state.error_line.store(script_line(lua, meter.source_name()).unwrap_or(1), Relaxed);
         Ok(error)
@@ -50,9 +53,10 @@ pub(super) fn add(helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.table.set("locate", locate)
 }
 
-/// The value that a script sees for an error. Fails if the script may not catch it.
+/// Converts an error into the value that a script sees. Fails if scripts are not allowed to catch
+/// the error.
 fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Value> {
-    // For each such error, mlua has made a traceback.
+    // Charge for the traceback that mlua builds for each error.
     native.spend(100)?;
     match &error {
         Value::Error(error) => match (cause(error), error.downcast_ref()) {
@@ -80,7 +84,7 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
     }
 }
 
-/// The reply of a script that has ended with this error.
+/// Builds the reply for a script that failed with `error`.
 pub(crate) fn reply(
     native: &Native<'_>,
     error: Value,

@@ -1,4 +1,4 @@
-//! The table `cjson`. Strings are bytes: they need not be UTF-8.
+//! The `cjson` library. Strings are treated as bytes and need not be valid UTF-8.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native, as_number, type_name};
 use crate::numbers;
 
-/// Bytes that are written as a backslash and a letter.
+/// The bytes that have a two-character escape, each with the character that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
     (b'\\', b'\\'),
@@ -50,7 +50,7 @@ pub(super) fn add(cjson: &Library<'_>, settings: &SharedSettings) -> Result<()> 
     })
 }
 
-/// Another table like `cjson`, with settings of its own.
+/// Implements `cjson.new`, which creates another `cjson` table with its own settings.
 fn new(native: &Native<'_>) -> Result<Table> {
     native.spend(100)?;
     let cjson = Library { lua: native.lua, meter: native.meter, table: native.lua.create_table()? };
@@ -69,7 +69,7 @@ struct Encoder<'a> {
     native: &'a Native<'a>,
     settings: Settings,
     out: Vec<u8>,
-    /// The addresses of the tables that are being written.
+    /// The addresses of the tables that are currently being encoded, used to detect cycles.
     open: Vec<usize>,
 }
 
@@ -168,7 +168,7 @@ enum Token {
     Mark(u8),
     Scalar(Value),
     End,
-    /// What is wrong.
+    /// A malformed token, with a description of the problem.
     Invalid(&'static str),
 }
 
@@ -177,7 +177,7 @@ struct Decoder<'a> {
     settings: Settings,
     text: &'a [u8],
     at: usize,
-    /// Where the last token begins, or where it is wrong.
+    /// The offset at which the last token starts, or at which it is malformed.
     token_start: usize,
 }
 
@@ -231,7 +231,9 @@ impl Decoder<'_> {
         Ok(Value::Table(table))
     }
 
-    /// The error for the table that has just begun: that of Redis if it would refuse the text, too.
+    /// Returns the error for a table that is nested too deeply. If Redis would reject the text too,
+    /// this is Redis's error. Otherwise the script is aborted for exceeding the store's own nesting
+    /// limit.
     fn too_deep(&mut self, mut depth: usize) -> Result<Error> {
         while depth <= self.settings.decode_depth {
             match self.token()? {
@@ -248,7 +250,7 @@ impl Decoder<'_> {
         Ok(self.native.error(text))
     }
 
-    /// Takes the colon, too.
+    /// Parses an object key and the colon after it.
     fn key(&mut self, token: Token) -> Result<Value> {
         let Token::Scalar(key @ Value::String(_)) = token else {
             return Err(self.unexpected("object key string", &token));
@@ -267,7 +269,7 @@ impl Decoder<'_> {
         self.token_start = self.at;
         let rest = &self.text[self.at..];
         let (length, token) = match rest {
-            // An earlier zero is a sign of UTF-16.
+            // A zero byte ends the text, except in the first two bytes, where it indicates UTF-16.
             [0, ..] if self.at >= 2 => (0, Token::End),
             [] => (0, Token::End),
             [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (1, Token::Mark(*mark)),
@@ -294,7 +296,8 @@ impl Decoder<'_> {
         self.settings.decodes_invalid == Switch::Off
     }
 
-    /// Unless it is strict, also what JSON lacks: `+1`, `0x10`, `nan`, `inf`.
+    /// Parses a number. Outside strict mode, this also accepts forms that JSON does not allow:
+    /// `+1`, `0x10`, `nan` and `inf`.
     fn number(&self, word: &[u8]) -> Result<Option<f64>> {
         let is_json = || match word.strip_prefix(b"-").unwrap_or(word) {
             [b'0', b'0'..=b'9' | b'x' | b'X', ..] => false,
@@ -341,7 +344,7 @@ impl Decoder<'_> {
     }
 }
 
-/// The character of one escape such as `\u00e9`, or of a surrogate pair of two.
+/// Decodes one escape such as `\u00e9`, or two escapes that form a surrogate pair.
 fn unicode(text: &[u8]) -> Option<char> {
     let units = text.chunks_exact(6).map_while(|escape| {
         let digit = |unit: u16, byte: &u8| Some(unit << 4 | char::from(*byte).to_digit(16)? as u16);
@@ -350,20 +353,21 @@ fn unicode(text: &[u8]) -> Option<char> {
     char::decode_utf16(units).next()?.ok()
 }
 
-// The settings of `cjson`. Each has a function, which changes it if it gets an argument, and returns
-// it. Redis keeps them for all later scripts of all clients; here they end with the run.
+// The settings of `cjson`. Each setting has a function that returns it, and that first changes it
+// if given an argument. Redis keeps the settings for all later scripts of all clients, but here
+// they are reset for each run.
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Switch {
     Off,
     On,
-    /// Numbers that JSON lacks are written as `null`.
+    /// Numbers that JSON cannot represent are written as `null`.
     Null,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Settings {
-    /// Whether a sparse array becomes an object. Otherwise it is an error.
+    /// Whether a sparse array is encoded as an object instead of causing an error.
     pub(super) converts_sparse: Switch,
     sparse_ratio: usize,
     sparse_safe: usize,
@@ -372,7 +376,7 @@ pub(super) struct Settings {
     pub(super) digits: usize,
     pub(super) encodes_invalid: Switch,
     pub(super) decodes_invalid: Switch,
-    /// It changes no result.
+    /// This setting has no effect on any result.
     keeps_buffer: Switch,
 }
 
@@ -398,7 +402,7 @@ impl Settings {
     }
 }
 
-/// The settings that the functions of one table share.
+/// The settings shared by the functions of one `cjson` table.
 #[derive(Clone, Default)]
 pub(super) struct SharedSettings(Arc<Mutex<Settings>>);
 
@@ -469,7 +473,7 @@ fn number(
 ) -> Result<usize> {
     let given = usize::try_from(native.integer_or(position, *setting as i64)?).ok();
     *setting = given.filter(|it| range.contains(it)).ok_or_else(|| {
-        // Redis blames the first argument for each.
+        // Redis always names the first argument in this error, whichever argument is wrong.
         let (least, most) = range.into_inner();
         native.bad_argument(1, format_args!("expected integer between {least} and {most}"))
     })?;

@@ -1,4 +1,5 @@
-//! `loadstring`, with the limits of a script's own source. Like that of Redis, it refuses bytecode.
+//! Implements `loadstring`, with the same limits as a script's own source. As in Redis, it rejects
+//! bytecode.
 
 use mlua::chunk::ChunkMode;
 use mlua::{Error, MultiValue, Result, Value};
@@ -6,10 +7,11 @@ use mlua::{Error, MultiValue, Result, Value};
 use crate::native::Native;
 use crate::source;
 
-/// Lua's messages show no more of a chunk's name.
+/// The maximum length of a chunk's name. Lua's messages never show more than this.
 const NAME_BYTES: usize = 80;
 
-/// Takes the source, its optional name, and its globals. Returns a function, or nil and a message.
+/// Compiles a string. The Lua arguments are the source, an optional chunk name and the globals.
+/// Returns a function, or nil and an error message.
 pub(super) fn loadstring(native: &Native<'_>) -> Result<MultiValue> {
     let code = native.string(1)?.as_bytes();
     source::check(&code, &native.meter.limits).map_err(|limit| native.meter.abort(limit))?;

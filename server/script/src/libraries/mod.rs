@@ -1,5 +1,5 @@
-//! The library functions that are written in Rust: those that Redis adds to Lua, and those of Lua
-//! that need a limit.
+//! The library functions that are written in Rust: those that Redis adds to Lua, and replacements
+//! for Lua's own functions that need a limit.
 
 mod bit;
 pub(crate) mod errors;
@@ -22,20 +22,20 @@ use crate::limits::Limit;
 use crate::meter::Meter;
 use crate::native::Library;
 
-/// The memory of an entry in an array. Only a table with holes is longer than its memory allows, and
-/// `table.insert` would take minutes for it.
+/// The memory used by one array entry. Only a table with holes can have a length greater than the
+/// memory limit would allow, and `table.insert` would take minutes on such a table.
 const ENTRY_BYTES: usize = 16;
 
-/// What the libraries remember during one run. One thread uses it at a time.
+/// The state that the libraries keep during one run. Only one thread uses it at a time.
 #[derive(Default)]
 pub(crate) struct RunState {
     /// Whether the script has called `redis.setresp(3)`.
     pub(crate) is_resp3: AtomicBool,
-    /// The line of the error that has ended the script.
+    /// The line number of the error that ended the script.
     pub(crate) error_line: AtomicUsize,
     /// The state of `math.random`; 0 before its first use.
     random: AtomicU64,
-    /// Those of the table `cjson`.
+    /// The settings of the global `cjson` table.
     json: json::SharedSettings,
     /// The number of runs so far.
     runs: AtomicU64,
@@ -51,7 +51,7 @@ impl RunState {
     }
 }
 
-/// Adds the libraries to Lua's globals. Returns the helpers of `sandbox.lua`.
+/// Adds the libraries to Lua's globals. Returns the table of helper functions for `sandbox.lua`.
 pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Result<Table> {
     let library = |name: &str| -> Result<Library<'_>> {
         let table = match lua.globals().get(name)? {

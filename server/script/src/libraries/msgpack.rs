@@ -1,11 +1,11 @@
-//! The table `cmsgpack`: MessagePack without its binary and extension types.
+//! The `cmsgpack` library: MessagePack without its binary and extension types.
 
 use mlua::{MultiValue, Result, Table, Value};
 
 use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native};
 
-/// A table that is nested more deeply is packed as nil, as in Redis.
+/// The maximum nesting depth when packing. As in Redis, deeper tables are packed as nil.
 const PACKED_DEPTH: usize = 16;
 
 const NIL: u8 = 0xc0;
@@ -31,13 +31,14 @@ struct Packer<'a> {
 }
 
 impl Packer<'_> {
-    /// A code, then the lowest `bytes` of a number.
+    /// Writes a type code, followed by the low `bytes` bytes of `number` in big-endian order.
     fn put(&mut self, code: u8, number: u64, bytes: usize) -> Result<()> {
         self.out.push(code);
         self.native.append(&mut self.out, &number.to_be_bytes()[8 - bytes..])
     }
 
-    /// The head of a string, an array or a map. `short` has room for a length below `most`.
+    /// Writes the header of a string, an array or a map. A length below `most` is embedded in the
+    /// code `short`. Longer lengths follow the code `long` in 2 bytes, or `long + 1` in 4 bytes.
     fn head(&mut self, length: usize, (short, most): (u8, usize), long: u8) -> Result<()> {
         match length {
             _ if length < most => self.put(short | length as u8, 0, 0),
@@ -50,7 +51,7 @@ impl Packer<'_> {
         match *value {
             Value::Boolean(is_true) => self.put(0xc2 + u8::from(is_true), 0, 0),
             Value::Integer(number) => self.integer(number),
-            // Also the negative zero.
+            // This pattern also matches negative zero.
             Value::Number(0.0) => self.integer(0),
             Value::Number(number) if f64::from(number as f32) == number => {
                 self.put(0xca, (number as f32).to_bits().into(), 4)
@@ -98,8 +99,8 @@ impl Packer<'_> {
     }
 }
 
-/// Unpacks up to `most` values from `offset` on. Unless both are 0, which means all values, the
-/// first result is the offset of the rest, or -1.
+/// Unpacks up to `most` values starting at `offset`. If both are 0, all values are unpacked.
+/// Otherwise the first result is the offset of the remaining input, or -1 if none remains.
 fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
     let (text, is_all) = (native.string(1)?.as_bytes(), most == 0 && offset == 0);
     if most < 0 || offset < 0 {
@@ -138,7 +139,8 @@ impl<'a> Unpacker<'a> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// The length after a code. It is in the code's lowest bits, or else in so many bytes.
+    /// Reads the length for a type code, which is either embedded in the code's low bits or follows
+    /// it in 1, 2 or 4 bytes.
     fn length(&mut self, code: u8) -> Result<u64> {
         match code {
             0x80..=0x9f => Ok(u64::from(code & 0xf)),
@@ -156,7 +158,7 @@ impl<'a> Unpacker<'a> {
             0x00..=0x7f | 0xe0..=0xff => code.cast_signed().into(),
             0xca => f32::from_bits(self.number(4)? as u32).into(),
             0xcb => f64::from_bits(self.number(8)?),
-            // From 2^63 on they turn negative, as in Valkey.
+            // Values of 2^63 and above wrap around to negative numbers, as in Valkey.
             0xcc..=0xcf => self.number(1 << (code - 0xcc))?.cast_signed() as f64,
             0xd0..=0xd3 => {
                 let bytes = 1 << (code - 0xd0);

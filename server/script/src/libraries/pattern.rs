@@ -1,4 +1,4 @@
-//! Lua's patterns, as section 5.4.1 of its manual defines them. Matching backtracks, and can take
+//! Lua patterns, as defined in section 5.4.1 of the Lua manual. Matching backtracks and can take
 //! exponential time, so this matcher counts its steps.
 
 use std::ops::Range;
@@ -8,15 +8,15 @@ use mlua::{MultiValue, Result, Value};
 use crate::limits::{Limit, MAX_NESTING};
 use crate::native::Native;
 
-/// Lua's limit.
+/// The same limit as in Lua.
 const MAX_CAPTURES: usize = 32;
 
 #[derive(Clone, Copy)]
 enum Capture {
-    /// Its `)` is still to come.
+    /// A capture whose `)` has not been reached yet.
     Open(usize),
     Closed(usize, usize),
-    /// `()`.
+    /// A position capture, `()`.
     Position(usize),
 }
 
@@ -29,21 +29,21 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// Without `may_anchor`, a `^` at the start is an ordinary character.
+    /// Creates a matcher. Unless `may_anchor` is set, a leading `^` is an ordinary character.
     pub(super) fn new(
         native: &'a Native<'a>,
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
     ) -> Self {
-        // In Lua 5.1, a pattern ends at its first zero.
+        // In Lua 5.1, a pattern ends at its first zero byte.
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
         let is_anchored = may_anchor && pattern.starts_with(b"^");
         let pattern = &pattern[usize::from(is_anchored)..];
         Matcher { native, text, pattern, is_anchored, captures: Vec::new() }
     }
 
-    /// The first match that begins at `from` or later.
+    /// Returns the first match that starts at or after `from`.
     pub(super) fn find(&mut self, from: usize) -> Result<Option<Range<usize>>> {
         for start in (from..=self.text.len()).take(if self.is_anchored { 1 } else { usize::MAX }) {
             if let Some(end) = self.attempt(start, self.pattern, 0)? {
@@ -53,12 +53,13 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Forgets the last match.
+    /// Discards the captures of the last match.
     pub(super) fn clear(&mut self) {
         self.captures.clear();
     }
 
-    /// A capture of the match `whole`. Without any captures, the first is the whole match.
+    /// Returns the capture at `index` of the match `whole`. If the pattern has no captures, index 0
+    /// is the entire match.
     pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> Result<Value> {
         match self.captures.get(index) {
             None if index == 0 => self.native.new_string(&self.text[whole.clone()]),
@@ -69,7 +70,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Appends all captures, but at least so many.
+    /// Appends all captures to `results`, or `at_least` values if the pattern has fewer captures.
     pub(super) fn add_captures(
         &self,
         whole: &Range<usize>,
@@ -82,8 +83,8 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
-    /// Where a match of `pattern` that begins at `at` ends. A failure leaves the captures as they
-    /// were.
+    /// Matches `pattern` starting at `at`, and returns the end of the match. If there is no match,
+    /// the captures are left unchanged.
     fn attempt(
         &mut self,
         mut at: usize,
@@ -111,7 +112,8 @@ impl<'a> Matcher<'a> {
                     (class, [repeat @ (b'?' | b'*' | b'+' | b'-'), rest @ ..]) => {
                         match self.repeat(at, class, *repeat, rest, depth)? {
                             Some(end) => return Ok(Some(end)),
-                            // What is left to try is no repetition at all.
+                            // Zero repetitions remain to be tried, except for `+`, which forbids
+                            // that, and `-`, which already tried it.
                             None => (Some(at).filter(|_| !matches!(repeat, b'+' | b'-')), rest),
                         }
                     }
@@ -123,7 +125,8 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Tries the repetitions of `class`, each followed by `rest`. Only `-` tries zero of them.
+    /// Tries each number of repetitions of `class`, followed by `rest`. Zero repetitions are tried
+    /// here only for `-`.
     fn repeat(
         &mut self,
         at: usize,
@@ -186,7 +189,7 @@ impl<'a> Matcher<'a> {
         Ok(found)
     }
 
-    /// `%bxy`.
+    /// Matches `%bxy`, a balanced pair of delimiters.
     fn balanced(&self, at: usize, open: u8, close: u8) -> Result<Option<usize>> {
         if self.text.get(at) != Some(&open) {
             return Ok(None);
@@ -204,7 +207,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%f[set]`: the place between a byte that is not in the set and one that is.
+    /// Matches `%f[set]`, the boundary between a byte that is not in the set and a byte that is.
     fn frontier<'p>(&self, at: usize, pattern: &'p [u8]) -> Result<(Option<usize>, &'p [u8])> {
         if !pattern.starts_with(b"[") {
             return Err(self.native.error("missing '[' after '%f' in pattern"));
@@ -214,7 +217,7 @@ impl<'a> Matcher<'a> {
         Ok((Some(at).filter(|at| !is_in(at.wrapping_sub(1)) && is_in(*at)), rest))
     }
 
-    /// `%1` to `%9`.
+    /// Matches a back reference, `%1` to `%9`.
     fn repeated(&self, at: usize, digit: u8) -> Result<Option<usize>> {
         match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
             None | Some(Capture::Open(_)) => Err(self.native.error("invalid capture index")),
@@ -232,7 +235,7 @@ impl<'a> Matcher<'a> {
             [b'%'] => return Err(self.native.error("malformed pattern (ends with '%')")),
             [b'%', ..] => 2,
             [b'[', rest @ ..] => {
-                // The first member may be a `]`.
+                // The first member of a set may be a literal `]`.
                 let mut end = 1 + usize::from(rest.starts_with(b"^"));
                 loop {
                     self.native.spend(1)?;
@@ -282,7 +285,8 @@ fn is_in_set(byte: u8, mut members: &[u8]) -> bool {
     }
 }
 
-/// `%a` and its like. A capital means the opposite, and any other character means itself.
+/// Returns whether `byte` matches a class such as `%a`. An uppercase letter negates the class, and
+/// any other character matches itself.
 fn is_of_kind(byte: u8, letter: u8) -> bool {
     let is_member = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

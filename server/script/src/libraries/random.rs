@@ -1,5 +1,5 @@
-//! `math.random`. Each run has a generator of its own. After `math.randomseed` it gives the same
-//! numbers as in Redis, since both are POSIX's `lrand48`.
+//! Implements `math.random`. Each run has its own generator. After `math.randomseed` it produces
+//! the same numbers as Redis, because both use POSIX's `lrand48`.
 
 use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use mlua::Result;
 use super::RunState;
 use crate::native::{Library, Native};
 
-/// Marks a state that has a seed. The generator uses only the 48 bits below.
+/// The bit that marks a state as seeded. The generator uses only the 48 bits below it.
 const SEEDED: u64 = 1 << 48;
 
 pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
@@ -35,7 +35,7 @@ pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     })
 }
 
-/// A number from 0 up to, and without, 1.
+/// Returns the next random number, which is at least 0 and less than 1.
 fn next(native: &Native<'_>, state: &RunState) -> f64 {
     let mut last = state.random.load(Relaxed);
     if last == 0 {

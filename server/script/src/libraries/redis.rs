@@ -1,4 +1,4 @@
-//! The table `redis`.
+//! The `redis` library.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,23 +27,25 @@ const CONSTANTS: [(&str, i64); 10] = [
     ("REPL_ALL", 3),
 ];
 
-/// `redis.pcall` is `redis.call` with this before its arguments. No script can make such a value.
+/// The marker that `redis.pcall` passes to `redis.call` before the other arguments. Scripts cannot
+/// create this value.
 const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
-/// The words of a command up to this length share one buffer, which begins with so many bytes for each.
+/// Command arguments of up to `SHORT_WORD_BYTES` share one buffer, which is created with
+/// `USUAL_WORD_BYTES` of capacity per argument.
 const SHORT_WORD_BYTES: usize = 128;
 const USUAL_WORD_BYTES: usize = 32;
 
 scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut Call<'a>);
 
-/// Runs a script, whose `redis.call` goes to `call`.
+/// Runs `script` with `redis.call` dispatched to `call`.
 pub(crate) fn with_commands<T>(call: &mut Call<'_>, script: impl FnOnce() -> T) -> T {
     COMMANDS.set(call, script)
 }
 
-/// Adds all but `pcall`, which is in `sandbox.lua`.
+/// Adds all functions of the library except `pcall`, which is defined in `sandbox.lua`.
 pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.table.set("protected", PROTECTED)?;
     redis.table.set("REDIS_VERSION", REDIS_VERSION)?;
@@ -56,7 +58,7 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
         _ => native.new_record("err", native.new_string(WRONG_ARGUMENTS)?),
     })?;
     redis.add("sha1hex", sha1hex)?;
-    // The server's log is the operator's, so the message is dropped.
+    // The message is discarded, because the server's log is reserved for the operator.
     redis.add("log", |native| match native.integer(1) {
         _ if native.arguments.len() < 2 => {
             Err(coded("ERR redis.log() requires two arguments or more."))
@@ -92,7 +94,7 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
     })
 }
 
-/// `redis.call` and `redis.pcall`.
+/// Implements `redis.call` and `redis.pcall`.
 fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     let is_protected = matches!(native.value(1), Value::LightUserData(it) if *it == PROTECTED);
     let reply = match words(native, usize::from(is_protected))? {
@@ -114,7 +116,8 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     }
 }
 
-/// The arguments after the first `skipped`. `None` if one is neither a string nor a number.
+/// Converts the Lua arguments after the first `skipped` into command arguments. Returns `None` if
+/// any is neither a string nor a number.
 fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
     let (mut words, mut bytes) = (Vec::with_capacity(native.arguments.len()), 0);
     let mut short = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
@@ -131,7 +134,8 @@ fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
             _ => return Ok(None),
         };
         bytes += word.len();
-        // They may fill three quarters of the memory, so that the longest string fits.
+        // The arguments may use three quarters of the memory limit, so that the longest allowed
+        // string fits.
         native.allow(bytes / 3)?;
         words.push(word);
     }
@@ -147,7 +151,7 @@ fn error_reply(native: &Native<'_>) -> Result<Value> {
             while let [rest @ .., b'\r' | b'\n'] = text {
                 text = rest;
             }
-            // The first of several words is the code.
+            // If the text has several words, the first is the error code.
             if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
         }
         _ => WRONG_ARGUMENTS.into(),

@@ -1,4 +1,4 @@
-//! Replaces the functions of Lua that search strings or make long ones.
+//! Metered replacements for the Lua functions that search strings or build long ones.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use mlua::{MultiValue, Result, Value};
 use super::pattern::Matcher;
 use crate::native::{Library, Native, type_name};
 
-/// A pattern without any of these is a plain string.
+/// The characters that are special in patterns. A pattern without any of them is a plain string.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
 pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'_>) -> Result<()> {
@@ -15,12 +15,12 @@ pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'
     string.add("match", first_match)?;
     string.add("gsub", gsub)?;
     string.add("rep", rep)?;
-    // Lua's own leave garbage of many times the size of a long string.
+    // Lua's own versions of these functions create garbage many times the size of a long string.
     string.add("lower", |native| changed(native, <[u8]>::make_ascii_lowercase))?;
     string.add("upper", |native| changed(native, <[u8]>::make_ascii_uppercase))?;
     string.add("reverse", |native| changed(native, <[u8]>::reverse))?;
     table.add("concat", concat)?;
-    // These two only check and convert the arguments.
+    // These two helpers only validate and convert the arguments.
     helpers.add("gmatch", |native| Ok((native.string(1)?, native.string(2)?)))?;
     helpers.add("gsub", |native| {
         Ok((native.string(1)?, native.string(2)?, native.integer_or(4, i64::MAX)?))
@@ -28,13 +28,14 @@ pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'
     helpers.add("next_match", next_match)
 }
 
-/// Where a search begins. A negative position counts from the end.
+/// Returns the offset at which a search starts, from the third argument. A negative position counts
+/// from the end.
 fn start(native: &Native<'_>, length: usize) -> Result<usize> {
     let (position, length) = (native.integer_or(3, 1)?, length as i64);
     Ok(if position < 0 { length + position } else { position - 1 }.clamp(0, length) as usize)
 }
 
-/// The first and the last position of a match, as Lua counts them.
+/// Returns the first and last positions of a match, counted from 1 as in Lua.
 fn positions(found: &Range<usize>) -> MultiValue {
     [found.start + 1, found.end].into_iter().map(|at| Value::Number(at as f64)).collect()
 }
@@ -70,7 +71,8 @@ fn first_match(native: &Native<'_>) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// One step of the loops in `sandbox.lua`. The fourth argument says whether `^` anchors.
+/// Finds the next match for the loops in `sandbox.lua`. The fourth argument says whether `^` is an
+/// anchor.
 fn next_match(native: &Native<'_>) -> Result<MultiValue> {
     let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
     let may_anchor = matches!(native.value(4), Value::Boolean(true));
@@ -81,7 +83,8 @@ fn next_match(native: &Native<'_>) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// With a string as the replacement. `sandbox.lua` deals with tables and functions.
+/// Implements `string.gsub` with a string as the replacement. `sandbox.lua` handles tables and
+/// functions.
 fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
     let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
     let most = native.integer_or(4, i64::MAX)?;

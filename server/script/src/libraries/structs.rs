@@ -1,14 +1,15 @@
-//! The table `struct`: packs numbers and strings as C lays them out on a little-endian machine of
-//! 64 bits.
+//! The `struct` library, which packs numbers and strings as C lays them out on a 64-bit
+//! little-endian machine.
 
 use mlua::{MultiValue, Result, Value};
 
 use crate::native::{Library, Native};
 
-/// Most bytes of an integer. Those beyond a word are zeros.
+/// The maximum size of an integer field. Bytes beyond the first word are zero.
 const INTEGER_BYTES: usize = 32;
 
-/// The bytes of an integer that count, and the alignment that `!` alone asks for.
+/// The number of significant bytes in an integer, and the alignment that `!` selects without a
+/// number.
 const WORD_BYTES: usize = 8;
 
 pub(super) fn add(library: &Library<'_>) -> Result<()> {
@@ -23,13 +24,14 @@ enum Field {
     Unsigned,
     Float,
     Padding,
-    /// So many bytes. With 0, the length is that of the argument, or is the previous value.
+    /// A string of fixed length. A length of 0 means the argument's length when packing, and the
+    /// previous value when unpacking.
     Characters,
-    /// A string that ends with a zero.
+    /// A zero-terminated string.
     Terminated,
 }
 
-/// Reads a format.
+/// A parser for format strings.
 struct Format<'a> {
     native: &'a Native<'a>,
     rest: &'a [u8],
@@ -53,7 +55,8 @@ impl<'a> Format<'a> {
         }
     }
 
-    /// The next field, if it comes after `offset` bytes: its kind, its start and its size.
+    /// Parses the next field, given that `offset` bytes precede it. Returns its kind, its aligned
+    /// start and its size.
     fn next(&mut self, offset: usize) -> Result<Option<(Field, usize, usize)>> {
         while let Some(&letter @ 1..) = self.rest.split_off_first() {
             self.native.spend(1)?;
@@ -79,7 +82,8 @@ impl<'a> Format<'a> {
                     continue;
                 }
             };
-            // For a size that is no power of 2, this is no multiple. Valkey's is the same.
+            // If the size is not a power of 2, the result is not a multiple of it. Valkey behaves
+            // the same way.
             let mask = size.min(self.alignment) - 1;
             return Ok(Some((kind, offset + ((mask + 1 - (offset & mask)) & mask), size)));
         }
@@ -106,7 +110,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// Turns bytes in little-endian order into the format's order, and back.
+    /// Converts bytes between little-endian order and the format's byte order.
     fn order(&self, bytes: &mut [u8]) {
         if self.is_big_endian {
             bytes.reverse();
@@ -141,7 +145,8 @@ fn pack(native: &Native<'_>) -> Result<Value> {
     native.new_string(out)
 }
 
-/// Returns the values, then the position of the rest.
+/// Implements `struct.unpack`, which returns the values followed by the position of the remaining
+/// data.
 fn unpack(native: &Native<'_>) -> Result<MultiValue> {
     let (format, data) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
     let mut offset = match native.integer_or(3, 1)? {

@@ -1,4 +1,5 @@
-//! The corrections of `build.rs`, and the other protections that `docs/reference/security.md` names.
+//! Tests the patches in `build.rs` and the other protections listed in
+//! `docs/reference/security.md`.
 
 use bytes::Bytes;
 use mlua::{Function, Lua};
@@ -7,8 +8,8 @@ use model::transaction::Reply;
 use super::{LIMITS, check, run_within, scripts};
 use crate::limits::Limits;
 
-/// Keys with the same hash fill a table's slots one after the other. So the order of a traversal
-/// shows collisions, without a clock.
+/// Keys with the same hash fill consecutive slots of a table, so the traversal order reveals
+/// collisions without measuring time.
 #[test]
 fn strings_that_differ_anywhere_do_not_collide() {
     let source = b"local t, last, neighbours = {}, 0, 0

@@ -1,4 +1,4 @@
-//! The libraries at their edges, against the recorded results of Valkey.
+//! Tests edge cases of the libraries against results recorded from Valkey.
 
 use super::{run, scripts};
 

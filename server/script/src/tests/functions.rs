@@ -1,11 +1,11 @@
-//! Libraries of functions, and the settings of `cjson`. Neither may leave a trace.
+//! Tests that function libraries and `cjson` settings keep no state between runs.
 
 use model::transaction::{Aborted, Interpreter, Purpose, Script};
 
 use super::{check, command, run, scripts, sha, show};
 use crate::Scripts;
 
-/// Calls the function with this rank, or else lists all.
+/// Calls the library's function at `rank`, or lists all its functions if `rank` is `None`.
 fn library(scripts: &mut Scripts, source: &str, rank: Option<usize>) -> String {
     let words = ["fcall", "f", "1", "k", "a"].map(Into::into);
     let call = |rank| Purpose::Call { rank, command: &words, began_ms: 0 };

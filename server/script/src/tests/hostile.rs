@@ -1,4 +1,4 @@
-//! Scripts that try to run for ever, to fill the memory, or to reach other scripts.
+//! Tests scripts that try to run forever, exhaust memory or affect other scripts.
 
 use model::transaction::{Interpreter, Reply};
 
@@ -39,7 +39,7 @@ const ENDLESS: &[&str] = &[
     "cjson.decode('[' .. ('[],'):rep(2e6))",
 ];
 
-/// Each instruction takes long, which a count of steps does not show.
+/// Scripts whose individual instructions are slow, which counting steps does not detect.
 const SLOW: &[&str] = &[
     "local s = ('\\0'):rep(4e6) while s <= s do end",
     "local s = '\\0' for i = 1, 22 do s = s .. s end while s <= s do end",
@@ -123,7 +123,7 @@ fn greedy_scripts_are_aborted() {
     for source in GREEDY {
         assert_aborted(&mut scripts, source, "memory limit of 32 MiB");
     }
-    // It makes a string of 10 MB between two checks.
+    // This script creates a 10 MB string between two checks.
     let sudden = format!("local s = ('x'):rep(5e4) return #(s{})", " .. s".repeat(190));
     assert_eq!(run(&mut scripts, &sudden), "9550000");
     assert_aborted(&mut scripts, "local t = {} t[1] = t return t", "64 nested tables");
@@ -187,7 +187,7 @@ fn the_cache_of_compiled_scripts_is_bounded() {
     assert!((2..=4).contains(&drops), "{drops}");
 }
 
-/// On half the stack that a thread has by default.
+/// Runs on half of a thread's default stack size.
 #[test]
 fn deep_recursion_is_an_error() {
     let deepest = |call| {
@@ -199,7 +199,7 @@ fn deep_recursion_is_an_error() {
     };
     assert_aborted(&mut scripts(), &(deepest("cjson.encode, t") + " down(0)"), "100 nested");
     let tests = move || {
-        // Each object counts as a call, so Lua's own limit comes first.
+        // Each nested object counts as a call, so Lua's own limit is reached first.
         assert_eq!(run(&mut scripts(), &deepest("cjson.encode, t")), "nil");
         for (call, limit) in [
             ("cjson.decode, ('['):rep(999)", "100 nested"),
@@ -239,7 +239,7 @@ fn huge_counts_are_errors() {
         table.insert({}, 2^31, 1) => -ERR user_script:1: position out of bounds @1.
         table.insert({}, 0/0, 1) => -ERR user_script:1: position out of bounds @1.",
     );
-    // Around the most values that Lua and mlua can hold.
+    // Try counts around the maximum number of values that Lua and mlua can hold.
     let mut scripts = scripts();
     for count in (8950..9010).step_by(3) {
         let source = format!(

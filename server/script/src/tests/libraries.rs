@@ -1,4 +1,4 @@
-//! The libraries. Those that replace Lua's own are compared with them.
+//! Tests the libraries. Functions that replace Lua's own are compared with the originals.
 
 use bytes::Bytes;
 use model::transaction::Reply;
@@ -126,7 +126,8 @@ fn the_guarded_functions_of_lua_work() {
     );
 }
 
-/// Tries each function on `ARGV`: a text, a pattern, a replacement and a position.
+/// A script that calls each pattern function with `ARGV`: a text, a pattern, a replacement and a
+/// position.
 const PATTERN_FUNCTIONS: &str = r"
     local text, pattern, with, position = unpack(ARGV)
     local out = ''

@@ -14,7 +14,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::Scripts;
 use crate::limits::Limits;
 
-/// Large enough for every case, and quick to reach.
+/// Limits that are large enough for every test case but quick to reach.
 const LIMITS: Limits = Limits {
     time: std::time::Duration::from_millis(50),
     memory_bytes: 32 << 20,
@@ -22,7 +22,7 @@ const LIMITS: Limits = Limits {
     ..Limits::TURN
 };
 
-/// Counts steps, so that no result depends on the speed of the machine.
+/// Creates an interpreter that counts steps, so that no result depends on the machine's speed.
 fn scripts() -> Scripts {
     let mut scripts = Scripts::new(LIMITS);
     scripts.ignore_the_clock();
@@ -59,8 +59,8 @@ fn run_within(scripts: &mut Scripts, source: &[u8], arguments: &[Bytes]) -> Resu
     scripts.run(script, &mut command)
 }
 
-/// Runs a script as a transaction of its own. Returns its reply as text, or `!` and why it was
-/// aborted. The end of an error, which names the script and its line, is cut down to `@line`.
+/// Runs a script as its own transaction. Returns its reply as text, or `!` followed by the reason
+/// for an abort. The suffix of an error that names the script and its line is shortened to `@line`.
 fn run(scripts: &mut Scripts, source: &str) -> String {
     let result = run_within(scripts, source.as_bytes(), &["a".into(), "7".into()]);
     scripts.take_time();
@@ -100,8 +100,8 @@ fn show(reply: &Reply) -> String {
     }
 }
 
-/// Runs cases of the form `script => result`, one on each line, in one interpreter. A line may go
-/// on in the next, which then begins with `=>`.
+/// Runs cases of the form `script => result`, one per line, in a single interpreter. A case may
+/// continue on the next line if that line starts with `=>`.
 #[track_caller]
 fn check(cases: &str) {
     let (mut scripts, mut wrong) = (scripts(), Vec::new());

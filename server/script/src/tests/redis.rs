@@ -1,4 +1,5 @@
-//! The table `redis`, conversions and errors. The expected results are those of Redis 7.2.
+//! Tests the `redis` library, value conversions and errors. The expected results are those of Redis
+//! 7.2.
 
 use std::time::Duration;
 
