@@ -1,5 +1,5 @@
-//! The paths that types of the public API had in earlier releases. Only users' programs need this
-//! crate.
+//! Re-exports public API types under the paths that they had in earlier releases. Only users'
+//! programs need this crate.
 
 pub use base::{auth, input, os, telemetry};
 pub use cluster;

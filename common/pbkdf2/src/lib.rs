@@ -1,11 +1,11 @@
-//! Checks several PBKDF2-HMAC-SHA256 hashes (RFC 8018) at once, each in one lane of the vector
+//! Verifies several PBKDF2-HMAC-SHA256 hashes (RFC 8018) at once, each in one lane of the vector
 //! registers.
 //!
-//! Without SHA instructions, one hash takes most of a second, and after a start all users log in at
-//! once. With AVX2, eight hashes take little longer than one. `ring` cannot batch hashes, but it
-//! still creates all stored hashes and checks single ones.
+//! Without SHA instructions, one hash takes most of a second, and all users log in at once after a
+//! restart. With AVX2, eight hashes take only slightly longer than one. `ring` cannot batch hashes,
+//! but it is still used to create all stored hashes and to verify single ones.
 //!
-//! This is a crate of its own so that debug builds optimise it, too.
+//! This is a separate crate so that it is optimized in debug builds too.
 
 mod sha256;
 
@@ -20,12 +20,12 @@ const LANES: usize = 8;
 const BLOCK_BYTES: usize = 64;
 const HASH_BYTES: usize = 32;
 
-/// A password, and the stored hash that it must have.
+/// A password to verify against a stored hash.
 #[derive(Clone, Copy)]
 pub struct Candidate<'a> {
     /// The password that the client has sent.
     pub password: &'a [u8],
-    /// The cost of the hash.
+    /// The hash's number of iterations.
     pub iterations: NonZeroU32,
     /// The salt of the hash.
     pub salt: &'a [u8],
@@ -33,7 +33,7 @@ pub struct Candidate<'a> {
     pub hash: &'a [u8],
 }
 
-/// How many candidates are worth checking together on this CPU.
+/// Returns the number of candidates that are worth verifying together on this CPU.
 pub fn batch_size() -> usize {
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2") && !is_x86_feature_detected!("sha") {
@@ -42,7 +42,7 @@ pub fn batch_size() -> usize {
     1
 }
 
-/// For each candidate, whether its password is right.
+/// Returns, for each candidate, whether its password matches its hash.
 pub fn verify(candidates: &[Candidate<'_>]) -> Vec<bool> {
     let are_alike = |one: &Candidate<'_>, other: &Candidate<'_>| {
         one.iterations == other.iterations && [one.hash.len(), other.hash.len()] == [HASH_BYTES; 2]
@@ -68,7 +68,7 @@ fn verify_group(group: &[Candidate<'_>]) -> Vec<bool> {
 }
 
 fn derive(lanes: &[Candidate<'_>; LANES]) -> [Words; 8] {
-    // The states of HMAC's inner and outer hash after the key.
+    // The states of HMAC's inner and outer hashes after absorbing the key.
     let keyed = [0x36, 0x5c].map(|pad| {
         let keys = lanes.map(|it| key_block(it.password).map(|byte| byte ^ pad));
         compress(&INITIAL_STATE.map(|word| [word; LANES]), &transpose(&keys))
@@ -77,7 +77,8 @@ fn derive(lanes: &[Candidate<'_>; LANES]) -> [Words; 8] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, it.password);
         hmac::sign(&key, &[it.salt, &1_u32.to_be_bytes()].concat())
     }));
-    // Each further message is the last hash, with SHA-256's padding and length in bits.
+    // Each later message is the previous hash, followed by SHA-256's padding and the length in
+    // bits.
     let mut block = [[0; LANES]; 16];
     block[..8].copy_from_slice(&sum);
     block[8] = [1 << 31; LANES];
@@ -94,14 +95,14 @@ fn derive(lanes: &[Candidate<'_>; LANES]) -> [Words; 8] {
     sum
 }
 
-/// A password as the key of HMAC (RFC 2104).
+/// Converts a password to an HMAC key block (RFC 2104).
 fn key_block(password: &[u8]) -> [u8; BLOCK_BYTES] {
     let hashed = digest::digest(&digest::SHA256, password);
     let key = if password.len() > BLOCK_BYTES { hashed.as_ref() } else { password };
     from_fn(|at| key.get(at).copied().unwrap_or(0))
 }
 
-/// The first `N` words of each lane's bytes.
+/// Reads the first `N` big-endian words of each lane's bytes, grouped by word position.
 fn transpose<const N: usize>(lanes: &[impl AsRef<[u8]>; LANES]) -> [Words; N] {
     from_fn(|at| from_fn(|lane| u32::from_be_bytes(lanes[lane].as_ref().as_chunks().0[at])))
 }

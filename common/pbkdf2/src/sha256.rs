@@ -6,7 +6,7 @@ use std::array::from_fn;
 
 use crate::LANES;
 
-/// One word of each lane.
+/// One word from each lane.
 pub(crate) type Words = [u32; LANES];
 
 #[rustfmt::skip]
@@ -29,7 +29,7 @@ const ROUND_CONSTANTS: [u32; 64] = [
     0xc671_78f2,
 ];
 
-/// The state after one more block. The letters are those of the standard.
+/// Returns the state after processing `block`. The variable names follow the standard.
 #[multiversion::multiversion(targets("x86_64+avx2"))]
 #[allow(clippy::needless_range_loop)]
 pub(crate) fn compress(state: &[Words; 8], block: &[Words; 16]) -> [Words; 8] {

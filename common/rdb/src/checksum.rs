@@ -2,7 +2,8 @@
 
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// Table `n` has the checksum of each byte that `n` zero bytes follow.
+/// Lookup tables for slicing-by-8. Table `n` holds the checksum of each byte value followed by `n`
+/// zero bytes.
 static TABLES: [[u64; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
     let mut byte = 0;
@@ -19,7 +20,7 @@ static TABLES: [[u64; 256]; 8] = {
     tables
 };
 
-/// Continues a checksum, which begins as 0.
+/// Updates the checksum `crc` with `bytes`. The initial value is 0.
 pub fn crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     for word in words {

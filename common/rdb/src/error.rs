@@ -1,23 +1,23 @@
-//! The reasons why reading ends early.
+//! Errors from reading RDB data.
 
 use std::io;
 
-/// The reason why reading has ended early.
+/// An error from reading a snapshot or a payload.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The input does not begin as a snapshot does.
+    /// The input does not start with a snapshot header.
     #[error("it is no RDB file of Redis or Valkey")]
     NoSnapshot,
-    /// The input breaks this rule of the format.
+    /// The input violates the format in the described way.
     #[error("it is damaged: {0}")]
     Damaged(&'static str),
-    /// The input may be sound, but has this.
+    /// The input may be valid, but contains the described unsupported feature.
     #[error("it has {0}, which this release cannot read")]
     Unsupported(String),
     /// The input cannot be read.
     #[error(transparent)]
     Io(io::Error),
-    /// The visitor has ended the reading, and knows why.
+    /// The visitor stopped the reading. The visitor itself holds the reason.
     #[error("the reading was stopped")]
     Stopped,
 }

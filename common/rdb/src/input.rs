@@ -1,4 +1,4 @@
-//! The numbers and strings that everything else consists of.
+//! Reads the numbers and strings from which all other RDB structures are built.
 //!
 //! ```text
 //! number  00nnnnnn | 01nnnnnn n:u8 | 0x80 n:u32 | 0x81 n:u64             big-endian
@@ -13,10 +13,11 @@ use crate::error::{Error, Result, require};
 use crate::omissions::Omissions;
 use crate::visitor::{Element, Visitor};
 
-/// Most bytes of a packed node, as in Redis. That ends one at 8 KiB, unless one element is larger.
+/// The maximum size of a packed node, as in Redis. Redis normally ends a node at 8 KiB, unless a
+/// single element is larger.
 const MAX_NODE_BYTES: usize = 1024 * 1024 * 1024;
 
-/// Three bytes of LZF stand for at most 264.
+/// The maximum expansion ratio of LZF, in which three bytes encode at most 264.
 const MAX_EXPANSION: u64 = 88;
 
 /// The maximum length of a name that is taken from the data of a module.
@@ -63,7 +64,7 @@ impl<R: BufRead> Input<R> {
         self.array().map(u8::from_le_bytes)
     }
 
-    /// A time in Unix milliseconds. `None` if it is negative.
+    /// Reads a time in Unix milliseconds. Returns `None` if it is negative.
     pub(crate) fn time(&mut self) -> Result<Option<u64>> {
         Ok(i64::from_le_bytes(self.array()?).try_into().ok())
     }
@@ -91,7 +92,7 @@ impl<R: BufRead> Input<R> {
         self.string(0).map(drop)
     }
 
-    /// `None` if it has more than `most` bytes. It is skipped then.
+    /// Reads a string. If it is longer than `most` bytes, skips it and returns `None`.
     pub(crate) fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
         self.announced_string(most, |_| Ok(()))
     }
@@ -127,7 +128,8 @@ impl<R: BufRead> Input<R> {
         Ok(Some(integer.to_string().into_bytes()))
     }
 
-    /// Takes memory only for the bytes that have come, and only if it `keeps` them.
+    /// Reads `length` bytes, and returns them if `keeps` is set. Memory is allocated only as bytes
+    /// arrive, so a false length cannot exhaust it.
     pub(crate) fn raw(&mut self, length: u64, keeps: bool) -> Result<Option<Vec<u8>>> {
         let mut kept = keeps.then(Vec::new);
         let mut left = length;
@@ -148,7 +150,7 @@ impl<R: BufRead> Input<R> {
         Ok(kept)
     }
 
-    /// Skips what a module has saved. Each of its parts begins with a code for its form.
+    /// Skips the data saved by a module. Each part starts with a code that gives its type.
     pub(crate) fn skip_module_data(&mut self) -> Result<ModuleData> {
         let mut data = ModuleData::default();
         loop {
@@ -174,17 +176,18 @@ impl<R: BufRead> Input<R> {
     }
 }
 
-/// A step of LZF.
+/// One instruction of an LZF stream.
 enum Run<'a> {
     Literal(&'a [u8]),
-    /// Repeats the output from an offset on, until it has the length `end`.
+    /// Copies earlier output, starting at offset `from`, until the output has the length `end`.
     Reference {
         from: usize,
         end: usize,
     },
 }
 
-/// Visits the steps of a compressed string. `None` unless they make exactly `length` bytes.
+/// Visits the instructions of a compressed string. Returns `None` unless they produce exactly
+/// `length` bytes.
 fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Option<()> {
     let mut end: usize = 0;
     while let Some(control) = stored.split_off_first().copied().map(usize::from) {
@@ -207,7 +210,7 @@ pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
     runs(stored, length, |run| match run {
         Run::Literal(bytes) => out.extend_from_slice(bytes),
-        // A reference may reach into its own output.
+        // A reference may overlap the output that it produces.
         Run::Reference { from, end } => {
             while out.len() < end {
                 out.extend_from_within(from..out.len().min(from + end - out.len()));
@@ -217,13 +220,15 @@ pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The input while one value is read. After an element that is too large, the rest of the value is
-/// read without a visit, so that the next key can follow. It is checked all the same: a pass that
-/// skips all values must find whatever would end a later one.
+/// The state for reading one value.
+///
+/// After an element that is too large, the rest of the value is read without being visited, so that
+/// reading can continue with the next key. It is still validated, because a pass that skips all
+/// values must find every error that would stop a later pass.
 pub(crate) struct Reading<'a, R> {
     pub(crate) input: &'a mut Input<R>,
     pub(crate) visitor: &'a mut dyn Visitor,
-    /// The length of the largest element.
+    /// The maximum length of an element in bytes.
     pub(crate) limit: usize,
     pub(crate) fits: bool,
 }

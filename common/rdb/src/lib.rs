@@ -1,17 +1,19 @@
-//! RDB, the format in which Redis and Valkey save their keys. It has no file, socket or clock.
+//! Reads and writes RDB, the format in which Redis and Valkey save their keys. This crate uses no
+//! files, sockets or clocks.
 //!
-//! A [`Snapshot`] has many keys, and a [`Payload`] of `DUMP` has one value. Both hand a value to a
-//! visitor in [elements](Element), whatever its encoding is:
+//! A [`Snapshot`] contains many keys, and a [`Payload`] from `DUMP` contains one value. Both pass a
+//! value to a visitor as a sequence of [elements](Element), regardless of its encoding:
 //!
 //! ```text
 //! 0x10 "user" listpack(name, Ada, born, 1815)  ->  Field(name, Ada), Field(born, 1815)
 //! ```
 //!
-//! No length in the input is trusted. In memory are only one string or packed node, and the pending
-//! ids of one consumer group. The elements of a stream are checked against each other. Members and
-//! names that come twice are left to the visitor, as finding them takes memory.
+//! Lengths in the input are never trusted. At any time, only one string or packed node and the
+//! pending ids of one consumer group are held in memory. A stream's elements are checked for
+//! consistency. Detecting duplicate members and names is left to the visitor, because it requires
+//! memory.
 //!
-//! A [`Value`] is written as a payload, or by a [`SnapshotWriter`].
+//! A [`Value`] can be written as a payload or with a [`SnapshotWriter`].
 
 mod checksum;
 mod error;

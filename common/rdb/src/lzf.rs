@@ -1,4 +1,4 @@
-//! Compresses strings by LZF, as Redis does. `input.rs` expands them.
+//! Compresses strings with LZF, as Redis does. Decompression is in `input.rs`.
 //!
 //! ```text
 //! 000lllll                     l + 1 bytes follow
@@ -14,7 +14,7 @@ const MAX_MATCH: usize = 264;
 /// The shortest string that is compressed, as in Redis.
 const MIN_BYTES: usize = 21;
 
-/// After so many bytes without a match, the search takes longer steps.
+/// The search step grows by one for each run of this many bytes without a match.
 const MISSES_PER_STEP: usize = 128;
 
 /// An LZF compressor. It reuses its buffers from one string to the next.
@@ -31,7 +31,8 @@ impl Compressor {
         Compressor { offsets: Box::new([0; _]), out: Vec::new() }
     }
 
-    /// The compressed form of `text`, unless that saves no more than its header takes.
+    /// Compresses `text`. Returns `None` if the text is too short, or if compression saves no more
+    /// than its header costs.
     pub(crate) fn compress(&mut self, text: &[u8]) -> Option<&[u8]> {
         if text.len() < MIN_BYTES {
             return None;

@@ -14,7 +14,7 @@ const MAX_MODULES: usize = 64;
 /// indexes and the name of the first.
 const SEARCH_INDEXES: &str = "ft_index0";
 
-/// What a snapshot had that is not loaded.
+/// A record of the snapshot's contents that were not loaded.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Omissions {
     /// The number of Redis's search indexes, and the name of the first.
@@ -30,7 +30,7 @@ pub struct Omissions {
 }
 
 impl Omissions {
-    /// One description for each kind of content that was skipped, with its consequence.
+    /// Returns one line for each kind of skipped content, describing it and the consequence.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some((count, first)) = &self.search_indexes {

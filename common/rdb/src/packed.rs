@@ -1,4 +1,5 @@
-//! The nodes in which Redis packs small elements. Their numbers are little-endian.
+//! Reads and writes the nodes into which Redis packs small elements. Their numbers are
+//! little-endian.
 //!
 //! ```text
 //! listpack  bytes:u32 count:u16 (encoding data own-length)* 0xff               from Redis 7 on
@@ -27,13 +28,13 @@ enum Atom<'a> {
     Integer(i64),
 }
 
-/// The elements of a node that are not read yet.
+/// A reader over the remaining elements of a node.
 pub(crate) struct Node<'a> {
     packing: Packing,
     rest: &'a [u8],
-    /// Their number, unless the header has no room for it.
+    /// The number of remaining elements, or `None` if the count was too large for the header.
     left: Option<u64>,
-    /// The bytes of each integer in an intset.
+    /// The width in bytes of each integer in an intset.
     width: usize,
 }
 
@@ -99,7 +100,8 @@ impl<'a> Node<'a> {
             _ => return Err(Error::Damaged(MALFORMED)),
         };
         let length = before - self.rest.len();
-        // At the borders of its sizes, the own length may have a leading zero.
+        // At the boundaries between encoded sizes, an element's trailing length may have a leading
+        // zero.
         let padding = usize::from(self.rest.first() == Some(&0));
         let digits = self.take(padding + length.ilog(128) as usize + 1)?;
         let own = digits.iter().fold(0, |own, digit| own << 7 | usize::from(digit & 127));
@@ -149,16 +151,17 @@ fn sign_extended(number: u64, bits: usize) -> i64 {
 
 /// A listpack that is being written.
 pub(crate) struct Listpack {
-    /// Room for the header, and the elements.
+    /// Space reserved for the header, followed by the elements.
     bytes: Vec<u8>,
     count: u16,
-    /// Whether an own length at one of the `BORDERS` has a leading zero.
+    /// Whether a trailing length that equals one of the `BORDERS` is written with a leading zero.
     pads: bool,
-    /// Whether it has such a length.
+    /// Whether any element's length equals one of the `BORDERS`.
     pub(crate) is_at_border: bool,
 }
 
-/// Redis 7 takes one more digit for these lengths than newer servers, and no form suits both.
+/// The element lengths that Redis 7 encodes with one more byte than newer servers. No encoding of
+/// them works for both.
 const BORDERS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
 impl Listpack {

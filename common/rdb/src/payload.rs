@@ -1,4 +1,5 @@
-//! One value, as `DUMP` returns it and `RESTORE` takes it. That of `FUNCTION DUMP` has libraries.
+//! Reads the payloads that `DUMP` returns and `RESTORE` accepts, which hold one value. A payload
+//! from `FUNCTION DUMP` holds function libraries instead.
 //!
 //! ```text
 //! payload  (code value | (LIBRARY string)*) version:u16 checksum:u64
@@ -11,7 +12,7 @@ use crate::snapshot::LIBRARY;
 use crate::value::{self, Dialect};
 use crate::visitor::{ValueType, Visitor};
 
-/// A payload with the right checksum.
+/// A payload whose checksum has been verified.
 #[derive(Clone, Copy, Debug)]
 pub struct Payload<'a> {
     body: &'a [u8],
@@ -19,7 +20,7 @@ pub struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    /// `None` if the version or the checksum is wrong.
+    /// Verifies a payload. Returns `None` if its version is unsupported or its checksum is wrong.
     pub fn open(bytes: &'a [u8]) -> Option<Self> {
         let (checked, checksum) = bytes.split_last_chunk()?;
         let (body, version) = checked.split_last_chunk()?;
@@ -27,13 +28,14 @@ impl<'a> Payload<'a> {
         (crc64(0, checked) == u64::from_le_bytes(*checksum)).then_some(Payload { body, dialect })
     }
 
-    /// The type of its value.
+    /// Returns the type of the payload's value.
     pub fn value_type(&self) -> Result<ValueType> {
         let mut input = Input::new(self.body);
         Ok(value::begin(input.byte()?, self.dialect, &mut input)?.0)
     }
 
-    /// The code of its libraries. `None` if they take more than `limit` bytes of memory.
+    /// Returns the code of the payload's libraries, or `None` if they would use more than `limit`
+    /// bytes of memory.
     pub fn libraries(&self, mut limit: usize) -> Result<Option<Vec<Vec<u8>>>> {
         let mut input = Input::new(self.body);
         let mut libraries = Vec::new();
@@ -49,7 +51,7 @@ impl<'a> Payload<'a> {
         Ok(Some(libraries))
     }
 
-    /// Like [`Snapshot::value`](crate::Snapshot::value).
+    /// Reads the payload's value, like [`Snapshot::value`](crate::Snapshot::value).
     pub fn value(&self, limit: usize, visitor: &mut dyn Visitor) -> Result<bool> {
         let mut input = Input::new(self.body);
         let (_, layout) = value::begin(input.byte()?, self.dialect, &mut input)?;

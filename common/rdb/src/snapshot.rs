@@ -1,4 +1,4 @@
-//! A whole snapshot, as in `dump.rdb` or on the way to a replica.
+//! Reads a complete snapshot, as stored in `dump.rdb` or sent to a replica.
 //!
 //! ```text
 //! snapshot  ("REDIS" 4 digits | "VALKEY" 3 digits) (opcode ... | code key value)* END checksum
@@ -12,7 +12,7 @@ use crate::omissions::{Omissions, skip_global_module_data};
 use crate::value::{self, Dialect, Layout};
 use crate::visitor::{Element, ValueType, Visitor};
 
-/// In Valkey's dialect, this is an import of slots.
+/// In Valkey's dialect, this opcode marks a slot import instead.
 const KEY_METADATA: u8 = 243;
 const SLOT_SIZES: u8 = 244;
 pub(crate) const LIBRARY: u8 = 245;
@@ -26,7 +26,8 @@ const EXPIRY_S: u8 = 253;
 pub(crate) const DATABASE: u8 = 254;
 pub(crate) const END: u8 = 255;
 
-/// Most bytes of a key, a library or an auxiliary field, which may be a script.
+/// The maximum size of a key, a library or an auxiliary field. An auxiliary field can hold a
+/// script.
 const MAX_TEXT_BYTES: usize = 8 * 1024 * 1024;
 
 /// A part of a snapshot.
@@ -34,26 +35,27 @@ const MAX_TEXT_BYTES: usize = 8 * 1024 * 1024;
 pub enum Section {
     /// A key. [`Snapshot::value`] reads its value.
     Key(Key),
-    /// A name and a value, such as `lua` and a loaded script.
+    /// An auxiliary field's name and value, such as `lua` and a cached script.
     Auxiliary(Vec<u8>, Vec<u8>),
-    /// The code of a library of functions. `None` if it has more than 8 MiB.
+    /// The code of a function library, or `None` if it is larger than 8 MiB.
     Library(Option<Vec<u8>>),
 }
 
-/// What comes before a value.
+/// A key and its metadata, which precede the value in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Key {
-    /// Its database.
+    /// The key's database.
     pub db: u64,
-    /// `None` if it has more than 8 MiB.
+    /// The key's name, or `None` if it is larger than 8 MiB.
     pub name: Option<Vec<u8>>,
-    /// Its expiry in Unix milliseconds.
+    /// The key's expiry time in Unix milliseconds.
     pub expires_ms: Option<u64>,
-    /// The type of its value.
+    /// The type of the key's value.
     pub value_type: ValueType,
 }
 
-/// Reads a snapshot from its beginning to its end. Only the end shows that it is sound.
+/// A sequential reader for a snapshot. The snapshot is known to be intact only once its end has
+/// been reached.
 #[derive(Debug)]
 pub struct Snapshot<R> {
     input: Input<R>,
@@ -88,27 +90,29 @@ impl<R: BufRead> Snapshot<R> {
         })
     }
 
-    /// The same for the start of an append-only file. What follows the snapshot stays unread.
+    /// Reads the header of a snapshot at the start of an append-only file. The data after the
+    /// snapshot is left unread.
     pub fn open_preamble(bytes: R) -> Result<Self> {
         Ok(Snapshot { is_preamble: true, ..Snapshot::open(bytes)? })
     }
 
-    /// The version in its header.
+    /// Returns the RDB version from the header.
     pub fn version(&self) -> u16 {
         self.version
     }
 
-    /// How many bytes it has read.
+    /// Returns the number of bytes read so far.
     pub fn position(&self) -> u64 {
         self.input.position
     }
 
-    /// What it has skipped so far, apart from the values that the caller has not read.
+    /// Returns what has been skipped so far, not counting values that the caller chose not to read.
     pub fn omissions(&self) -> &Omissions {
         &self.input.omissions
     }
 
-    /// The next section, or `None` after the checksum. A value that was not read is skipped.
+    /// Returns the next section, or `None` once the checksum has been verified. If the previous
+    /// key's value was not read, it is skipped.
     pub fn section(&mut self) -> Result<Option<Section>> {
         self.value(0, &mut |_: Element<'_>| Ok(()))?;
         let input = &mut self.input;
@@ -147,7 +151,8 @@ impl<R: BufRead> Snapshot<R> {
                 }
                 code => {
                     let name = input.string(MAX_TEXT_BYTES);
-                    // After an unknown code, anything may follow. So that error comes first.
+                    // Report an unknown type code before any error in the name, because anything
+                    // may follow such a code.
                     let (value_type, layout) = value::begin(code, self.dialect, input)?;
                     self.unread = Some(layout);
                     let key = Key { db: self.db, name: name?, expires_ms, value_type };
@@ -157,8 +162,8 @@ impl<R: BufRead> Snapshot<R> {
         }
     }
 
-    /// Reads the value of the latest key. Returns `false` if an element has more than `limit` bytes.
-    /// The visitor has got only a part of the value then.
+    /// Reads the value of the most recent key. Returns `false` if an element is larger than `limit`
+    /// bytes, in which case the visitor has received only part of the value.
     pub fn value(&mut self, limit: usize, visitor: &mut dyn Visitor) -> Result<bool> {
         let layout = self.unread.take();
         layout.map_or(Ok(true), |layout| value::read(layout, &mut self.input, limit, visitor))
@@ -166,10 +171,10 @@ impl<R: BufRead> Snapshot<R> {
 
     fn end(&mut self) -> Result {
         let computed = self.input.checksum;
-        // With `rdbchecksum no`, it is 0.
+        // The stored checksum is 0 if the server ran with `rdbchecksum no`.
         let stored = if self.version >= 5 { u64::from_le_bytes(self.input.array()?) } else { 0 };
         require(self.skips_checksum || stored == 0 || stored == computed, "its checksum is wrong")?;
-        // Servers ignore what follows, such as the mark that `redis-cli --rdb -` leaves.
+        // Servers ignore trailing data, such as the mark that `redis-cli --rdb -` leaves.
         if self.is_preamble || self.input.is_at_end()? || !b"*#R".contains(&self.input.byte()?) {
             return Ok(());
         }

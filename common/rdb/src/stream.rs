@@ -1,4 +1,5 @@
-//! Reads a stream. `*` is a count and so many parts, and `[n: ...]` is there from version `n` on.
+//! Reads a stream. In this grammar, `*` means a count followed by that many parts, and `[n: ...]`
+//! is present from version `n` on.
 //!
 //! ```text
 //! stream    (base-id node)* length last-id [2: first-id deleted-id added] group* [4: producers]
@@ -22,13 +23,14 @@ use crate::visitor::Element;
 const DELETED: u64 = 1;
 pub(crate) const COMMON_NAMES: u64 = 2;
 
-/// Most names and values of an entry. Each takes far more memory than in a compressed node.
+/// The maximum number of names and values in one entry. Each uses far more memory than it does in a
+/// compressed node.
 const MAX_TEXTS: u64 = 1 << 20;
 
 const BAD_ENTRIES: &str = "the entries of a stream do not fit together";
 const BAD_PENDING: &str = "the pending entries of a stream do not fit its consumers";
 
-/// The entries so far.
+/// A summary of the entries read so far.
 #[derive(Default)]
 struct EntriesSoFar {
     count: u64,
@@ -36,7 +38,8 @@ struct EntriesSoFar {
     top_id: StreamId,
 }
 
-/// The pending entries of a group by id. Each has its time and its deliveries until it has an owner.
+/// A group's pending entries, sorted by id. Each holds its delivery time and count until a consumer
+/// claims it.
 type Unowned = [(StreamId, Option<(u64, u64)>)];
 
 pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
@@ -69,8 +72,9 @@ pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result
     value.visit(Element::Past { last_id, entries_added, max_deleted_id })
 }
 
-/// The `entries-read` that later servers give a group of Redis 5 or 6, which has got `read_id` of a
-/// stream with this length and these ids. It is known only at both ends of the stream.
+/// Estimates `entries-read` for a group saved by Redis 5 or 6, as later servers do. `read_id` is
+/// the group's last delivered id, and the other arguments describe the stream. The count is known
+/// only if the group is at either end of the stream.
 pub fn estimate_entries_read(
     length: u64,
     first_id: StreamId,
@@ -157,7 +161,7 @@ fn group(
         value.visit(Element::Consumer { group, name: &name, seen_ms, active_ms })?;
         (0..value.input.number()?).try_for_each(|_| own(value, (group, &name), &mut pending))?;
     }
-    // What `XNACK` has released has no owner. Redis shows an empty name in its place.
+    // Entries released by `XNACK` have no owner. Redis shows them under an empty consumer name.
     if version >= 5
         && let released @ 1.. = value.input.number()?
     {
@@ -167,7 +171,7 @@ fn group(
     require(pending.iter().all(|(_, delivery)| delivery.is_none()), BAD_PENDING)
 }
 
-/// Reads the id of an entry that is pending for the latest consumer.
+/// Reads the id of an entry that is pending for `consumer`, and visits that entry.
 fn own(
     value: &mut Reading<'_, impl BufRead>,
     (group, consumer): (&[u8], &[u8]),
@@ -180,7 +184,7 @@ fn own(
     value.visit(Element::Pending { group, consumer, id, delivered_ms, deliveries })
 }
 
-/// Skips what Redis 8.6 remembers for `XADD IDMP`, an option that the store lacks.
+/// Skips the state that Redis 8.6 keeps for `XADD IDMP`, an option that the store does not support.
 fn skip_producers(input: &mut Input<impl BufRead>) -> Result {
     input.skip_numbers(2)?;
     let producers = input.number()?;

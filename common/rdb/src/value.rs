@@ -1,4 +1,4 @@
-//! The encodings of values, each named by one byte.
+//! Reads values in each of their encodings. An encoding is identified by a one-byte type code.
 
 use std::io::BufRead;
 
@@ -11,7 +11,8 @@ use crate::visitor::{Element, ValueType, Visitor};
 
 const BAD_SCORE: &str = "a score is no number";
 
-/// The formats are the same up to version 11. Later codes have a meaning in each.
+/// The flavor of the format. Redis and Valkey agree up to version 11, but assign different meanings
+/// to later codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Dialect {
     Redis,
@@ -32,34 +33,36 @@ impl Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Layout {
     String,
-    /// A count, and so many rows.
+    /// A count, followed by that many rows.
     Rows(Row),
-    /// One node with all rows.
+    /// A single packed node that contains all rows.
     Packed(Packing, Row),
-    /// A count, and so many ziplists.
+    /// A count, followed by that many ziplists.
     Quicklist,
-    /// A count, and so many listpacks or large elements.
+    /// A count, followed by that many listpacks or large elements.
     Quicklist2,
-    /// With its own version.
+    /// A stream, with the version of its encoding.
     Stream(u8),
     Module,
     Array,
 }
 
-/// What is stored of one element.
+/// The data stored for one element.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Row {
     Member,
     TextScore,
     BinaryScore,
     Field,
-    /// With an expiry. The earliest one comes before all rows.
+    /// A field with an expiry time, in Redis's encoding. The earliest expiry time precedes all
+    /// rows.
     RedisField,
-    /// With an expiry.
+    /// A field with an expiry time, in Valkey's encoding.
     ValkeyField,
 }
 
-/// The meaning of a code. For a module, it reads the name from the beginning of the value.
+/// Maps a type code to the value's type and layout. For a module type, this also reads the type's
+/// name from the start of the value.
 pub(crate) fn begin(
     code: u8,
     dialect: Dialect,
@@ -96,7 +99,8 @@ pub(crate) fn begin(
     })
 }
 
-/// The id of a module's type has nine letters of six bits, and then a version.
+/// Decodes the name from a module type's id, which consists of nine 6-bit characters followed by a
+/// version.
 pub(crate) fn module_name(id: u64) -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (1..=9).map(|place| char::from(LETTERS[(id >> (64 - 6 * place)) as usize % 64])).collect()
@@ -196,7 +200,8 @@ fn score(text: &[u8]) -> Result<f64> {
     score.filter(|score| !score.is_nan()).ok_or(Error::Damaged(BAD_SCORE))
 }
 
-/// An array of Redis 8.8: its count, perhaps a cursor, then each element with its index and form.
+/// Skips an array from Redis 8.8, which consists of a count, an optional cursor, and each element
+/// with its index and type.
 fn skip_array(input: &mut Input<impl BufRead>) -> Result {
     let count = input.number()?;
     let has_cursor = input.number()? == 1;

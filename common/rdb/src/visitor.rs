@@ -1,10 +1,11 @@
-//! What a visitor gets of a value.
+//! The visitor interface through which values are delivered.
 
 pub use collections::types::Element;
 
 use crate::error::Error;
 
-/// The type of a value, whatever its encoding is.
+/// The type of a value, regardless of its encoding. Each variant describes the elements that a
+/// visitor receives.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ValueType {
     /// One [`Element::Member`].
@@ -17,18 +18,20 @@ pub enum ValueType {
     SortedSet,
     /// An [`Element::Field`] for each field.
     Hash,
-    /// Its entries, then each group with its consumers and their pending entries, then its past.
+    /// The entries, then each group with its consumers and their pending entries, then an
+    /// `Element::Past`.
     Stream,
-    /// A type that the store lacks, as `TYPE` names it. It has no elements.
+    /// A type that the store does not support, with the name that `TYPE` reports. It has no
+    /// elements.
     Other(String),
 }
 
-/// Takes the elements of a value. An error of it ends the reading.
+/// Receives the elements of a value. Returning an error stops the reading.
 pub trait Visitor {
-    /// Takes the next element.
+    /// Receives the next element.
     fn element(&mut self, element: Element<'_>) -> Result<(), Error>;
 
-    /// Learns that so many bytes are about to be decompressed.
+    /// Called before a string is decompressed, with its uncompressed size in bytes.
     fn expanding(&mut self, _bytes: usize) -> Result<(), Error> {
         Ok(())
     }

@@ -75,7 +75,7 @@ fn write_sizes(sizes: [u64; 2], out: &mut Output<impl Write>) -> Result<()> {
     sizes.into_iter().try_for_each(|size| out.number(size))
 }
 
-/// What must be known about a snapshot before it is written.
+/// The information about a snapshot that must be collected before it can be written.
 #[derive(Debug)]
 pub struct Outline {
     body: Body<Sink>,
@@ -85,7 +85,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// An empty outline of an uncompressed snapshot.
+    /// Creates an empty outline for an uncompressed snapshot.
     pub fn new(format: Format) -> Self {
         let out = Output::new(io::sink(), format);
         Outline {
@@ -96,9 +96,9 @@ impl Outline {
         }
     }
 
-    /// An empty outline of a compressed file. The file may be shorter than [`Outline::bytes`].
-    /// Without `has_field_expiry`, hash fields lose their TTLs: the base of an AOF can leave those
-    /// to later commands.
+    /// Creates an empty outline for a compressed file, which may turn out shorter than
+    /// [`Outline::bytes`]. If `has_field_expiry` is `false`, hash fields are written without their
+    /// TTLs, which the base of an AOF can leave to later commands.
     pub fn of_file(format: Format, has_field_expiry: bool) -> Self {
         let mut outline = Outline { is_compressed: true, ..Outline::new(format) };
         outline.body.out.has_field_expiry = has_field_expiry;
@@ -124,13 +124,13 @@ impl Outline {
         self.body.out.library(code)
     }
 
-    /// The number of keys.
+    /// Returns the number of keys.
     pub fn keys(&self) -> u64 {
         self.sizes.values().map(|[keys, _]| keys).sum()
     }
 
-    /// The length of the uncompressed snapshot, if its keys are written in the order of the
-    /// outline.
+    /// Returns the length of the uncompressed snapshot, assuming that its keys are written in the
+    /// same order as they were added to the outline.
     pub fn bytes(&self) -> u64 {
         let mut out = Output::new(io::sink(), self.body.out.format);
         for sizes in self.sizes.values() {
@@ -139,7 +139,7 @@ impl Outline {
         FRAME_BYTES + out.position + self.body.out.position
     }
 
-    /// A text for users that names the servers that can load the snapshot.
+    /// Returns a description, for users, of the servers that can load the snapshot.
     pub fn readers(&self) -> &'static str {
         match self.body.out.version {
             REDIS_5 => "Redis from 5 on, and Valkey",
@@ -177,7 +177,7 @@ impl<W: Write> SnapshotWriter<W> {
         self.0.add(record)
     }
 
-    /// Writes the code of a library of functions. It may stand between any two keys.
+    /// Writes the code of a function library. It may be placed between any two keys.
     pub fn add_library(&mut self, code: &[u8]) -> Result<()> {
         self.0.out.library(code)
     }
@@ -286,7 +286,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// What `DUMP` returns.
+    /// Serializes the value as `DUMP` does.
     pub fn payload(&self) -> Vec<u8> {
         /// Space for the type code, a length, the version and the checksum.
         const FRAME_BYTES: usize = 20;
@@ -372,7 +372,7 @@ fn write_hash(
     Ok(())
 }
 
-/// The code of libraries, as `FUNCTION DUMP` returns it.
+/// Serializes the code of function libraries as `FUNCTION DUMP` does.
 pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Output::new(Vec::new(), Format::Redis);
     for code in libraries {
@@ -383,14 +383,14 @@ pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Ve
 
 // Writes a stream, in one of the versions 1 to 3 of the grammar in `stream.rs`.
 
-/// A stream node ends at so many entries or bytes, as with Redis's defaults.
+/// The maximum number of entries and bytes in a stream node, matching Redis's defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
 const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
-/// The oldest stream encoding (1 to 3) from which a server can derive all of the stream's state, as
-/// far as `format` allows.
+/// Returns the oldest stream encoding (1 to 3) from which a server can derive all of the stream's
+/// state, as far as `format` allows.
 fn version_for(stream: &Stream, format: Format) -> u8 {
     let length = stream.len() as u64;
     // If active times are not written, a server takes a consumer's seen time as its active time.
@@ -409,7 +409,7 @@ fn version_for(stream: &Stream, format: Format) -> u8 {
 }
 
 fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
-    // Programs may compare the payloads of `DUMP`, so those stay stable: at least version 2.
+    // Programs may compare `DUMP` payloads, so keep them stable by always using at least version 2.
     let version = version_for(stream, out.format).max(1 + u8::from(key.is_none()));
     out.begin([(15, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2)][usize::from(version) - 1], key)?;
     out.count(nodes(stream).count())?;
@@ -492,7 +492,7 @@ fn raw_id(id: StreamId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.sequence)).to_be_bytes()
 }
 
-/// The listpack of these entries. The first one gives the base id and the common names.
+/// Builds the listpack for `entries`. The first entry provides the base id and the common names.
 fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
     let base = entries[0].id;
     let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
