@@ -293,7 +293,7 @@ async fn a_cluster_forms_fails_over_survives_the_load_balancer_and_grows() {
 }
 
 #[tokio::test]
-async fn the_client_port_answers_what_it_can() {
+async fn client_port_answers_local_commands_without_a_leader() {
     test_clock::start();
     let dir = tempfile::tempdir().unwrap();
     ClusterKey::load_or_create(&dir.path().join("cluster.key")).unwrap();
@@ -320,7 +320,7 @@ async fn the_client_port_answers_what_it_can() {
 }
 
 #[tokio::test]
-async fn a_missing_key_and_a_damaged_memory_are_named() {
+async fn startup_errors_name_a_missing_key_or_damaged_state() {
     test_clock::start();
     let dir = tempfile::tempdir().unwrap();
     let error = format!("{:#}", lb_on(dir.path()).await.unwrap_err());

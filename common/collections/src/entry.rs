@@ -232,7 +232,7 @@ mod tests {
     use crate::tree::search_packed;
 
     #[test]
-    fn one_entry_of_other_lengths_ends_a_run() {
+    fn fast_skipping_stops_at_an_entry_with_different_lengths() {
         // The first alternative has the same total length as the regular entries.
         let others = [(9, 3), (9, 4), (8, 5), (3, 0), (200, 4), (8, 200)];
         for (other, place) in others.into_iter().flat_map(|it| [0, 1, 17, 39].map(|at| (it, at))) {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn skipping_ends_where_reading_does() {
+    fn skipping_and_iterating_stop_at_the_same_offset() {
         let mut packed = Vec::new();
         for (key, value) in [(0, 0), (127, 128), (128, 1), (16_383, 16_384), (16_384, 0)] {
             Entry::new(&vec![0x80; key], &vec![0xff; value]).pack(&mut packed);

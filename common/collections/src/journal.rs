@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn falling_splices_wait_for_a_read() {
+    fn descending_splices_are_deferred_until_a_read() {
         let stored = stored();
         let mut journaled = Journaled::new(stored.clone(), Some(Default::default()));
         for at in [50, 30, 29] {
@@ -227,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_version_equals_a_tree_that_changes_at_once(
+        fn deferred_versions_match_an_eagerly_modified_tree(
             steps in vec((0..70_usize, 0..25_usize, 0..20_usize, 0..6_u8), 1..20),
         ) {
             let mut twin = stored();

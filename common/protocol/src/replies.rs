@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_in_order_however_it_is_cut() {
+    fn pieces_preserve_order_for_any_split() {
         let whole = b"a largeLARGE b";
         assert_eq!(replies().len(), whole.len());
         assert_eq!(replies().into_text(), whole[..]);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_taken_in_order_and_shared_if_they_are_one_piece() {
+    fn copy_to_bytes_preserves_order_and_shares_single_chunks() {
         let whole = b"a largeLARGE b";
         for step in 1..=whole.len() {
             let mut replies = replies();
@@ -452,14 +452,14 @@ mod tests {
     }
 
     #[test]
-    fn few_pieces_at_a_time() {
+    fn pieces_stops_when_the_slice_array_is_full() {
         let (replies, mut pieces) = (replies(), [IoSlice::new(b""); 2]);
         assert_eq!(replies.pieces(usize::MAX, &mut pieces), 2);
         assert_eq!(joined(&pieces), b"a large");
     }
 
     #[test]
-    fn values_are_passed_on_from_wherever_they_are() {
+    fn pass_on_moves_text_and_shared_values() {
         let large = "x".repeat(APPENDED_FROM);
         let mut from = replies();
         from.append(Bytes::from([&large, "|", &large, "small"].concat()));
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_others_hold_takes_no_memory() {
+    fn own_bytes_excludes_only_shared_values() {
         let mut replies = Replies::default();
         let large = Bytes::from(vec![0; 1 << 20]);
         replies.share(large.clone());

@@ -106,7 +106,7 @@ mod tests {
     use crate::input::expand;
 
     #[test]
-    fn repeats_of_any_length_and_distance_come_back() {
+    fn matches_of_any_length_and_distance_round_trip() {
         let seeds = std::iter::successors(Some(1u32), |it| {
             Some(it.wrapping_mul(1_664_525).wrapping_add(1))
         });

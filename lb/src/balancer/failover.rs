@@ -48,7 +48,7 @@ impl Balancer {
             })
             .collect();
         for gone in said {
-            self.lose_sight_of(gone);
+            self.drop_abandoned_leader(gone);
             if self.failover.told == Some(gone) {
                 continue;
             }
@@ -66,7 +66,7 @@ impl Balancer {
 
     /// Drops the link to a leader that a majority of the voters no longer follows. If the leader is
     /// in fact alive, it will register again.
-    fn lose_sight_of(&mut self, gone: GoneLeader) {
+    fn drop_abandoned_leader(&mut self, gone: GoneLeader) {
         let GoneLeader { cluster, leader, .. } = gone;
         let leads = |entry: &&Entry| {
             let is_it = entry.id_in(cluster) == Some(leader);

@@ -13,7 +13,7 @@ use crate::cluster::registry::{Contact, LinkId};
 /// How long a refused server has to read the reason and disconnect before its link is closed.
 const LINGER: Duration = Duration::from_millis(1000);
 /// How long a new link may stay open without delivering a report.
-const SPEECHLESS: Duration = Duration::from_secs(5);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of open links. Only peers that have the cluster key can open one.
 const MAX_LINKS: usize = 2048;
@@ -154,7 +154,7 @@ impl Balancer {
         let now = self.now;
         let overdue = |link: &OpenLink| match (link.phase, link.first_report) {
             (Phase::Over { since }, _) => now.saturating_sub(since) >= LINGER,
-            (Phase::Open, None) => now.saturating_sub(link.opened) >= SPEECHLESS,
+            (Phase::Open, None) => now.saturating_sub(link.opened) >= FIRST_REPORT_TIMEOUT,
             (Phase::Open, Some(_)) => false,
         };
         let over: Vec<_> =

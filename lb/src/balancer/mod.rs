@@ -326,10 +326,10 @@ impl Balancer {
         }
         self.close_overdue();
         self.close_overdue_operators();
-        self.forget();
+        self.prune_lost_servers();
     }
 
-    fn forget(&mut self) {
+    fn prune_lost_servers(&mut self) {
         let now = self.now;
         let members: Vec<FolderId> = self.cluster().map_or(Vec::new(), |cluster| {
             self.registry.membership(cluster).iter().map(|member| member.info.folder).collect()

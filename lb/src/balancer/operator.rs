@@ -15,11 +15,11 @@ use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::{Entry, LinkId};
 
 /// The maximum lifetime of an operator's link. Commands normally finish much sooner.
-const OVERDUE: Duration = Duration::from_secs(30);
+const OPERATOR_LINK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the leader's reply before telling the operator to retry. The order or its
 /// reply can be lost when it passes through a relaying server.
-const UNANSWERED: Duration = Duration::from_secs(3);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of concurrent operator links.
 const MAX_OPERATORS: usize = 64;
@@ -217,7 +217,7 @@ impl Balancer {
             }
             _ => return,
         };
-        let is_known = |event: &Event| event.text == text && self.now - event.at < OVERDUE;
+        let is_known = |event: &Event| event.text == text && self.now - event.at < OPERATOR_LINK_TIMEOUT;
         if !self.events.iter().any(is_known) {
             self.log(Severity::Info, text);
         }
@@ -245,10 +245,10 @@ impl Balancer {
 
     pub(super) fn close_overdue_operators(&mut self) {
         let now = self.now;
-        let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.at) >= UNANSWERED;
+        let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.at) >= ORDER_TIMEOUT;
         self.give_up("the leader has not answered", unanswered);
         let overdue =
-            |_: &LinkId, operator: &mut Operator| now.saturating_sub(operator.since) >= OVERDUE;
+            |_: &LinkId, operator: &mut Operator| now.saturating_sub(operator.since) >= OPERATOR_LINK_TIMEOUT;
         let over: Vec<_> = self.operators.links.extract_if(.., overdue).collect();
         for (link, _) in over {
             self.operator_link_closed(link);

@@ -13,7 +13,7 @@ use cluster::ids::ClusterId;
 use crate::cluster::saved_state::SavedState;
 
 /// The delay before a failed write of the saved state is retried.
-const SAVE_AGAIN: Duration = Duration::from_millis(1000);
+const SAVE_RETRY_DELAY: Duration = Duration::from_millis(1000);
 
 /// The maximum number of other load balancers that are introduced to servers.
 const MAX_INTRODUCED: usize = 16;
@@ -88,7 +88,7 @@ impl Persistence {
     pub(super) fn saved(&mut self, now: Duration, is_written: bool) -> Option<&SavedState> {
         let written = self.saving.take()?;
         if !is_written {
-            self.save_at = Some(now + SAVE_AGAIN);
+            self.save_at = Some(now + SAVE_RETRY_DELAY);
             return None;
         }
         let is_formed = self.known.cluster.is_none() && written.cluster.is_some();
@@ -114,20 +114,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_formed_once_it_is_durable() {
+    fn formed_cluster_takes_effect_only_once_durable() {
         let mut persistence = Persistence::new(SavedState::default());
         persistence.form(cluster(1));
         assert_eq!(persistence.known().cluster, None);
         assert!(!persistence.may_save(NOW));
         assert_eq!(persistence.saved(NOW, false), None);
-        assert!(!persistence.may_save(NOW) && persistence.may_save(NOW + SAVE_AGAIN));
+        assert!(!persistence.may_save(NOW) && persistence.may_save(NOW + SAVE_RETRY_DELAY));
         persistence.form(cluster(2));
         assert_eq!(persistence.saved(NOW, true), Some(&cluster(2)));
         assert_eq!(persistence.save(NOW), None);
     }
 
     #[test]
-    fn a_cluster_that_is_seen_counts_at_once_and_is_written_until_the_disk_takes_it() {
+    fn reported_cluster_takes_effect_immediately_and_is_saved_with_retries() {
         let mut persistence = Persistence::new(SavedState::default());
         persistence.form(cluster(1));
         assert!(persistence.see(NOW, ClusterId(2)));
@@ -138,13 +138,13 @@ mod tests {
         assert_eq!(persistence.save(NOW), Some(cluster(2)));
         persistence.saved(NOW, false);
         assert_eq!(persistence.save(NOW), None);
-        assert_eq!(persistence.save(NOW + SAVE_AGAIN), Some(cluster(2)));
+        assert_eq!(persistence.save(NOW + SAVE_RETRY_DELAY), Some(cluster(2)));
         persistence.saved(NOW, true);
         assert_eq!(persistence.save(2 * NOW), None);
     }
 
     #[test]
-    fn an_introduction_counts_at_once_and_is_written_with_and_without_a_cluster() {
+    fn introduction_is_saved_with_or_without_a_cluster() {
         let [one, two] = ["10.0.0.1:5001", "10.0.0.2:5001"].map(|at| at.parse().unwrap());
         let mut persistence = Persistence::new(SavedState::default());
         persistence.introduce(NOW, one);

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_for_servers_and_for_the_second() {
+    fn decide_waits_for_enough_servers_and_the_bootstrap_delay() {
         let text = |decision| match decision {
             Decision::Wait(waiting) => waiting.what,
             Decision::Form(voters) => panic!("formed {voters:?}"),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_ones_get_ids_in_the_order_of_their_names() {
+    fn initial_voters_get_ids_in_name_order() {
         // The registration order is srv-11, srv-10, srv-9, srv-8.
         let registered = servers(11).into_iter().rev().take(4).collect::<Vec<_>>();
         let Decision::Form(voters) = decide(BOOTSTRAP_WAIT, 3, registered.iter()) else {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_expected_still_takes_one() {
+    fn expecting_zero_servers_still_requires_one() {
         let waiting = Waiting { what: "1 more server".to_owned(), missing_servers: 1 };
         assert_eq!(decide(BOOTSTRAP_WAIT, 0, [].iter()), Decision::Wait(waiting));
         assert!(

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_change_has_its_own_version() {
+    fn update_increments_version_only_on_change() {
         let mut view = View::empty(7);
         let servers = vec![SocketAddr::from(([127, 0, 0, 1], 7002))];
         assert!(view.update(servers.clone()));

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_bounded_and_the_numbers_go_on() {
+    fn push_drops_oldest_events_and_keeps_numbering() {
         let mut events = Events::default();
         for second in 0..1000 {
             events.push(Duration::from_secs(second), Kind::Other, Severity::Info, String::new());
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_time_without_a_leader_stays_in_the_list() {
+    fn long_leaderless_period_remains_a_separate_event() {
         let list = listed(&[
             (0, Kind::Leader { term: 1 }, "one leads"),
             (10, Kind::NoLeader, "no leader"),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_leader_and_one_that_is_seen_again_are_no_failovers() {
+    fn first_or_reconnected_leader_is_not_a_failover() {
         let leads = Kind::Leader { term: 4 };
         let list = listed(&[(0, leads, "leads"), (9, Kind::NoLeader, "lost"), (9, leads, "leads")]);
         let failovers: Vec<_> = list.iter().map(|(_, is_failover, _)| *is_failover).collect();

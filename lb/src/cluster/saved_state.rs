@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_loaded() {
+    fn save_and_load_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(load(dir.path()).unwrap(), SavedState::default());
         save(dir.path(), &example()).unwrap();
@@ -175,14 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn a_half_written_file_beside_is_ignored() {
+    fn load_ignores_partial_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("lb-memory.tmp"), b"{\"form").unwrap();
         assert_eq!(load(dir.path()).unwrap(), SavedState::default());
     }
 
     #[test]
-    fn one_copy_will_do_and_is_written_twice_again() {
+    fn load_repairs_a_damaged_copy() {
         let dir = tempfile::tempdir().unwrap();
         save(dir.path(), &example()).unwrap();
         let copies = [path(dir.path()), copy_of(&path(dir.path()))];
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_newer_formats_are_refused_with_the_file_and_a_way_out() {
+    fn load_rejects_damaged_and_newer_files_with_advice() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(path(dir.path()), b"{\"format\": 1, \"clus").unwrap();
         let error = format!("{:#}", load(dir.path()).unwrap_err());
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_gone_is_named() {
+    fn save_error_names_the_missing_path() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("gone");
         let error = format!("{:#}", save(&gone, &example()).unwrap_err());

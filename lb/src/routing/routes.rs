@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn by_the_policy() {
+    fn chooser_follows_the_policy() {
         let readers = links(1..=3);
         assert_eq!(Chooser::new(Policy::Leader).choose(&readers), None);
 

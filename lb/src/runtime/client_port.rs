@@ -186,7 +186,7 @@ impl ClientPort {
         let now = self.now();
         let mut router = locked(&self.router);
         act(now, &mut router);
-        self.mind_timer(&router);
+        self.wake_timer_if_needed(&router);
         let ready = router.poll_answered();
         drop(router);
         self.proceed(now, ready);
@@ -194,7 +194,7 @@ impl ClientPort {
 
     /// Wakes the timer task if the router's timeout is earlier than the timer.
     #[inline]
-    fn mind_timer(&self, router: &Router<ServerLink>) {
+    fn wake_timer_if_needed(&self, router: &Router<ServerLink>) {
         if let Some(due) = router.poll_timeout()
             && micros(due) < self.rings_at_us.load(Ordering::Relaxed)
         {
@@ -234,7 +234,7 @@ impl ClientPort {
             let mut router = locked(&self.router);
             if let Some(job) = job {
                 router.handle_job(now, job);
-                self.mind_timer(&router);
+                self.wake_timer_if_needed(&router);
             }
             router.poll_answered()
         });
@@ -437,14 +437,14 @@ mod tests {
     }
 
     #[test]
-    fn answers_what_it_knows() {
+    fn discovery_is_answered_without_a_cluster() {
         assert_eq!(answer(&Request::Discover { elasticache: false }), "end\r\n");
         let config = "CONFIG cluster 0 3\r\n7\n\n\r\nEND\r\n";
         assert_eq!(answer(&Request::Discover { elasticache: true }), config);
     }
 
     #[test]
-    fn stats_by_what_is_asked() {
+    fn stats_replies_depend_on_the_subcommand() {
         let stats = |what: &'static str| {
             answer(&Request::Stats { what: Bytes::from_static(what.as_bytes()) })
         };
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_sent_away_the_sooner_the_better_they_can_find_another() {
+    fn clients_are_sent_away_sooner_if_another_load_balancer_exists() {
         for (others, expected) in [
             (Others::None, [Reach::Leader, Reach::Leader, Reach::Nothing]),
             (Others::Plain, [Reach::Leader, Reach::Nothing, Reach::Nothing]),

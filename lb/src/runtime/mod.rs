@@ -367,7 +367,7 @@ impl EventLoop {
     /// Passes an input to the balancer and carries out its outputs.
     fn handle(&mut self, input: Input) {
         if let Input::Closed { link, .. } = &input {
-            self.forget(*link);
+            self.remove_link(*link);
         }
         let mut balancer = locked(&self.balancer);
         let is_open = self.port.is_open();
@@ -399,7 +399,7 @@ impl EventLoop {
             match output {
                 Output::Send { link, message } => self.send(link, &message),
                 Output::Close { link, reason } => {
-                    if let Some(link) = self.forget(link) {
+                    if let Some(link) = self.remove_link(link) {
                         link.close(&reason);
                     }
                 }
@@ -457,7 +457,7 @@ impl EventLoop {
         });
     }
 
-    fn forget(&mut self, link: LinkId) -> Option<Link> {
+    fn remove_link(&mut self, link: LinkId) -> Option<Link> {
         self.port.with_router(|now, router| router.handle_link_closed(now, link));
         self.administrators.remove(&link);
         self.links.remove(&link)

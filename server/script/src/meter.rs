@@ -355,7 +355,7 @@ mod tests {
     const MAX_TIME: Duration = Duration::from_millis(50);
 
     #[test]
-    fn a_slow_first_step_is_reported_but_ends_no_script() {
+    fn slow_first_step_is_reported_but_does_not_abort() {
         for is_checked in [false, true] {
             let mut clock = Clock::default();
             assert!(!clock.is_up(1, MAX_TIME));
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_is_announced_counts_in_full() {
+    fn announced_long_step_counts_in_full() {
         let mut clock = Clock::default();
         assert!(!clock.is_up(1, MAX_TIME));
         clock.read_next_time();

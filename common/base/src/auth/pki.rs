@@ -200,7 +200,7 @@ impl PkiFile {
             Ok(all) if all.is_empty() => Err(self.error(format!("no {kind}: {}", self.content()))),
             Ok(all) => Ok(all),
             // The legacy format for encrypted keys has PEM headers, on which the parser fails.
-            Err(_) if has(&self.text, b"\nProc-Type: 4,ENCRYPTED") => Err(self.encrypted()),
+            Err(_) if contains_bytes(&self.text, b"\nProc-Type: 4,ENCRYPTED") => Err(self.encrypted()),
             // Discard the library's error, because it may quote a line of a private key.
             Err(_) => Err(self.error(format!(
                 "no {kind}: the text after a line -----BEGIN is damaged or cut off; copy the file \
@@ -218,17 +218,17 @@ impl PkiFile {
     }
 
     fn der(&self) -> Option<&[u8]> {
-        let is_der = self.bytes.first() == Some(&SEQUENCE) && !has(&self.bytes, b"-----BEGIN");
+        let is_der = self.bytes.first() == Some(&SEQUENCE) && !contains_bytes(&self.bytes, b"-----BEGIN");
         is_der.then_some(&self.bytes)
     }
 
     fn der_begins_with(&self, identifier: &[u8]) -> bool {
-        self.der().is_some_and(|der| has(&der[..der.len().min(HEAD_BYTES)], identifier))
+        self.der().is_some_and(|der| contains_bytes(&der[..der.len().min(HEAD_BYTES)], identifier))
     }
 
     /// Returns whether the file has a PEM section whose label ends with `label`.
     fn has_section(&self, label: &str) -> bool {
-        has(&self.text, format!("{label}-----\n").as_bytes())
+        contains_bytes(&self.text, format!("{label}-----\n").as_bytes())
     }
 
     /// Describes what the file contains, for an error about a missing object.
@@ -296,7 +296,7 @@ pub enum Usage {
     Client,
 }
 
-fn has(bytes: &[u8], part: &[u8]) -> bool {
+fn contains_bytes(bytes: &[u8], part: &[u8]) -> bool {
     memchr::memmem::find(bytes, part).is_some()
 }
 
@@ -319,20 +319,20 @@ fn unsupported_kind(key: &[u8]) -> Option<&'static str> {
         (&alg_id::ED448[..], "Ed448"),
         (&alg_id::RSA_PSS_SHA256[..RSA_BYTES], "RSA-PSS"),
     ];
-    kinds.into_iter().find(|(identifier, _)| has(key, identifier)).map(|(_, kind)| kind)
+    kinds.into_iter().find(|(identifier, _)| contains_bytes(key, identifier)).map(|(_, kind)| kind)
 }
 
 /// Explains why a private key cannot be used for signing. `file` is the key's shell-quoted path.
 fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
     let der = key.secret_der();
     let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384];
-    if curves.iter().any(|curve| has(der, &curve[ELLIPTIC_BYTES..])) {
+    if curves.iter().any(|curve| contains_bytes(der, &curve[ELLIPTIC_BYTES..])) {
         return format!(
             "the key lacks its public half, or is damaged: `openssl ec -conv_form uncompressed -in \
              {file} -out new.key` adds that"
         );
     }
-    let is_rsa = matches!(key, PrivateKeyDer::Pkcs1(_)) || has(der, &alg_id::RSA_ENCRYPTION);
+    let is_rsa = matches!(key, PrivateKeyDer::Pkcs1(_)) || contains_bytes(der, &alg_id::RSA_ENCRYPTION);
     // An RSA private key takes about 1,200 bytes at 2048 bits, and about 2,350 bytes at 4096 bits.
     let kind = match (unsupported_kind(der), der.len()) {
         (Some(kind), _) => kind,
@@ -346,7 +346,7 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
 /// Explains why signatures made by an authority with this public key cannot be verified, if that is
 /// the case.
 fn flaw_of_authority(key: &[u8]) -> Option<String> {
-    let is_short = has(key, &alg_id::RSA_ENCRYPTION) && key.len() < 2048 / 8;
+    let is_short = contains_bytes(key, &alg_id::RSA_ENCRYPTION) && key.len() < 2048 / 8;
     let kind = unsupported_kind(key).or(is_short.then_some("RSA with fewer than 2048 bits"))?;
     Some(format!("its key is {kind}, and only {SUPPORTED} are supported"))
 }
@@ -479,7 +479,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chain_expires_with_its_first_certificate_to_do_so() {
+    fn expires_ms_returns_the_earliest_expiry_in_a_chain() {
         let until = |year, is_ca| {
             let mut params = CertificateParams::default();
             (params.not_after, params.is_ca) = (date_time_ymd(year, 1, 1), is_ca);

@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_read_as_other_programs_write_it() {
+    fn parse_accepts_common_address_forms() {
         for (text, plain) in [
             ("a.example", "a.example"),
             (" a.example:5002\r\n", "a.example:5002"),
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_fault_and_no_password() {
+    fn parse_errors_describe_the_problem_without_the_password() {
         for (text, fault) in [
             ("", "not an address"),
             (":5002", "not an address"),
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_have_any_separator() {
+    fn list_splits_at_any_separator() {
         for text in ["a,b:1", "a, b:1", " a b:1 ", "a;b:1", "a,b:1,", "a\r\nb:1\r\n"] {
             assert_eq!(list(text).collect::<Vec<_>>(), ["a", "b:1"], "{text:?}");
         }
@@ -366,14 +366,14 @@ mod tests {
     }
 
     #[test]
-    fn a_url_for_clients_has_the_port_of_redis() {
+    fn client_urls_default_to_the_redis_port() {
         for (text, plain) in [("rediss://me:p@a/3", "a:6379"), ("redis://a:7", "a:7"), ("a", "a")] {
             assert_eq!(Address::for_clients(text).unwrap().to_string(), plain);
         }
     }
 
     #[test]
-    fn the_urls_of_a_cluster_agree() {
+    fn among_rejects_conflicting_urls() {
         assert_eq!(RedisUrl::among(&["a", "memcached://b"]), Ok(None));
         let url = RedisUrl::among(&["a", "rediss://:p@b/3", "rediss://p@c:1/3"]).unwrap().unwrap();
         assert_eq!((url.is_tls, url.db), (true, Some(3)));
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_lose_passwords_and_nothing_else() {
+    fn without_passwords_masks_only_secrets() {
         for (message, shown) in [
             ("value 'redis://me:p@ss w'd@a:1/3' for", "value 'redis://***@a:1/3' for"),
             ("redis://:p@a:1,reddis://q@b", "redis://***@a:1,reddis://***@b"),

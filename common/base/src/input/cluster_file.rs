@@ -513,7 +513,7 @@ mod tests {
 "Heartbeatinterval":90000000}"#;
 
     #[test]
-    fn servers_by_mypid() {
+    fn parses_the_mypid_format() {
         let file = parse(BY_MYPID).expect("valid");
         assert_eq!(
             file.servers,
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_by_key_with_times() {
+    fn parses_the_keyed_format_with_timeouts() {
         let file = parse(BY_KEY).expect("valid");
         assert_eq!(file.heartbeat, Some(Duration::from_millis(90)));
         let server = file.server(10).expect("known");
@@ -664,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_lists_and_other_json() {
+    fn empty_server_lists_and_non_objects_are_rejected() {
         assert!(
             message(r#"{"object":{"total":0,"Servers":[]}}"#)
                 .starts_with("config.json:1: object.Servers: is empty")
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_one_that_others_can_reach() {
+    fn unspecified_addresses_are_rejected() {
         for address in ["0.0.0.0:6001", "[::]:6001"] {
             let text = message(&format!("{{\"Ser\": {{\"1\": \"{address}\"}}}}"));
             assert!(text.contains("every address of a host"), "{text}");
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_say_where() {
+    fn syntax_errors_report_line_and_column() {
         assert_eq!(
             message("{\"object\":\n  {\"total\" 2}}"),
             "config.json:2:12: not valid JSON: expected `:`"
@@ -696,7 +696,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_loaded_and_missing_ones_named() {
+    fn load_reads_files_and_names_missing_ones() {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("config.json");
         let error = ClusterFile::load(&path).expect_err("missing").to_string();

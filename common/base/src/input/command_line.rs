@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn words_come_out_as_they_went_in() {
+    fn unmodified_arguments_round_trip() {
         let line = b"x --a 1 go --b=\xff=2 --flag --c= -d \xfe --\xff --a --b -- --a -- 3";
         assert_eq!(read(line).into_words(), words(line));
         assert_eq!(read(b"x --a").into_words(), words(b"x --a"));

@@ -79,7 +79,7 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
 
     #[test]
-    fn a_length_of_time_counts_from_now_however_long_it_is() {
+    fn durations_of_any_length_count_from_now() {
         for (text, exptime) in [
             ("0", 0),
             ("Never", 0),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_in_time_that_cannot_be_meant_is_named() {
+    fn implausible_times_warn_and_invalid_ones_fail() {
         for (text, exptime, warning) in [
             ("1700000000", 1_700_000_000, "has passed"),
             ("1970-01-01T00:00:00Z", -1, "has passed"),

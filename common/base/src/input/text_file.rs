@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_an_end_is_refused() {
+    fn read_rejects_an_endless_file() {
         let error = read(Path::new("/dev/zero")).unwrap_err().to_string();
         assert_eq!(error, "/dev/zero: it has more than 64 MiB: name another file");
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_gives_the_same_lines_in_pieces_of_any_size() {
+    fn lines_are_independent_of_encoding_and_chunk_size() {
         let wanted = ["ab:ü ", "", "😀b"].map(str::as_bytes);
         for saved in ["ab:ü \n\n😀b\n", "ab:ü \n\n😀b"].into_iter().flat_map(saved_forms) {
             for piece in [1, 2, 3, 5, 7, 4096] {
@@ -295,20 +295,20 @@ mod tests {
     }
 
     #[test]
-    fn bytes_within_a_line_stay() {
+    fn lines_preserve_embedded_bytes() {
         assert_eq!(lines(&b"a\rb\xff\0\nc\rd\r\n"[..]).unwrap(), [&b"a\rb\xff\0"[..], b"c\rd"]);
         assert_eq!(lines(&b"a"[..]).unwrap(), [b"a"]);
         assert!(lines(&b""[..]).unwrap().is_empty());
     }
 
     #[test]
-    fn a_line_without_an_end_is_refused() {
+    fn next_line_rejects_an_endless_line() {
         let error = lines(BufReader::new(io::repeat(b'x'))).unwrap_err();
         assert_eq!(error.to_string(), "it is longer than 1000 bytes");
     }
 
     #[test]
-    fn a_line_does_not_wait_for_the_next() {
+    fn next_line_does_not_read_ahead() {
         struct Silent;
         impl io::Read for Silent {
             fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {

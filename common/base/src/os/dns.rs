@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_looked_up_again_and_an_address_stays() {
+    fn lookup_resolves_names_and_keeps_addresses() {
         let address: SocketAddr = "10.0.0.1:5001".parse().unwrap();
         let named = |name: &str| Remote::Named { name: name.to_owned(), address };
         assert_eq!(Remote::from(address).looked_up().addresses(), [address]);
@@ -127,14 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_no_address_at_first() {
+    fn a_new_name_is_unresolved() {
         let named = Remote::named("localhost", 6001).with_port(7001);
         assert_eq!((named.to_string().as_str(), named.host()), ("localhost:7001", "localhost"));
         assert!(!named.is_found() && named.looked_up().is_found());
     }
 
     #[test]
-    fn an_address_is_written_as_such() {
+    fn remotes_round_trip_through_json() {
         let address = Remote::Address("[::1]:5001".parse().unwrap());
         assert_eq!(serde_json::to_string(&address).unwrap(), "\"[::1]:5001\"");
         let named = Remote::Named { name: "lb:5001".to_owned(), address: address.address() };

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_or_not_at_all() {
+    fn replace_is_atomic() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("note");
         Disk::replace(&path, b"old").unwrap();
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn either_of_two_will_do() {
+    fn either_falls_back_to_the_copy() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("note");
         assert_eq!(either(&path, text), Ok(None));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owner_can_look_into_folders() {
+    fn make_dirs_and_narrow_restrict_access_to_the_owner() {
         let dir = tempfile::tempdir().unwrap();
         let (outer, inner) = (dir.path().join("a"), dir.path().join("a/b"));
         make_dirs(&inner).unwrap();

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_has_one_owner() {
+    fn lock_is_exclusive_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(holder(dir.path()), None);
         let lock = FolderLock::acquire(dir.path()).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_can_keep_a_folder_until_it_ends() {
+    fn lock_for_life_survives_dropping_a_folder_lock() {
         let dir = tempfile::tempdir().unwrap();
         for _ in 0..2 {
             lock_for_life(dir.path()).unwrap();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_an_error_that_names_it() {
+    fn acquire_error_names_a_missing_directory() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("gone");
         let error = FolderLock::acquire(&gone).unwrap_err().to_string();

@@ -111,7 +111,7 @@ pub fn extend_start() -> io::Result<()> {
     let extend = || {
         while waits() && !is_stopping() {
             if !IS_STUCK.load(Ordering::Relaxed) {
-                tell(&format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros()));
+                notify_supervisor(&format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros()));
             }
             std::thread::sleep(ASK_EVERY);
         }
@@ -184,7 +184,7 @@ fn post(notification: Notification) {
 /// which ends the caller's responsibility for it.
 fn send_pending() -> bool {
     let attempted = locked(&OUTBOX).pending.clone();
-    if attempted.as_ref().is_some_and(|notification| !tell(&notification.assignments())) {
+    if attempted.as_ref().is_some_and(|notification| !notify_supervisor(&notification.assignments())) {
         return false;
     }
     if matches!(attempted, Some(Notification::Ready(_))) {
@@ -210,7 +210,7 @@ fn status_line(text: &str) -> String {
 /// Sends newline-separated assignments to the supervisor. Returns `false` if they were not sent and
 /// a later attempt may succeed. Only the first of several consecutive failures is logged, and the
 /// process keeps serving its clients regardless.
-fn tell(state: &str) -> bool {
+fn notify_supervisor(state: &str) -> bool {
     let Some(name) = std::env::var_os(SOCKET).filter(|_| listens()) else { return false };
     let sent = send(&name, state);
     let was_unreached = IS_UNREACHED.swap(sent.is_err(), Ordering::Relaxed);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_terminal_gets_escapes_however_the_writes_are_cut() {
+    fn output_is_escaped_only_for_terminals_across_split_writes() {
         let bytes =
             ["ü😀\t\x1b]0;x\x07\r\n\u{9b}2J\u{202e}\x7f".as_bytes(), b"\x9b\xe2\x80"].concat();
         let shown = "ü😀\t\\x1b]0;x\\x07\\r\n\\u009b2J\\u202e\\u007f\\x9b\\xe2\\x80";
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_meaning() {
+    fn escaping_preserves_json() {
         let text: String = ('\0'..'\u{3000}').collect();
         let shown = escaped(&serde_json::to_vec(&text).unwrap());
         assert!(!shown.contains(char::is_control));

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fullest_cgroup_above_the_process_counts() {
+    fn fullest_ancestor_cgroup_is_reported() {
         let versions = [
             (&V2, "0::/pod/a:b\n", "max"),
             (&V1, "5:cpu,cpuacct:/x\n4:memory:/pod/a:b\n0::/\n", "9223372036854771712"),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_limit_counts_that_only_slows_or_is_a_hidden_parents() {
+    fn throttling_and_hidden_parent_limits_apply() {
         let cases = [
             (&V2, "0::/\n", "memory.high", "400\n"),
             (&V1, "4:memory:/\n", "memory.stat", "hierarchical_memory_limit 400\n"),

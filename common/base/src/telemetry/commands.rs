@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_command_has_its_own_calls() {
+    fn stats_are_kept_per_command() {
         let specs = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
         let specs: Vec<_> = specs.collect();
         assert!(specs.len() < SLOTS / 2);

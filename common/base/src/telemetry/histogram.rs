@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_fall_into_the_bucket_that_they_do_not_exceed() {
+    fn bucket_bounds_are_inclusive() {
         let histogram = Histogram::default();
         histogram.add(Duration::from_micros(50), 1);
         histogram.add(Duration::from_nanos(50_001), 2);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_server_begins_anew() {
+    fn since_handles_a_reset_histogram() {
         let (before, after) = (Histogram::default(), Histogram::default());
         before.add(Duration::from_micros(10), 5);
         after.add(Duration::from_micros(10), 7);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mentions_an_address_once_per_interval_and_not_too_many() {
+    fn is_due_limits_the_rate_and_the_number_of_addresses() {
         let log = LimitedLog::default();
         let now = Instant::now();
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));

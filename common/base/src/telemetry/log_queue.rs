@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_without_room_are_counted() {
+    fn dropped_lines_are_counted() {
         let (queue, reader) = log_queue(2);
         assert_eq!([1, 2, 3, 4].map(|line| queue.add_line(line)), [true, true, false, false]);
         assert!(!queue.add(5), "no line");

@@ -66,7 +66,7 @@ fn assert_same(tree: &Tree, twin: &Twin) {
 }
 
 #[test]
-fn splices_change_a_tree_like_a_vector_and_no_clone() {
+fn splices_match_a_vector_and_leave_clones_unchanged() {
     for seed in 0..16 {
         let mut dice = Dice::new(seed);
         let (mut tree, mut twin, mut clones) = (Tree::default(), Twin::new(), Vec::new());
@@ -106,7 +106,7 @@ fn splices_change_a_tree_like_a_vector_and_no_clone() {
 }
 
 #[test]
-fn keys_are_found_as_by_a_binary_search() {
+fn search_matches_binary_search() {
     let mut dice = Dice::new(1);
     let (mut tree, mut twin) = (Tree::default(), Twin::new());
     for _ in 0..8000 {
@@ -158,7 +158,7 @@ fn a_leaf_changes_in_place_unless_it_is_shared() {
 }
 
 #[test]
-fn a_long_removal_leaves_the_freeing_for_later() {
+fn removing_a_large_range_defers_freeing() {
     let mut tree = Tree::of(&packed(&vec![(Vec::new(), vec![7; 98]); 50_000]));
     let (clone, mut remains) = (tree.clone(), Remains::default());
     tree.apply(Splice { at: 5, removed: 49_990, inserted: b"" }, &mut remains);
@@ -171,7 +171,7 @@ fn a_long_removal_leaves_the_freeing_for_later() {
 }
 
 #[test]
-fn no_splice_makes_it_panic() {
+fn malformed_splices_do_not_panic() {
     let mut tree = Tree::of(b"\x01a\x01b");
     let inserted = b"\x01c\x00\x09cut";
     tree.apply(Splice { at: usize::MAX, removed: usize::MAX, inserted }, &mut Remains::default());
@@ -179,7 +179,7 @@ fn no_splice_makes_it_panic() {
 }
 
 #[test]
-fn a_large_entry_stays_in_its_memory_wherever_it_goes() {
+fn large_entries_are_not_copied_at_any_position() {
     let mut large = Vec::new();
     crate::Entry::new(b"k", &[7; 5000]).pack(&mut large);
     let (owner, small) = (Bytes::from(large), [1, 2, 1, 3]);

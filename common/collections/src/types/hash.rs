@@ -550,7 +550,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_builds_what_inserts_do() {
+    fn builder_matches_repeated_inserts() {
         // Each case gives the number of fields, which field has a long value, and which repeats a
         // name.
         let cases =

@@ -310,7 +310,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn integers_behave_as_their_text(changes in vec((member(), 0..5_u8), 0..80)) {
+        fn integer_form_behaves_like_the_text_form(changes in vec((member(), 0..5_u8), 0..80)) {
             let (mut set, mut twin) = (Set::default(), Set::default());
             set.use_integers();
             for (member, how) in changes {
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_takes_its_width_until_the_set_becomes_a_tree() {
+    fn integer_form_is_compact_until_the_set_becomes_a_tree() {
         let mut set = Set::default();
         set.use_integers();
         let members = Vec::from_iter((0..=MOST_PACKED_INTEGERS).map(|it| (it << 20).to_string()));

@@ -456,7 +456,7 @@ mod tests {
     ];
 
     #[test]
-    fn both_forms_keep_a_score() {
+    fn score_encodings_round_trip() {
         assert!(SCORES.map(ordered).is_sorted_by(|a, b| a < b));
         assert_eq!(SCORES.map(|score| of_ordered(&ordered(score))), SCORES);
         assert_eq!(SCORES.map(|score| of_compact(&compact(score))), SCORES);
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn it_agrees_with_a_sorted_vector() {
+    fn sorted_set_matches_a_sorted_vector() {
         for seed in 1..=6 {
             let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[seed; 16]);
             let mut below = |bound: usize| rng.next_u32() as usize % bound;
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_rise_with_their_scores_are_counted_by_their_bytes() {
+    fn count_below_member_works_with_ascending_scores() {
         let names: Vec<_> = (0..300).map(|n| format!("{n:03}")).collect();
         let members = names.iter().zip(0..).map(|(name, n)| (name.as_bytes(), f64::from(n)));
         let set = SortedSet::of_members(members.collect());

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_totals_tell_the_length() {
+    fn string_length_is_derived_from_the_totals() {
         for length in 0..3 * CHUNK_BYTES {
             let packed = Chunks::tree_of(&vec![0; length]).totals().bytes;
             assert_eq!(
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn any_range_of_either_form_has_the_sum_of_its_bytes() {
+    fn count_ones_matches_a_bytewise_count() {
         let mixed = Vec::from_iter((0..50_000_u32).map(|at| (at * at / 7) as u8));
         let ends = [0, 7, 163, 326, 1023, 1024, 1956, 2048, 9000, 49_878, 50_000, 60_000];
         for bytes in [mixed, vec![0xff; 50_000]] {

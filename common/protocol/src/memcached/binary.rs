@@ -697,7 +697,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_comes_with_its_head_or_apart_from_it() {
+    fn write_replies_does_not_copy_large_values() {
         let (_, asked) = parse_one(&ask(0x00, [b"", b"k", b""]));
         let value = "v".repeat(100_000);
         // A local keystore supplies the value separately, while another server sends it together
@@ -715,7 +715,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_become_the_requests_of_their_texts() {
+    fn frames_decode_to_the_same_requests_as_text_commands() {
         let write = |operation| Request::Write { operation, confirm: Confirm::Typed };
         let (key, value) = (Bytes::from_static(b"a b\r\n"), Bytes::from_static(b"v"));
         let stored = [0, 0, 0, 5, 0, 0, 0, 9];
@@ -765,7 +765,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_and_shifts_nothing() {
+    fn invalid_frames_are_refused_without_losing_sync() {
         let noop = ask(0x0a, [b"", b"", b""]);
         let refused = |reply, close| Request::Answered { reply, silent: false, close };
         let removed = || {
@@ -803,7 +803,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_become_the_replies_of_their_frames() {
+    fn write_replies_converts_outcomes_to_frames() {
         let store: [&[u8]; 3] = [&[0; 8], b"k", b"v"];
         let join: [&[u8]; 3] = [b"", b"k", b"v"];
         let delete: [&[u8]; 3] = [b"", b"k", b""];
@@ -838,7 +838,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_become_the_replies_of_their_frames() {
+    fn write_replies_converts_text_lines_to_frames() {
         let store: [&[u8]; 3] = [&[0; 8], b"k", b"v"];
         for (opcode, text, expected) in [
             (0x01, "SERVER_ERROR object too large for cache\r\n", failed(0x01, 3, "Too large.")),
@@ -875,7 +875,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_framed_whatever_they_hold() {
+    fn write_replies_frames_items_with_arbitrary_bytes() {
         let (key, value) = (b"a 1 2\r\n", b"v\r\nEND\r\n");
         let hit = [&head(value)[..], value].concat();
         let mut miss = BytesMut::new();

@@ -195,7 +195,7 @@ mod tests {
     const LARGE: usize = 64 * 1024;
 
     #[test]
-    fn an_error_is_seen_wherever_it_is() {
+    fn begins_with_refusal_handles_small_and_large_replies() {
         for more in ["", &"v".repeat(LARGE)] {
             for (first, is_error) in [("SERVER_ERROR busy\r\n", true), ("VALUE k 0 1\r\n", false)] {
                 let mut replies = Replies::default();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_taken_from_wherever_it_is() {
+    fn without_end_handles_small_and_large_replies() {
         for value in ["v", &"v".repeat(LARGE)] {
             let half = Memcached::without_end(&[value, "\r\nEND\r\n"].concat().into()).unwrap();
             assert!(half == [value, "\r\n"].concat());

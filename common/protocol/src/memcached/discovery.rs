@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn config_cluster_counts_its_body() {
+    fn config_cluster_reports_the_body_length() {
         let one = servers(&["10.82.235.120:11211"]);
         let body = "12\n10.82.235.120|10.82.235.120|11211\n";
         assert_eq!(

@@ -60,7 +60,7 @@ mod tests {
     const FULL: &str = "SERVER_ERROR out of memory storing object\r\n";
 
     #[test]
-    fn lines_count_and_values_do_not() {
+    fn count_errors_ignores_error_text_inside_values() {
         let size = FULL.len();
         for (text, errors) in [
             (String::new(), 0),
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn large_pieces_are_values_or_the_replies_of_another_server() {
+    fn count_errors_skips_shared_values_but_scans_relayed_replies() {
         let many = Bytes::from(FULL.repeat(1000));
         let line = format!("VALUE k 0 {}\r\n", many.len());
         let mut replies = Replies::from(BytesMut::from(&*line));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_count_by_their_status() {
+    fn count_errors_classifies_frames_by_status() {
         let frame = |status: u8| {
             let mut head = [0; 24];
             (head[0], head[7], head[11]) = (REPLY, status, FULL.len() as u8);

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn tokens_round_trip() {
         let sessions = [1, 0xf, 0x10, 0xdead_beef, u64::MAX];
         for (session, again) in sessions.into_iter().flat_map(|id| [(id, false), (id, true)]) {
             for (first_sequence, done_below) in [(1, 0), (1, 1), (70_000, 5_000)] {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn malformed_tokens_are_rejected() {
         let words = [
             "@",
             "@!",

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_goes_on_after_an_empty_page() {
+    fn dump_continues_after_an_empty_page() {
         for after in [&b""[..], b"a"] {
             let list = List { after: after.into(), ..all(ListForm::Metadump) };
             let mut page = BytesMut::new();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_tells_where_the_next_one_begins() {
+    fn next_page_resumes_after_the_last_key() {
         for form in [ListForm::Metadump, ListForm::Mgdump] {
             let list = all(form.clone());
             for keys in [&[&b"a"[..], b"b\r\nEN"][..], &[b"EN"]] {

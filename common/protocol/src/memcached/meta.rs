@@ -90,7 +90,7 @@ fn ttl(found: &Found<'_>) -> FlagValue {
 }
 
 /// Returns the value of the flag `letter` for an item.
-fn tell(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
+fn flag_value(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
     Some(match letter {
         b's' => FlagValue::Number(found.item.string().len() as u64),
         b't' => ttl(found),
@@ -104,7 +104,7 @@ fn tell(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
 
 /// Writes the flags for an item.
 pub(super) fn put_item_flags(flags: &[u8], found: &Found<'_>, out: &mut BytesMut) {
-    put_flags(flags, found.item.key, |letter| tell(found, letter), out);
+    put_flags(flags, found.item.key, |letter| flag_value(found, letter), out);
 }
 
 /// Writes the status of a reply that may have a value: `VA <bytes>` or `HD`.
@@ -131,7 +131,7 @@ pub(super) fn write_item(
     let with_value = asks_for_value(flags) && !is_known(flags, item.cas);
     out.reserve(64 + flags.len() + key.len());
     put_status(with_value.then_some(item.string().len()), out);
-    put_flags(flags, key, |letter| tell(found, letter), out);
+    put_flags(flags, key, |letter| flag_value(found, letter), out);
     for (is_so, flag) in
         [(item.marks.claimed && !wins, b" Z"), (item.marks.stale, b" X"), (wins, b" W")]
     {

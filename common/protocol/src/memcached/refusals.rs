@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_text_says_the_same_as_its_refusal() {
+    fn text_suffixes_agree_with_their_refusals() {
         for &(text, refusal) in TEXTS {
             let by_end = match refusal {
                 Refusal::OutcomeUnknown | Refusal::SessionOver => Some(Refusal::OutcomeUnknown),

@@ -122,14 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_those_of_redis() {
+    fn key_slots_match_redis() {
         let keys = ["123456789", "", "foo", "a{foo}{b}", "}{foo}"];
         assert_eq!(keys.map(|key| slot_of(key.as_bytes())), [0x31c3, 0, 12182, 12182, 12182]);
         assert!(![0, 12182].contains(&slot_of(b"{}{foo}")));
     }
 
     #[test]
-    fn a_replica_names_the_master_unless_it_is_cut_off() {
+    fn replica_reports_the_master_unless_it_is_down() {
         let [master, own] = ["10.0.0.2:5002", "[fd00::1]:5012"].map(|it| it.parse().unwrap());
         let mut shard = Shard { own, master, replicas: [own].into(), epoch: 3, is_down: false };
         let [first, second] = [master, own].map(id);

@@ -36,7 +36,7 @@ fn kinds() -> Vec<(Reply, &'static str, &'static str)> {
 }
 
 #[test]
-fn each_reply_has_a_form_in_both_versions() {
+fn every_reply_kind_encodes_in_resp2_and_resp3() {
     for (reply, resp2, resp3) in kinds() {
         let replies = [reply];
         assert_eq!(text(encoded(&replies, ReplyForm::Resp2)), resp2);
@@ -45,7 +45,7 @@ fn each_reply_has_a_form_in_both_versions() {
 }
 
 #[test]
-fn the_code_of_a_refusal_says_whether_it_may_have_been_executed() {
+fn refusal_code_tells_whether_the_command_may_have_run() {
     for (why, line) in [
         (Refusal::NoLeader, "-TRYAGAIN no leader, not executed"),
         (Refusal::OutcomeUnknown, "-UNKNOWN timeout, outcome unknown"),
@@ -57,7 +57,7 @@ fn the_code_of_a_refusal_says_whether_it_may_have_been_executed() {
 }
 
 #[test]
-fn a_large_value_is_shared_and_counts_unless_something_else_holds_it() {
+fn large_values_are_shared_and_charged_only_if_unique() {
     let stored = Bytes::from(vec![b'v'; 1 << 20]);
     let shared = encoded(&[Reply::Bulk(stored.clone())], ReplyForm::Resp2);
     assert!(shared.len() > stored.len() && shared.own_bytes() < 200);
@@ -78,7 +78,7 @@ fn a_forwarded_batch_is_answered_in_the_protocol_of_its_client() {
 }
 
 #[test]
-fn the_refusals_of_an_earlier_release_are_found_and_what_looks_like_them_is_not() {
+fn relay_finds_old_release_refusals_but_not_lookalikes() {
     let relayed = |replies: &[Reply], form| {
         let mut out = Replies::default();
         Protocol::Resp.relay(encoded(replies, form).into_text().freeze().into(), &mut out);
@@ -101,7 +101,7 @@ fn the_refusals_of_an_earlier_release_are_found_and_what_looks_like_them_is_not(
 }
 
 #[test]
-fn a_script_cannot_pass_for_a_refusal_at_a_node_of_an_earlier_release() {
+fn script_errors_resembling_refusals_are_marked_for_old_releases() {
     let body = Builder::default().body(Shape::Exec, 0);
     let request =
         Request::Transaction(Transaction::of_origin(5, body, ReplyForm::Resp2, 1).unwrap());

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pages_are_joined_by_the_events_between_them() {
+    fn listing_inserts_events_between_pages() {
         let mut builder = Builder::default();
         builder.then(&["xread", "count", "1", "streams", "changes:", "list"]);
         let asked =

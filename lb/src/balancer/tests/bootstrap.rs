@@ -47,7 +47,7 @@ fn expected_servers_become_the_first_voters_and_the_first_to_register_campaigns(
 }
 
 #[test]
-fn registering_twice_is_registering_once() {
+fn duplicate_registration_counts_as_one_server() {
     let mut world = World::new(2);
     let mut one = Server::fresh(1);
     world.connect(&mut one);
@@ -75,7 +75,7 @@ fn a_server_that_left_does_not_count() {
 }
 
 #[test]
-fn an_adoption_that_got_lost_is_repeated_until_the_report_shows_it() {
+fn lost_adoption_is_retried_until_a_report_confirms_it() {
     let mut world = World::new(2);
     let mut one = Server::fresh(1);
     let mut two = Server::fresh(2);
@@ -150,7 +150,7 @@ fn a_restart_between_two_adoptions_completes_the_second() {
 }
 
 #[test]
-fn nobody_is_adopted_before_the_memory_is_durable() {
+fn no_server_is_adopted_before_the_state_is_durable() {
     let mut world = World::new(2);
     world.disk_works = false;
     let mut one = Server::fresh(1);
@@ -172,7 +172,7 @@ fn nobody_is_adopted_before_the_memory_is_durable() {
 }
 
 #[test]
-fn a_cluster_that_could_not_be_written_down_gives_way_to_one_that_exists() {
+fn unsaved_new_cluster_yields_to_an_existing_cluster() {
     let mut world = World::new(2);
     world.disk_works = false;
     let mut one = Server::fresh(11);
@@ -192,7 +192,7 @@ fn a_cluster_that_could_not_be_written_down_gives_way_to_one_that_exists() {
 }
 
 #[test]
-fn a_member_that_reports_within_the_second_prevents_a_second_cluster() {
+fn member_report_during_bootstrap_wait_prevents_a_new_cluster() {
     let mut world = World::new(2);
     let mut one = Server::fresh(11);
     let mut two = Server::fresh(12);
@@ -228,7 +228,7 @@ fn a_remembered_cluster_is_never_replaced() {
 }
 
 #[test]
-fn a_first_voter_that_was_removed_meanwhile_is_not_adopted_as_one() {
+fn removed_initial_voter_is_not_adopted() {
     let saved = SavedState { cluster: Some(CLUSTER), voters: voters(3), ..SavedState::default() };
     let mut world = World::with_saved_state(3, saved);
     let mut one = Server::follower(1, 4, &voters(2));

@@ -220,7 +220,7 @@ impl Churn {
 }
 
 #[test]
-fn there_is_one_cluster_and_in_the_end_everybody_is_in_it() {
+fn random_faults_converge_on_a_single_cluster() {
     for seed in 0..100 {
         let mut churn = Churn::new(seed);
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| churn.run()));

@@ -12,7 +12,7 @@ fn cluster_of_three(world: &mut World) -> (Server, Server, Server) {
 }
 
 #[test]
-fn a_silent_server_is_out_after_a_second() {
+fn silent_server_leaves_the_rotation_after_a_second() {
     let mut world = World::new(2);
     let (one, two, three) = cluster_of_three(&mut world);
     world.pass(500, &[&one, &two, &three]);
@@ -27,7 +27,7 @@ fn a_silent_server_is_out_after_a_second() {
 }
 
 #[test]
-fn a_closed_link_and_a_goodbye_work_at_once() {
+fn closed_link_or_goodbye_removes_a_server_immediately() {
     let mut world = World::new(2);
     let (one, two, three) = cluster_of_three(&mut world);
     world.break_link(&three);
@@ -42,7 +42,7 @@ fn a_closed_link_and_a_goodbye_work_at_once() {
 }
 
 #[test]
-fn a_restarted_server_is_the_same_one() {
+fn restarted_server_keeps_its_registry_entry() {
     let mut world = World::new(2);
     let (one, two, mut three) = cluster_of_three(&mut world);
     let old = three.clone();
@@ -62,7 +62,7 @@ fn a_restarted_server_is_the_same_one() {
 }
 
 #[test]
-fn a_flapping_server_comes_and_goes_and_nothing_grows() {
+fn flapping_server_does_not_grow_the_state() {
     let mut world = World::new(2);
     let (one, two, mut three) = cluster_of_three(&mut world);
     for _ in 0..300 {
@@ -79,7 +79,7 @@ fn a_flapping_server_comes_and_goes_and_nothing_grows() {
 }
 
 #[test]
-fn a_stall_of_the_load_balancer_silences_nobody() {
+fn load_balancer_stall_does_not_mark_servers_silent() {
     let mut world = World::new(2);
     let (one, two, three) = cluster_of_three(&mut world);
     world.pass(500, &[&one, &two, &three]);
@@ -93,7 +93,7 @@ fn a_stall_of_the_load_balancer_silences_nobody() {
 }
 
 #[test]
-fn who_is_gone_and_in_no_membership_is_forgotten() {
+fn lost_non_member_is_pruned() {
     let mut world = World::new(2);
     let (one, two, three) = cluster_of_three(&mut world);
     let mut guest = Server::fresh(9);
@@ -106,7 +106,7 @@ fn who_is_gone_and_in_no_membership_is_forgotten() {
 }
 
 #[test]
-fn links_that_have_nothing_to_say_are_closed() {
+fn links_without_a_report_are_closed() {
     let mut world = World::new(2);
     let mut mute = Server::fresh(1);
     world.open(&mut mute);

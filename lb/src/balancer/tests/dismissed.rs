@@ -29,7 +29,7 @@ fn admissions(world: &mut World, leader: &Server, folder: FolderId) -> usize {
 }
 
 #[test]
-fn every_load_balancer_tells_it_to_stop_whether_it_remembers_or_not() {
+fn every_load_balancer_stops_a_removed_server() {
     let (leader, third) = after_the_removal(INCARNATION);
     // Neither of these load balancers relayed the removal order to the leader.
     for _ in 0..2 {
@@ -50,7 +50,7 @@ fn every_load_balancer_tells_it_to_stop_whether_it_remembers_or_not() {
 
 /// The load balancer cannot reach the leader, but the followers also report the removal.
 #[test]
-fn it_is_told_to_stop_though_the_leader_is_not_seen() {
+fn removed_server_is_stopped_while_the_leader_is_unreachable() {
     let (leader, mut third) = after_the_removal(INCARNATION);
     let mut second = Server::follower(2, 3, &leader.report.members);
     second.report.leader = Some(ServerId(1));
@@ -65,7 +65,7 @@ fn it_is_told_to_stop_though_the_leader_is_not_seen() {
 }
 
 #[test]
-fn it_is_told_again_whenever_it_reports() {
+fn removed_server_is_refused_on_every_reconnect() {
     let (mut leader, mut third) = after_the_removal(INCARNATION);
     let mut world = World::new(2);
     world.connect(&mut leader);
@@ -78,7 +78,7 @@ fn it_is_told_again_whenever_it_reports() {
 }
 
 #[test]
-fn one_that_was_silent_at_its_removal_stops_when_it_is_back() {
+fn server_removed_while_silent_is_stopped_on_return() {
     let mut world = World::new(2);
     let (mut after, mut third) = after_the_removal(INCARNATION);
     let mut leader = Server::leader(1, 3, &voters(3));
@@ -95,7 +95,7 @@ fn one_that_was_silent_at_its_removal_stops_when_it_is_back() {
 }
 
 #[test]
-fn one_that_was_started_again_is_admitted_at_once() {
+fn restarted_removed_server_is_readmitted() {
     let (mut leader, mut third) = after_the_removal(NEXT);
     let mut world = World::new(2);
     world.connect(&mut leader);
@@ -156,7 +156,7 @@ fn ask_for(
 /// The order includes the servers' incarnations, because the membership may not have the newest
 /// ones.
 #[test]
-fn operators_hear_when_the_process_is_gone() {
+fn removal_outcome_reports_whether_the_process_still_runs() {
     let (mut after, mut third) = after_the_removal(INCARNATION);
     let mut world = World::new(2);
     let mut leader = Server::leader(1, 3, &voters(3));

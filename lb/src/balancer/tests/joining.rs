@@ -45,7 +45,7 @@ fn a_late_fresh_server_is_admitted_by_the_leader_and_then_adopted() {
 }
 
 #[test]
-fn a_new_leader_is_asked_at_once() {
+fn admission_is_resent_to_a_new_leader_immediately() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(3));
     let mut two = Server::follower(2, 3, &voters(3));
@@ -65,7 +65,7 @@ fn a_new_leader_is_asked_at_once() {
 }
 
 #[test]
-fn what_the_leader_says_is_passed_on() {
+fn admission_refusal_is_relayed_to_the_fresh_server() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(2));
     let mut late = Server::fresh(3);
@@ -81,7 +81,7 @@ fn what_the_leader_says_is_passed_on() {
 }
 
 #[test]
-fn a_load_balancer_that_lost_its_memory_learns_the_cluster_and_goes_on() {
+fn load_balancer_without_saved_state_relearns_the_cluster() {
     let mut world = World::new(2);
     let mut late = Server::fresh(3);
     let mut two = Server::follower(2, 3, &voters(2));

@@ -35,7 +35,7 @@ fn hints(world: &mut World, servers: &[Server]) -> Vec<(u16, u64)> {
 }
 
 #[test]
-fn a_majority_is_believed_and_the_longest_log_is_told() {
+fn majority_report_triggers_a_campaign_by_the_longest_log() {
     let mut world = World::new(2);
     let mut servers = led(&mut world, 3);
     servers[2].report.last_index = 11;
@@ -54,7 +54,7 @@ fn a_majority_is_believed_and_the_longest_log_is_told() {
 }
 
 #[test]
-fn of_equal_logs_the_smallest_id_is_told() {
+fn smallest_id_campaigns_when_logs_are_equal() {
     let mut world = World::new(2);
     let mut servers = led(&mut world, 5);
     for number in [4, 2, 3] {
@@ -64,7 +64,7 @@ fn of_equal_logs_the_smallest_id_is_told() {
 }
 
 #[test]
-fn who_only_lost_sight_of_it_counts_once_somebody_has_seen_it() {
+fn leaderless_voters_count_once_one_reports_the_exit() {
     let mut world = World::new(2);
     let mut servers = led(&mut world, 3);
     for server in &mut servers[1..] {
@@ -78,7 +78,7 @@ fn who_only_lost_sight_of_it_counts_once_somebody_has_seen_it() {
 }
 
 #[test]
-fn neither_the_dead_nor_learners_nor_the_silent_count() {
+fn only_live_voters_count_toward_the_majority() {
     let mut world = World::new(2);
     let mut members = voters(4);
     members.push(record(5, 5, false));
@@ -110,7 +110,7 @@ fn neither_the_dead_nor_learners_nor_the_silent_count() {
 }
 
 #[test]
-fn those_who_campaign_already_need_no_hint_but_the_dead_one_is_out() {
+fn running_election_gets_no_hint_but_drops_the_dead_leader() {
     let mut world = World::new(2);
     let mut servers = led(&mut world, 3);
     servers[1].report.role = Role::Candidate;
@@ -204,7 +204,7 @@ fn the_events_say_why_another_server_leads() {
 }
 
 #[test]
-fn the_next_leader_that_goes_is_another_case_and_who_comes_back_is_back() {
+fn leader_returns_after_a_false_alarm_and_can_fail_again() {
     let mut world = World::new(2);
     let mut servers = led(&mut world, 3);
     loses_its_leader(&mut world, &mut servers[1]);

@@ -71,7 +71,7 @@ fn a_sentinel_names_the_master_of_the_newest_list_unless_that_drains() {
 }
 
 #[test]
-fn clients_wait_for_the_successor_of_a_master_that_was_seen_to_end() {
+fn clients_wait_for_a_successor_after_the_master_exits() {
     let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
     world.handle(Input::MasterWatched { client: at(2), is_gone: true });
     assert_eq!(hear(&mut world, 250, &servers), Master::Undecided);
@@ -99,7 +99,7 @@ fn cluster_clients_get_the_next_master_without_waiting() {
 }
 
 #[test]
-fn one_that_is_cut_off_names_nobody_once_the_leader_misses_it() {
+fn isolated_sentinel_stops_announcing_a_master() {
     let (mut world, servers) = start(&list(1, 1, LbState::Live));
     assert_eq!(hear(&mut world, 2_750, &[]), Master::At(at(1)));
     assert_eq!(hear(&mut world, 250, &[]), Master::Unknown);
@@ -113,7 +113,7 @@ fn one_that_is_cut_off_names_nobody_once_the_leader_misses_it() {
 }
 
 #[test]
-fn without_a_majority_it_keeps_its_master_unless_another_may_be_better_off() {
+fn sentinel_keeps_its_master_only_in_a_shared_outage() {
     let both = |changes, own_state| {
         let mut both = list(changes, 1, own_state)?;
         let other = list(changes, 2, LbState::Live)?.balancers.pop()?;
@@ -135,7 +135,7 @@ fn without_a_majority_it_keeps_its_master_unless_another_may_be_better_off() {
 }
 
 #[test]
-fn under_a_leader_of_an_earlier_release_it_keeps_its_master_or_names_itself() {
+fn sentinel_under_an_old_leader_keeps_its_master_or_names_itself() {
     let (mut world, servers) = start(&None);
     assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)));
     assert!(!world.sent.iter().any(|(_, it)| matches!(it, ToServer::LbReport { .. })));
@@ -149,7 +149,7 @@ fn under_a_leader_of_an_earlier_release_it_keeps_its_master_or_names_itself() {
 }
 
 #[test]
-fn one_on_loopback_in_a_cluster_of_several_hosts_stands_apart() {
+fn loopback_sentinel_in_a_multi_host_cluster_names_itself() {
     let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
     for server in &mut servers {
         server.report.members[2].info.peer = ([10, 0, 0, 3], 6003).into();

@@ -7,7 +7,7 @@ fn move_away(server: &mut Server) {
 }
 
 #[test]
-fn the_leader_hears_where_a_member_is_now() {
+fn leader_is_told_a_moved_members_address() {
     let mut world = World::new(2);
     let members = voters(2);
     let mut leader = Server::leader(1, 3, &members);
@@ -29,7 +29,7 @@ fn the_leader_hears_where_a_member_is_now() {
 }
 
 #[test]
-fn members_without_a_leader_hear_where_the_others_are_now() {
+fn leaderless_members_are_told_changed_addresses() {
     let mut world = World::new(2);
     let members = voters(3);
     let mut here = Server::follower(1, 3, &members);

@@ -22,7 +22,7 @@ fn assert_refused(world: &mut World, server: &Server, words: &[&str]) {
 }
 
 #[test]
-fn a_server_of_another_cluster() {
+fn refuses_a_server_of_another_cluster() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(2));
     world.connect(&mut one);
@@ -35,7 +35,7 @@ fn a_server_of_another_cluster() {
 }
 
 #[test]
-fn an_id_that_belongs_to_another_folder() {
+fn refuses_an_id_owned_by_another_directory() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(2));
     world.connect(&mut one);
@@ -47,7 +47,7 @@ fn an_id_that_belongs_to_another_folder() {
 }
 
 #[test]
-fn an_id_that_is_alive_elsewhere_without_a_leader_to_ask() {
+fn refuses_a_duplicate_live_id_without_a_leader() {
     let mut world = World::new(2);
     let mut two = Server::follower(2, 3, &voters(2));
     world.connect(&mut two);
@@ -61,7 +61,7 @@ fn an_id_that_is_alive_elsewhere_without_a_leader_to_ask() {
 }
 
 #[test]
-fn a_copied_folder() {
+fn refuses_a_copy_of_a_live_directory() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(2));
     world.connect(&mut one);
@@ -76,7 +76,7 @@ fn a_copied_folder() {
 }
 
 #[test]
-fn a_server_that_moved_is_taken_in_once_its_ghost_is_silent() {
+fn accepts_a_moved_server_once_its_old_process_is_silent() {
     let mut world = World::new(2);
     let mut one = Server::leader(1, 3, &voters(2));
     world.connect(&mut one);
@@ -91,7 +91,7 @@ fn a_server_that_moved_is_taken_in_once_its_ghost_is_silent() {
 }
 
 #[test]
-fn names_and_addresses_of_live_servers() {
+fn refuses_names_and_addresses_of_live_servers() {
     let cases: [Case; 3] = [
         (|info| info.name = "srv-1".to_owned(), "name srv-1"),
         (|info| info.peer = "127.0.0.1:6001".parse().unwrap(), "UDP address 127.0.0.1:6001"),
@@ -111,7 +111,7 @@ fn names_and_addresses_of_live_servers() {
 }
 
 #[test]
-fn a_wiped_server_at_the_old_address_is_taken_in_once_its_ghost_is_silent() {
+fn accepts_a_wiped_server_once_its_old_process_is_silent() {
     let mut world = World::new(2);
     let mut one = Server::fresh(1);
     world.connect(&mut one);
@@ -125,7 +125,7 @@ fn a_wiped_server_at_the_old_address_is_taken_in_once_its_ghost_is_silent() {
 }
 
 #[test]
-fn names_and_addresses_that_nobody_can_use() {
+fn refuses_unusable_names_and_addresses() {
     let cases: [Case; 5] = [
         (|info| info.name = String::new(), "--name"),
         (|info| info.name = "two words".to_owned(), "--name"),
@@ -143,7 +143,7 @@ fn names_and_addresses_that_nobody_can_use() {
 }
 
 #[test]
-fn a_link_for_two_folders() {
+fn refuses_two_directories_on_one_link() {
     let mut world = World::new(2);
     let mut one = Server::fresh(1);
     world.connect(&mut one);
@@ -166,7 +166,7 @@ fn another_load_balancer_is_turned_away() {
 }
 
 #[test]
-fn a_folder_that_is_a_copy_or_older_than_what_has_run() {
+fn refuses_a_directory_with_a_stale_incarnation() {
     let incarnation = |count, nonce| Incarnation { count, nonce };
     let mut members = voters(3);
     members[1].info.incarnation = Some(incarnation(5, 1));
@@ -199,7 +199,7 @@ fn a_folder_that_is_a_copy_or_older_than_what_has_run() {
 
 /// Followers report the committed membership with its incarnations.
 #[test]
-fn a_copied_folder_while_the_leader_is_not_seen() {
+fn refuses_a_copied_directory_while_the_leader_is_unreachable() {
     let incarnation = |count, nonce| Incarnation { count, nonce };
     let mut members = voters(3);
     members[1].info.incarnation = Some(incarnation(5, 1));

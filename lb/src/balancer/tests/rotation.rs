@@ -33,7 +33,7 @@ fn told(world: &mut World, policy: Policy) -> Vec<u16> {
 }
 
 #[test]
-fn each_client_is_sent_to_the_next_server() {
+fn round_robin_rotates_the_first_server() {
     let mut world = World::new(2);
     let mut members = voters(7);
     members[6].voter = false;
@@ -84,7 +84,7 @@ fn the_least_loaded_is_named_first() {
 }
 
 #[test]
-fn a_slow_server_gets_no_clients_while_another_one_is_well() {
+fn slow_server_is_avoided_unless_all_are_slow() {
     let mut world = World::new(2);
     let mut servers: Vec<Server> =
         (1..=3).map(|number| Server::follower(number, 3, &voters(3))).collect();
@@ -130,7 +130,7 @@ fn fresh_servers_are_not_in_the_rotation() {
 }
 
 #[test]
-fn stats_tell_all_there_is_to_know() {
+fn stats_report_the_load_balancer_and_every_server() {
     let mut world = World::new(2);
     assert_eq!(world.stat("lb.cluster").as_deref(), Some("-"));
     assert_eq!(world.stat("lb.bootstrapped").as_deref(), Some("0"));
@@ -203,7 +203,7 @@ fn stats_about_the_items_are_those_of_the_leader() {
 }
 
 #[test]
-fn a_reset_counts_from_0_also_after_a_server_has_restarted() {
+fn stats_reset_survives_a_server_restart() {
     let mut world = World::new(2);
     let mut leader = Server::leader(1, 3, &voters(2));
     let mut follower = Server::follower(2, 3, &voters(2));

@@ -11,7 +11,7 @@ fn hear(server: &mut Server, other: &World) {
 }
 
 #[test]
-fn only_the_one_that_may_founds_a_cluster() {
+fn only_the_designated_load_balancer_forms_a_cluster() {
     let (mut first, mut second) = (World::new(2), World::new(2));
     let mut servers = [Server::fresh(1), Server::fresh(2)];
     for server in &mut servers {
@@ -36,7 +36,7 @@ fn only_the_one_that_may_founds_a_cluster() {
 }
 
 #[test]
-fn none_is_founded_before_all_load_balancers_have_spoken() {
+fn no_cluster_is_formed_before_all_load_balancers_reply() {
     let mut first = World::new(2);
     let mut servers = [Server::fresh(1), Server::fresh(2)];
     let silent = "127.0.0.1:5009".parse().unwrap();
@@ -58,7 +58,7 @@ fn none_is_founded_before_all_load_balancers_have_spoken() {
 
 /// The load balancer has lost its saved state, and the members have not connected to it yet.
 #[test]
-fn one_that_has_just_started_does_not_say_yet_that_it_knows_no_cluster() {
+fn new_load_balancer_delays_reporting_that_it_has_no_cluster() {
     let mut started = World::new(1);
     let mut fresh = Server::fresh(5);
     fresh.report.may_found = false;
@@ -86,7 +86,7 @@ fn one_that_has_just_started_does_not_say_yet_that_it_knows_no_cluster() {
 }
 
 #[test]
-fn one_without_memory_founds_nothing_where_another_knows_a_cluster() {
+fn no_cluster_is_formed_if_another_load_balancer_knows_one() {
     let mut knows = World::new(1);
     let mut one = Server::leader(1, 1, &voters(1));
     knows.connect(&mut one);
@@ -123,7 +123,7 @@ fn load_balancers_of_two_clusters_do_not_share_a_server() {
 }
 
 #[test]
-fn two_that_register_the_same_server_give_it_one_place() {
+fn two_load_balancers_assign_a_server_the_same_id() {
     let (mut first, mut second) = (World::new(1), World::new(1));
     let mut leader = Server::leader(1, 1, &voters(1));
     let mut late = Server::fresh(2);
@@ -188,7 +188,7 @@ fn a_fresh_server_that_reports_from_its_address_survives_failed_probes() {
 }
 
 #[test]
-fn servers_hear_of_another_one_now_and_when_they_come() {
+fn introduction_reaches_current_and_future_servers() {
     let mut world = World::new(2);
     let members = voters(2);
     let (mut here, mut later) = (Server::leader(1, 1, &members), Server::follower(2, 1, &members));

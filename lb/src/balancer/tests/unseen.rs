@@ -42,7 +42,7 @@ pub(super) fn outcome(world: &mut World, operator: LinkId) -> Option<OrderOutcom
 }
 
 #[test]
-fn followers_hand_on_to_it_and_it_is_listed_first() {
+fn unreachable_leader_is_relayed_to_and_listed_first() {
     let mut world = World::new(2);
     let mut servers = unseen(&mut world, 3);
     servers[1].report.commit_index = 9;
@@ -80,7 +80,7 @@ fn followers_hand_on_to_it_and_it_is_listed_first() {
 }
 
 #[test]
-fn nobody_hands_on_to_a_leader_whose_end_somebody_has_seen() {
+fn nothing_is_relayed_to_a_leader_reported_as_exited() {
     let mut world = World::new(2);
     let mut servers = unseen(&mut world, 5);
     servers[0].report.leader = None;
@@ -96,7 +96,7 @@ fn nobody_hands_on_to_a_leader_whose_end_somebody_has_seen() {
 }
 
 #[test]
-fn the_newest_term_counts() {
+fn leader_of_the_newest_term_wins() {
     let members = voters(3);
     let mut world = World::new(2);
     let mut old = Server::leader(1, 3, &members);
@@ -112,7 +112,7 @@ fn the_newest_term_counts() {
 }
 
 #[test]
-fn orders_reach_it_over_a_server_that_follows() {
+fn orders_are_relayed_through_a_follower() {
     let mut world = World::new(2);
     let servers = unseen(&mut world, 3);
     let wanted = Order::Transfer { to: None };
@@ -146,7 +146,7 @@ fn orders_reach_it_over_a_server_that_follows() {
 }
 
 #[test]
-fn nobody_hands_over_to_a_server_that_cannot_lead() {
+fn transfer_to_a_server_that_cannot_lead_is_refused() {
     let mut world = World::new(2);
     let mut servers = unseen(&mut world, 3);
     servers[1].report.trouble = Some(Trouble::DiskFull);
@@ -161,7 +161,7 @@ fn nobody_hands_over_to_a_server_that_cannot_lead() {
 }
 
 #[test]
-fn a_leader_that_says_itself_that_it_leads_no_more_is_not_believed_to() {
+fn leader_that_stepped_down_is_not_routed_to() {
     let mut world = World::new(2);
     let members = voters(3);
     let mut servers = vec![Server::leader(1, 3, &members)];

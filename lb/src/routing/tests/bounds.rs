@@ -5,7 +5,7 @@ use model::limits::{MAX_PARKED_BATCHES, MAX_UNANSWERED_WRITES};
 use super::*;
 
 #[test]
-fn requests_wait_while_the_link_has_no_room() {
+fn requests_wait_while_the_link_is_full() {
     let mut world = World::new(Policy::Leader);
     world.links[0].full.set(true);
     let clients = [world.ask(SET), world.ask("get k\r\n")];
@@ -20,7 +20,7 @@ fn requests_wait_while_the_link_has_no_room() {
 }
 
 #[test]
-fn a_request_that_never_finds_room_does_not_blame_the_leader() {
+fn timeout_on_a_full_link_reports_busy() {
     let mut world = World::new(Policy::Leader);
     world.links[0].full.set(true);
     let client = world.ask(SET);
@@ -34,7 +34,7 @@ fn a_request_that_never_finds_room_does_not_blame_the_leader() {
 }
 
 #[test]
-fn what_waits_is_bounded() {
+fn parked_batches_are_bounded() {
     let mut world = World::new(Policy::Leader);
     world.nobody_leads();
     for _ in 0..MAX_PARKED_BATCHES {

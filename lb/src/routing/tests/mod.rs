@@ -226,7 +226,7 @@ fn a_batch_is_one_frame_and_its_answer_comes_back() {
 }
 
 #[test]
-fn what_the_load_balancer_knows_itself_is_answered_in_its_place() {
+fn local_replies_keep_their_order_in_a_batch() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask("get-servers\r\nget a\r\nstats\r\nget b\r\nversion\r\n");
     let first = world.only(0);
@@ -252,7 +252,7 @@ fn reads_go_by_the_policy_and_writes_to_the_leader() {
 }
 
 #[test]
-fn reads_whose_server_is_gone_are_asked_elsewhere() {
+fn reads_are_retried_on_another_server() {
     let mut world = World::new(Policy::RoundRobin);
     let client = world.ask("get a\r\n");
     let seen = world.only(1);
@@ -284,7 +284,7 @@ fn reads_whose_server_is_gone_are_asked_elsewhere() {
 }
 
 #[test]
-fn a_session_that_nobody_opens_is_asked_for_again_in_a_moment() {
+fn refused_session_is_retried_after_a_pause() {
     let mut world = World::new(Policy::Leader);
     world.router.session = Session::new(78);
     let client = world.ask(SET);
@@ -335,7 +335,7 @@ fn under_a_session_a_write_goes_to_the_new_leader_with_the_same_ids() {
 }
 
 #[test]
-fn a_leader_that_has_lost_a_part_of_a_batch_is_asked_again_in_a_moment() {
+fn lost_batch_is_retried_after_a_pause() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask("incr n 1\r\nincr n 1\r\n");
     let first = world.only(0);
@@ -354,7 +354,7 @@ fn a_leader_that_has_lost_a_part_of_a_batch_is_asked_again_in_a_moment() {
 }
 
 #[test]
-fn a_write_of_a_session_that_is_over_is_sent_again_only_if_that_is_safe() {
+fn write_of_an_expired_session_is_resent_only_if_safe() {
     let mut world = World::new(Policy::Leader);
     let once = world.ask(SET);
     let seen = world.only(0);
@@ -378,7 +378,7 @@ fn a_write_of_a_session_that_is_over_is_sent_again_only_if_that_is_safe() {
     world.reply(0, seen.number, done("STORED\r\n"));
     assert_eq!(refused.answer().unwrap(), "STORED\r\n");
 
-    // The first sending may have been executed.
+    // The first attempt may have been executed.
     let twice = world.ask(SET);
     world.lose(0);
     world.leads(1);
@@ -389,7 +389,7 @@ fn a_write_of_a_session_that_is_over_is_sent_again_only_if_that_is_safe() {
 }
 
 #[test]
-fn writes_that_the_client_has_named_keep_their_names() {
+fn client_assigned_write_ids_are_preserved() {
     let mut world = World::new(Policy::Leader);
     world.router.session = Session::new(78);
     let client = world.ask("incr n 1 @5.7.6\r\nset k 0 0 1 @5.8.6\r\nv\r\n");
@@ -422,7 +422,7 @@ fn writes_that_the_client_has_named_keep_their_names() {
 }
 
 #[test]
-fn without_a_leader_requests_wait_and_then_are_told_so() {
+fn requests_without_a_leader_fail_at_their_deadline() {
     let mut world = World::new(Policy::RoundRobin);
     let sent = world.ask(SET);
     world.nobody_leads();
@@ -441,7 +441,7 @@ fn without_a_leader_requests_wait_and_then_are_told_so() {
 }
 
 #[test]
-fn the_time_behind_other_batches_counts() {
+fn queueing_time_counts_toward_the_deadline() {
     let mut world = World::new(Policy::Leader);
     let executed = world.ask_after(Duration::from_secs(60), SET);
     let seen = world.only(0);
@@ -461,7 +461,7 @@ fn the_time_behind_other_batches_counts() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_in_time() {
+fn unanswered_requests_time_out() {
     let mut world = World::new(Policy::Leader);
     let clients = [world.ask(SET), world.ask("get k\r\n")];
     let seen = world.seen(0);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_a_server_leaves_goes_back_to_the_connection_with_all_behind_it() {
+fn partial_reply_defers_the_rest_of_the_batch() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask("get a b\r\nget c\r\nget-servers\r\nget d\r\n");
     let asked = world.only(0);

@@ -5,7 +5,7 @@ use model::request::poll::EventsPoll;
 use super::*;
 
 #[test]
-fn a_poll_is_no_load_and_no_waiting_batch() {
+fn polls_do_not_count_as_load_or_as_waiting() {
     let mut world = World::new(Policy::LeastLoaded);
     let requests = vec![Request::Transaction(EventsPoll::default().transaction().unwrap())];
     let batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(Client::default()));

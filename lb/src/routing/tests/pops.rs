@@ -32,7 +32,7 @@ fn stranded(world: &mut World) -> (Waiter, Client, Seen) {
 }
 
 #[test]
-fn it_is_repeated_under_its_id_however_late_a_leader_comes() {
+fn pop_is_retried_with_its_id_after_a_long_outage() {
     let mut world = World::new(Policy::Leader);
     let (_waiter, client, first) = stranded(&mut world);
     world.leads(1);
@@ -45,7 +45,7 @@ fn it_is_repeated_under_its_id_however_late_a_leader_comes() {
 }
 
 #[test]
-fn it_is_not_repeated_for_a_client_that_has_left() {
+fn pop_is_not_retried_for_a_disconnected_client() {
     let mut world = World::new(Policy::Leader);
     let (mut waiter, client, _) = stranded(&mut world);
     waiter.handle_close();
@@ -57,7 +57,7 @@ fn it_is_not_repeated_for_a_client_that_has_left() {
 }
 
 #[test]
-fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
+fn leaving_poll_does_not_overtake_a_parked_pop() {
     let mut world = World::new(Policy::Leader);
     world.now += SESSION_RENEWED_AFTER;
     let leaving = KeysPoll::leaving(&blocking(), QueueTicket { term: 1, number: 7 });
@@ -75,7 +75,7 @@ fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
 }
 
 #[test]
-fn so_is_any_write_for_as_long_as_its_client_waits() {
+fn writes_are_retried_while_their_client_waits() {
     for (outage_s, has_left, is_repeated) in
         [(45, false, true), (45, true, false), (55, false, false)]
     {

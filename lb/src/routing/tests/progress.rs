@@ -13,7 +13,7 @@ impl World {
 }
 
 #[test]
-fn a_write_outlasts_long_work_and_a_failover_after_it() {
+fn write_survives_long_work_followed_by_a_failover() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask(SET);
     world.works(0);
@@ -36,7 +36,7 @@ fn only_the_progress_of_its_own_server_keeps_a_write_waiting() {
 }
 
 #[test]
-fn a_session_is_opened_behind_long_work() {
+fn opening_a_session_waits_for_long_work() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask(SET);
     world.reply(0, world.only(0).number, SESSION_UNKNOWN);

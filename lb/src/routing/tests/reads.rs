@@ -70,7 +70,7 @@ impl World {
 }
 
 #[test]
-fn one_question_serves_the_reads_before_it_and_no_later_one() {
+fn question_confirms_only_earlier_reads() {
     let mut world = World::with_quorum(1);
     let [(first, _), (second, question)] = [world.read(), world.read()];
     assert_eq!(world.end_turn(), [1, 2]);
@@ -124,7 +124,7 @@ fn silent_followers_delay_one_read_and_none_is_sent_twice() {
 }
 
 #[test]
-fn all_followers_are_asked_while_a_write_is_under_way() {
+fn all_followers_are_asked_while_a_write_is_in_flight() {
     let mut world = World::with_quorum(1);
     let (_, number) = world.read();
     world.end_turn();
@@ -157,7 +157,7 @@ fn the_end_of_a_mandate_drops_its_unconfirmed_replies() {
 }
 
 #[test]
-fn after_a_refusal_reads_take_the_usual_way_until_the_next_tick() {
+fn refusal_disables_the_mandate_until_the_next_tick() {
     let mut world = World::with_quorum(1);
     let client = world.ask("get k\r\n");
     world.reply(0, world.mandated(), NOT_LEADER);
@@ -168,7 +168,7 @@ fn after_a_refusal_reads_take_the_usual_way_until_the_next_tick() {
 }
 
 #[test]
-fn a_single_voter_and_one_with_too_few_followers_here_confirm_themselves() {
+fn mandate_is_not_used_if_followers_cannot_save_a_trip() {
     for needed in [0, 2] {
         let mut world = World::with_quorum(needed);
         world.lose(2);

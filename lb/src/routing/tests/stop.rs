@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn one_that_stops_answers_what_it_has() {
+fn stopping_router_answers_all_pending_requests() {
     let mut world = World::new(Policy::Leader);
     let sent = world.ask(SET);
     let late = world.ask(SET);
@@ -21,7 +21,7 @@ fn one_that_stops_answers_what_it_has() {
 }
 
 #[test]
-fn one_that_stops_waits_no_longer_when_a_server_is_lost_meanwhile() {
+fn losing_a_server_does_not_extend_the_stop_deadline() {
     let mut world = World::new(Policy::Leader);
     let sent = world.ask(SET);
     let second_run_is_late = world.ask("get a\r\nstats\r\nget b\r\n");

@@ -25,7 +25,7 @@ fn frames(world: &World) -> usize {
 }
 
 #[test]
-fn writes_go_to_one_that_follows_and_then_back() {
+fn writes_use_a_follower_until_the_leader_is_reachable() {
     let mut world = World::new(Policy::Leader);
     let client = world.ask(SET);
     let first = world.only(0);
@@ -51,7 +51,7 @@ fn writes_go_to_one_that_follows_and_then_back() {
 }
 
 #[test]
-fn who_does_not_hand_on_is_left_but_nobody_is_asked_without_a_pause() {
+fn refusing_follower_is_skipped_after_a_pause() {
     let mut world = World::new(Policy::Leader);
     world.lose(0);
     unseen(&mut world, &[1, 2]);
@@ -87,7 +87,7 @@ fn who_does_not_hand_on_is_left_but_nobody_is_asked_without_a_pause() {
 }
 
 #[test]
-fn the_next_one_is_asked_at_once_when_a_follower_is_lost() {
+fn write_moves_to_the_next_follower_when_one_is_lost() {
     let mut world = World::new(Policy::Leader);
     world.lose(0);
     unseen(&mut world, &[1, 2]);
@@ -128,7 +128,7 @@ fn a_server_that_does_not_follow_the_new_leader_is_not_waited_for() {
 }
 
 #[test]
-fn a_session_is_the_leaders_whichever_way_it_was_opened() {
+fn session_opened_through_a_follower_works_at_the_leader() {
     let mut world = World::new(Policy::Leader);
     world.router.session = Session::new(78);
     world.lose(0);
@@ -147,7 +147,7 @@ fn a_session_is_the_leaders_whichever_way_it_was_opened() {
 }
 
 #[test]
-fn a_write_that_is_refused_goes_to_the_leader_that_is_seen_by_now() {
+fn refused_write_goes_to_the_newly_reachable_leader() {
     let mut world = World::new(Policy::Leader);
     world.lose(0);
     unseen(&mut world, &[1, 2]);
@@ -162,7 +162,7 @@ fn a_write_that_is_refused_goes_to_the_leader_that_is_seen_by_now() {
 }
 
 #[test]
-fn a_session_is_asked_for_at_once_when_another_server_is_to_be_asked() {
+fn session_request_is_resent_when_the_route_changes() {
     let mut world = World::new(Policy::Leader);
     world.router.session = Session::new(78);
     let client = world.ask(SET);

@@ -36,7 +36,7 @@ fn thousands_of_arguments_may_differ_only_in_an_id() {
 
 /// CVE-2025-49844. Scripts have no `load`, so this needs a Lua without the sandbox.
 #[test]
-fn the_name_of_a_chunk_outlasts_a_collection_while_it_is_compiled() {
+fn chunk_name_survives_a_collection_during_compilation() {
     let source = "local others = {}
         return load(function()
           collectgarbage()
@@ -58,7 +58,7 @@ fn a_script_cannot_run_the_collector() {
 
 /// CVE-2025-46817.
 #[test]
-fn the_ends_of_an_int_are_no_indexes_of_an_array() {
+fn extreme_integer_indexes_do_not_overflow() {
     check(
         "local t = {1, 2} return {t[-2^31] == nil, t[2^31 - 1] == nil} => [1 1]
         unpack({1}, -1, 2^31 - 1) => -ERR user_script:1: too many results to unpack @1.
@@ -78,7 +78,7 @@ fn the_basic_types_have_no_metatable_to_change() {
 
 /// CVE-2025-46819: the lexer counts the `=` of a long bracket in an int, and doubles that.
 #[test]
-fn the_longest_bracket_is_counted_right() {
+fn longest_long_bracket_is_lexed_correctly() {
     const { assert!(Limits::whole(LIMITS.time).source_bytes < 1 << 29) };
     let level = "=".repeat(LIMITS.source_bytes / 2 - 8);
     check(&format!("return [{level}[a]{level}] => 'a'"));

@@ -9,7 +9,7 @@ const JOIN: &str = "local function join(...)
   end";
 
 #[test]
-fn the_libraries_answer_as_those_of_valkey() {
+fn library_edge_cases_match_valkey() {
     let mut scripts = scripts();
     let lines = include_str!("edges.txt").lines().filter(|line| !line.starts_with("--"));
     for case in Vec::from_iter(lines).chunks(2) {

@@ -19,7 +19,7 @@ fn library(scripts: &mut Scripts, source: &str, rank: Option<usize>) -> String {
 }
 
 #[test]
-fn each_call_finds_its_library_as_it_was_loaded() {
+fn each_call_sees_freshly_loaded_library_state() {
     let source = "local calls, api = 0, redis
         redis.register_function('a', function(keys, args)
           calls = calls + 1
@@ -65,7 +65,7 @@ fn a_library_can_only_register_while_it_loads() {
 }
 
 #[test]
-fn the_settings_of_cjson_hold_for_one_table_and_one_run() {
+fn cjson_settings_apply_to_one_table_and_one_run() {
     check(
         r#"cjson.encode_number_precision(3) return cjson.encode{1234, 1.2345} => '[1.23e+03,1.23]'
         cjson.new().encode_number_precision(3) return cjson.encode(1234) => '1234'

@@ -91,7 +91,7 @@ fn the_clock_aborts_scripts_too() {
 }
 
 #[test]
-fn time_without_the_processor_does_not_count() {
+fn time_spent_off_the_cpu_does_not_count() {
     let (mut scripts, source) = (Scripts::new(LIMITS), b"redis.call('a') redis.call('b') return 1");
     let script = model::transaction::Script {
         sha: "",
@@ -133,7 +133,7 @@ fn greedy_scripts_are_aborted() {
 
 /// Resizing a table is one instruction, and quadratic if its keys collide.
 #[test]
-fn a_turn_has_no_room_for_a_table_or_string_that_could_stall_it() {
+fn event_loop_memory_limit_prevents_slow_instructions() {
     let mut scripts = Scripts::new(Limits { time: LIMITS.time, ..Limits::TURN });
     scripts.ignore_the_clock();
     let table = "local t = {} for i = 1, 8193 do t[i + 0.5] = 1 end";

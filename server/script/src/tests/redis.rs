@@ -30,7 +30,7 @@ fn results_become_replies() {
 }
 
 #[test]
-fn commands_get_words_and_return_values() {
+fn call_converts_arguments_and_replies() {
     check(
         r"
         return redis.call('echo', 1, 0.1, 1e9, 1e17)
@@ -88,7 +88,7 @@ fn errors_are_worded_as_in_redis() {
 }
 
 #[test]
-fn a_script_compiles_a_string() {
+fn loadstring_compiles_source_text() {
     check(
         r#"return loadstring("return redis.call('echo', ...)")('a') => ['a']
         return select(2, loadstring('retur 1', '=x')) == "x:1: '=' expected near '1'" => 1

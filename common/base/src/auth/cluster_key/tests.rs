@@ -5,7 +5,7 @@ use super::{ClusterKey, KeyError};
 use test_log::Warnings;
 
 #[test]
-fn a_key_file_is_made_once_and_kept_private() {
+fn load_or_create_writes_one_private_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("new-folder/cluster.key");
     assert!(matches!(ClusterKey::load(&path), Err(KeyError::Missing { .. })));
@@ -18,7 +18,7 @@ fn a_key_file_is_made_once_and_kept_private() {
 }
 
 #[test]
-fn processes_that_race_end_up_with_one_key() {
+fn concurrent_load_or_create_yields_one_key() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("cluster.key");
     let keys: Vec<_> = std::thread::scope(|scope| {
@@ -30,7 +30,7 @@ fn processes_that_race_end_up_with_one_key() {
 }
 
 #[test]
-fn a_bad_key_file_is_named_with_the_way_out() {
+fn invalid_key_file_error_names_the_file_and_a_fix() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("cluster.key");
     let secret = "11".repeat(31);
@@ -64,7 +64,7 @@ fn a_file_may_hold_the_old_and_the_new_key() {
 }
 
 #[test]
-fn a_key_file_that_others_can_read_is_warned_about() {
+fn load_warns_about_a_world_readable_key_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("cluster.key");
     ClusterKey::load_or_create(&path).unwrap();
@@ -79,7 +79,7 @@ fn a_key_file_that_others_can_read_is_warned_about() {
 }
 
 #[test]
-fn a_key_never_prints_itself() {
+fn debug_output_hides_the_key() {
     let key = ClusterKey::from_bytes([0xab; 32]);
     let shown = format!("{key:?}");
     assert_eq!(shown, format!("ClusterKey({})", key.fingerprint()));

@@ -130,7 +130,7 @@ fn compare(stream: &Stream, twin: &Twin, random: &mut Random) {
 }
 
 #[test]
-fn a_stream_does_what_its_twin_does() {
+fn stream_matches_the_reference_model() {
     for seed in 0..8 {
         let mut random = Random(seed);
         let mut stream = Stream::default();
@@ -148,7 +148,7 @@ fn a_stream_does_what_its_twin_does() {
 }
 
 #[test]
-fn keys_have_the_order_of_their_ids() {
+fn encoded_ids_preserve_order() {
     let mut numbers: Vec<u64> = (0..64).flat_map(|bit| [(1 << bit) - 1, 1 << bit]).collect();
     numbers.push(u64::MAX);
     numbers.dedup();
@@ -162,7 +162,7 @@ fn keys_have_the_order_of_their_ids() {
 }
 
 #[test]
-fn an_entry_takes_nine_bytes_and_its_values_with_one_more_each() {
+fn entry_overhead_is_nine_bytes_plus_one_per_value() {
     let mut stream = Stream::default();
     let mut bytes_after = |sequence| {
         let id = StreamId { ms: 1_800_000_000_000, sequence };

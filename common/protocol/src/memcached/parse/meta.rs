@@ -108,7 +108,7 @@ impl Rest<'_> {
     pub(super) fn meta_delete(&mut self) -> Request {
         let (key, words, flags) = match self.meta() {
             Ok(read) => read,
-            Err(text) => return self.refuse(of_write(text), false),
+            Err(text) => return self.refuse(write_error_text(text), false),
         };
         let keeps = flags.invalidates || flags.empties;
         let terms = Terms {
@@ -180,7 +180,7 @@ impl Rest<'_> {
     pub(super) fn meta_arithmetic(&mut self) -> Request {
         let (key, words, flags) = match self.meta() {
             Ok(read) => read,
-            Err(text) => return self.refuse(of_write(text), false),
+            Err(text) => return self.refuse(write_error_text(text), false),
         };
         let delta = flags.delta.unwrap_or(1);
         let delta = match flags.mode {
@@ -251,7 +251,7 @@ impl Rest<'_> {
 }
 
 /// Maps a flag error to the message for `md` and `ma`, which use one message for most such errors.
-fn of_write(text: &'static str) -> &'static str {
+fn write_error_text(text: &'static str) -> &'static str {
     match text {
         ERROR | BAD_FORMAT | TOO_MANY_FLAGS | LONG_OPAQUE | BAD_WRITE_ID => text,
         _ => BAD_FLAG,

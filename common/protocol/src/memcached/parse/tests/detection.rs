@@ -6,7 +6,7 @@ use super::*;
 use crate::Protocol;
 
 #[test]
-fn no_command_of_redis_takes_a_line_of_memcached_away() {
+fn valid_memcached_lines_are_never_detected_as_redis() {
     const ARGUMENTS: &[&str] =
         &["", " k", " 1", " k 1", " k 1 noreply", " k 0 0 1", " k 0 0 1 1", " get cluster"];
     for spec in Spec::all() {

@@ -25,7 +25,7 @@ fn write(line: &str) -> (Operation<Bytes>, String) {
 }
 
 #[test]
-fn reads_are_told_from_writes() {
+fn mg_is_a_write_only_with_modifying_flags() {
     assert_eq!(shown(b"mg k v t O1\r\n"), ["mg k v t O1"]);
     assert_eq!(shown(b"mg  a2V5 b  k\r\n"), ["mg key b  k"]);
     assert_eq!(shown(b"me k v\r\nme a2V5 b\r\nmn\r\n"), ["me k", "me key b", "! MN"]);
@@ -41,7 +41,7 @@ fn reads_are_told_from_writes() {
 
 /// If the value were not skipped, anyone who controls a key could inject commands through it.
 #[test]
-fn the_value_of_a_key_that_is_too_long_is_no_command() {
+fn value_after_an_overlong_key_is_skipped() {
     let set = format!("ms {} 9\r\nflush_all\r\nmn\r\n", "k".repeat(251));
     assert_eq!(shown(set.as_bytes()), ["! CLIENT_ERROR bad command line format", "! MN"]);
 }
@@ -95,7 +95,7 @@ fn flags_become_the_terms_of_a_write() {
 }
 
 #[test]
-fn a_prefix_is_deleted_without_flags_that_would_mean_more() {
+fn mx_rejects_unsupported_flags() {
     let delete = Operation::DeletePrefix(DeletePrefix { prefix: Bytes::from_static(b"key") });
     assert_eq!(write("mx key\r\n"), (delete.clone(), String::new()));
     assert_eq!(write("mx a2V5 b k q O7\r\n"), (delete, " b k q O7".to_owned()));
@@ -107,7 +107,7 @@ fn a_prefix_is_deleted_without_flags_that_would_mean_more() {
 }
 
 #[test]
-fn a_listing_has_a_page_and_flags_that_ask_for_something() {
+fn ml_parses_paging_and_data_flags() {
     let list = |after: &'static str, count, form| {
         let after = Bytes::from_static(after.as_bytes());
         format!("{:?}", list::list(Bytes::from_static(b"key"), after, count, form))
@@ -137,7 +137,7 @@ fn a_listing_has_a_page_and_flags_that_ask_for_something() {
 }
 
 #[test]
-fn a_flag_names_a_write() {
+fn p_flag_carries_the_write_id() {
     for (line, sequence) in [
         ("mx k q P@5.2.1\r\n", Some(2)),
         ("flush_all 0 @5.2.1\r\n", Some(2)),
@@ -157,7 +157,7 @@ fn a_flag_names_a_write() {
 }
 
 #[test]
-fn a_value_that_is_too_large_takes_the_old_one_with_it() {
+fn oversized_ms_deletes_the_old_value() {
     let value = "v".repeat(MAX_VALUE_BYTES + 1);
     let input = format!("ms k {} q\r\n{value}\r\nmn\r\n", value.len());
     assert_eq!(shown(input.as_bytes()), ["too large, k", "! MN"]);

@@ -105,7 +105,7 @@ fn shown(input: &[u8]) -> Vec<String> {
 /// Each line is followed by a `version` command, to show that the parser is still in sync. All
 /// results were compared with memcached 1.6.18, and deviations are marked.
 #[test]
-fn lines_and_their_requests() {
+fn command_lines_parse_as_in_memcached() {
     let table: &[(&str, &[&str])] = &[
         ("get a", &["get a"]),
         ("  gets  a   b ", &["gets a b"]),
@@ -183,7 +183,7 @@ fn lines_and_their_requests() {
 
 /// Checks the parsing of `session` commands and write id tokens.
 #[test]
-fn sessions_and_write_ids() {
+fn parses_sessions_and_write_ids() {
     check(&[
         // memcached ignores write ids, except after `delete`.
         ("incr n 1 @5.2.1", &["Incr n 1"]),
@@ -228,7 +228,7 @@ fn check(table: &[(&str, &[&str])]) {
 }
 
 #[test]
-fn storage_lines_and_their_blocks() {
+fn parses_storage_lines_and_data_blocks() {
     const BAD: &str = "! CLIENT_ERROR bad command line format";
     let table: &[(&str, &[&str])] = &[
         ("set k 1 2 5\r\nabcde\r\n", &["Set k 1 2 [abcde]"]),
@@ -295,7 +295,7 @@ fn storage_lines_and_their_blocks() {
 }
 
 #[test]
-fn keys_up_to_250_bytes() {
+fn keys_longer_than_250_bytes_are_rejected() {
     let longest = "k".repeat(MAX_KEY_BYTES);
     let longer = "k".repeat(MAX_KEY_BYTES + 1);
     assert_eq!(shown(format!("get {longest}\r\n").as_bytes()), [format!("get {longest}")]);
@@ -315,7 +315,7 @@ fn keys_up_to_250_bytes() {
 }
 
 #[test]
-fn writes_are_named_by_their_own_token() {
+fn each_write_gets_the_ids_of_its_own_token() {
     let text = b"incr n 1 @5.2.1\r\nget k\r\nset k 0 0 1 @5.3.1!\r\na\r\nset k 0 0 1\r\na\r\n\
         delete k @5.4.4\r\nset k 0 0 5 @5.5.4\r\nabcdeXYincr n 1 x\r\n";
     for size in [1, 7, text.len()] {
@@ -375,7 +375,7 @@ fn the_longest_value_is_swallowed_in_bounded_memory() {
 }
 
 #[test]
-fn lines_have_a_bound() {
+fn overlong_lines_close_the_connection() {
     let line = "x".repeat(MAX_LINE_BYTES);
     assert_eq!(shown(format!("{line}\nversion\n").as_bytes()), ["! ERROR", "version"]);
     assert_eq!(shown(format!("{line}x").as_bytes()), ["! CLIENT_ERROR line too long close"]);
@@ -417,7 +417,7 @@ fn get_servers_needs_no_line_end() {
 }
 
 #[test]
-fn a_page_cannot_make_a_browser_store() {
+fn http_request_closes_the_connection() {
     for method in ["GET", "POST", "OPTIONS", "any", "PRI"] {
         let request = format!("{method} / HTTP/1.1\r\nHost: x\r\n\r\nset k 0 0 1\r\nv\r\n");
         assert_eq!(shown(request.as_bytes()), ["! ERROR noreply close"]);
@@ -435,7 +435,7 @@ fn binary_protocol_is_told_apart_by_the_first_byte() {
 }
 
 #[test]
-fn a_value_arrives_in_linear_time_and_place() {
+fn large_value_is_received_without_reallocation() {
     const VALUE_BYTES: usize = 1 << 20;
     let mut whole = format!("set k 0 0 {VALUE_BYTES}\r\n").into_bytes();
     whole.resize(whole.len() + VALUE_BYTES, b'v');
@@ -460,7 +460,7 @@ fn a_value_arrives_in_linear_time_and_place() {
 }
 
 #[test]
-fn a_client_that_has_to_log_in_sends_only_short_lines() {
+fn long_lines_are_rejected_before_login() {
     let line = format!("get {}", "k ".repeat(1000));
     for (mut parser, is_too_long) in
         [(Parser::before_login(), true), (Parser::new(MAX_VALUE_BYTES), false)]

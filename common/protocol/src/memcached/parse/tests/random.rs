@@ -73,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..4000)) {
+    fn arbitrary_bytes_parse_to_forwardable_requests(bytes in prop::collection::vec(any::<u8>(), 0..4000)) {
         for request in run([&bytes[..]]) {
             // Every request that the parser accepts can be sent to another server.
             let mut frame = BytesMut::new();

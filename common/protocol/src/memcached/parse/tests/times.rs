@@ -5,7 +5,7 @@ use model::limits::MAX_KEY_BYTES;
 use super::shown;
 
 #[test]
-fn commands_with_a_time() {
+fn parses_touch_gat_and_flush_all() {
     const BAD: &str = "! CLIENT_ERROR bad command line format";
     const TIME: &str = "! CLIENT_ERROR invalid exptime argument";
     let long = format!("gat 1 {}\r\n", "k".repeat(MAX_KEY_BYTES + 1));

@@ -48,7 +48,7 @@ fn the_block_of_a_refused_transaction_is_skipped() {
 }
 
 #[test]
-fn no_room_is_made_for_a_transaction_over_the_limit() {
+fn oversized_transaction_reserves_no_memory() {
     let most = MAX_PLAIN_TRANSACTION_BYTES;
     for (mut parser, most) in [(Parser::new(MAX_VALUE_BYTES), most), (Parser::before_login(), 1024)]
     {
