@@ -28,13 +28,16 @@ use support::small_disk::SmallDisk;
 use support::{eventually, http};
 use tempfile::TempDir;
 
+/// The message with which a test pauses its supervisor.
+const PAUSE: &str = "PAUSE=1";
+
 /// A supervisor, as `sd_notify(3)` describes it.
 struct Supervisor {
     /// The words before a command that put it under this supervisor.
     prefix: Vec<String>,
     socket: UnixDatagram,
     messages: Receiver<String>,
-    /// The thread that reads the socket pauses while this is locked.
+    /// After a [`PAUSE`] message, the thread that reads the socket waits until this is unlocked.
     reading: Arc<Mutex<()>>,
 }
 
@@ -53,7 +56,9 @@ impl Supervisor {
             let mut message = [0; 4096];
             while let Ok(length @ 1..) = reader.recv(&mut message) {
                 let _ = sender.send(String::from_utf8_lossy(&message[..length]).into_owned());
-                drop(pause.lock());
+                if message[..length] == *PAUSE.as_bytes() {
+                    drop(pause.lock());
+                }
             }
         });
         let prefix = vec!["env".to_owned(), format!("NOTIFY_SOCKET={name}")];
@@ -70,9 +75,8 @@ impl Supervisor {
             sender.set_nonblocking(true).unwrap();
             sender.send_to_addr(message.as_bytes(), &address)
         };
-        // The reader takes one more message before it pauses.
-        send("PAUSE=1").unwrap();
-        self.messages.recv_timeout(PATIENCE).unwrap();
+        send(PAUSE).unwrap();
+        self.wait_for(PAUSE);
         let full = std::iter::repeat_with(|| send("FILL=1")).find_map(Result::err).unwrap();
         assert_eq!(full.kind(), ErrorKind::WouldBlock);
         paused

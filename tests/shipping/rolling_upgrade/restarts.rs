@@ -44,6 +44,8 @@ pub(super) fn take_writes_when_nearly_full(from: Release) {
     let mut client = Redis::open((home.lb.ip(), 6379).into()).unwrap();
     assert_eq!(client.call(&["SET", "new", &"v".repeat(40_000)]), "+OK");
     client.expect(&[("DEL new", ":1"), ("SADD i2 7", ":1"), ("SCARD i2", ":4")]);
+    // With the new member removed again, the data are exactly those from before the upgrade.
+    client.expect(&[("SREM i2 7", ":1")]);
     assert!(used(&mut client) <= before);
 }
 

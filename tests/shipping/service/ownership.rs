@@ -38,6 +38,7 @@ const CASES: &[(State, &str, i32)] = &[
     (Running, "store addlb --name lb-2 --cport 5012 --sport 5011 --dir $DIR", 0),
     (Running, "store addsrv --dir $DIR && store removesrv srv-2 --force --dir $DIR", 0),
     (Running, "store stop srv-1 --dir $DIR && store start srv-1 --dir $DIR", 0),
+    (Running, "store pre-stop --wait 0s --dir $DIR", 0),
     (Running, "store restart --all --force --dir $DIR", 0),
     (Running, "store down --dir $DIR", 0),
     (Killed, "store down --dir $DIR", 0),
