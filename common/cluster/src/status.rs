@@ -255,8 +255,9 @@ pub struct Said {
     /// Statistics about watches and the event history.
     #[serde(flatten)]
     pub watches: WatchCounts,
-    /// The longest and the public lists, streams and sorted sets. They are grouped by type in that
-    /// order, and sorted by descending length within each type.
+    /// The longest lists, streams and sorted sets, plus up to 100 of each type whose keys match the
+    /// `public-queues` setting. They are grouped by type in that order, and sorted by descending
+    /// length within each type.
     #[serde(default)]
     pub longest: Vec<Queue>,
     /// How many keys were read.

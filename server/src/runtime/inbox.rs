@@ -81,8 +81,8 @@ impl From<Input> for Arrival {
 pub(crate) struct Share(usize);
 
 impl Share {
-    /// The round duration above which the budget is halved. This is a fraction of the heartbeat
-    /// interval.
+    /// The round duration above which the budget is halved. This is well below the default
+    /// heartbeat interval of 50 ms.
     const LONG: Duration = Duration::from_millis(10);
     const RANGE: RangeInclusive<usize> = 16..=1 << 14;
 

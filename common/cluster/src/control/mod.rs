@@ -93,8 +93,8 @@ pub enum Party {
 ///
 /// The directory records its past incarnations
 /// ([`Incarnations`](super::incarnations::Incarnations)), and the membership records the newest one
-/// known to the cluster. This lets the cluster tell two copies of a directory apart, because only
-/// one of them can contain the recorded incarnation.
+/// known to the cluster. This lets the cluster tell two copies of a directory apart, because an
+/// incarnation that began after the copy was made is recorded in only one of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Incarnation {
     /// The sequence number of this incarnation in its directory, starting at 1.

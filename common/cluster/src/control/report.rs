@@ -111,8 +111,9 @@ pub struct Report {
     /// Measurements of the server's process.
     #[serde(default)]
     pub vitals: Vitals,
-    /// The longest and the public lists, streams and sorted sets. They are grouped by type in that
-    /// order, and sorted by descending length within each type.
+    /// The longest lists, streams and sorted sets, plus up to 100 of each type whose keys match the
+    /// `public-queues` setting. They are grouped by type in that order, and sorted by descending
+    /// length within each type.
     #[serde(default)]
     pub longest: Vec<Queue>,
     /// The counters of the server's driver, for metrics.

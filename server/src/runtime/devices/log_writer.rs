@@ -186,6 +186,10 @@ fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Wor
 /// Repeats `attempt` until the disk has space for it, or the `LogWriter` is dropped. Requests to
 /// compact the log or to change the segment size are carried out between attempts, because they may
 /// free the space.
+///
+/// Any other work taken from the queue here would be discarded. There is none, because the replica
+/// queues no batch, snapshot or commit index until the current batch has been written or the
+/// current snapshot has been placed.
 fn retry_until_space(
     log: &Mutex<LogFile>,
     queue: &mpsc::Receiver<Work>,

@@ -268,7 +268,8 @@ fn read_checkpoint(
             FoundCheckpoint::Damaged(Damage { file, offset, bytes: 0, what })
         }
     };
-    // The checkpoint is lost, so read the initial membership from the separate members file.
+    // The checkpoint is lost, so read the membership from the members file, which holds a copy of
+    // the last checkpoint's membership.
     match keystore_file::load(&beside(path, keystore_file::MEMBERS)) {
         Ok(Some((_, meta))) => found = FoundCheckpoint::Whole(meta),
         // The error is transient, so the members file may be intact and must not be treated as

@@ -179,7 +179,8 @@ fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
 }
 
 /// Converts an error of the library to a short `io::Error` with a meaningful kind. An error without
-/// a response from the service says nothing about the file, and counts as an outage.
+/// a response from the service says nothing about the file. It counts as an outage unless
+/// `EXPLAINED` lists it, as for missing credentials.
 fn to_io_error(error: object_store::Error) -> io::Error {
     let text = error.to_string();
     let known = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);

@@ -13,7 +13,7 @@
 //!
 //! A backup's date alone proves nothing, because the clock of the server that wrote it may have
 //! been wrong. The first backup of a generation is the evidence of the new start, so a new cluster
-//! writes one immediately and never removes it.
+//! writes one immediately. In every generation but the first, that backup is never removed.
 
 use std::collections::BTreeSet;
 
