@@ -4,8 +4,8 @@
 //! ```text
 //! command    stamp [reads] action
 //! stamp      kind:u8 clock_ms:u64 [offset_ms:u64] [session:u64 sequence:u64 behind:u32]
-//!              bit 0 of the kind: the write may be sent again, and has its session, its number
-//!                there, and the distance back to the lowest number without an answer
+//!              bit 0 of the kind: the write may be retried, so the stamp has its session, its
+//!                sequence number, and the distance back to the lowest number without a reply
 //!              bit 1: the entry has format 2, else format 1
 //!              bit 2: it has an offset; only from format 2 on
 //!              bit 3, with bit 1: the entry has format 3

@@ -8,11 +8,11 @@
 //! Integers are little-endian.
 //!
 //! ```text
-//! file      header, then a whole keystore-file (see keystore_file)
+//! file      header, then a complete keystore-file (see keystore_file)
 //! header    0   8  "STOREBAK"
 //!           8   4  version (1)
 //!           12  4  length of the text
-//!           16  .  text: what the backup is of, as JSON
+//!           16  .  text: a description of the backup, as JSON
 //!           .   4  CRC32C of everything before
 //! text      {"cluster", "server", "id", "index", "term", "clock_ms",
 //!           "items", "hidden_items", "memory_bytes", "taken_ms", "program"}

@@ -346,7 +346,8 @@ impl Replaying {
     /// between the old checkpoint and the state.
     ///
     /// # Errors
-    /// Returns a [`WriteError`], in which case nothing has changed.
+    /// Returns a [`WriteError`] if the checkpoint or the members file cannot be written. The disk
+    /// then holds either the old checkpoint or the new one, and the log-file is unchanged.
     pub fn prepare(
         &mut self,
         path: &Path,

@@ -143,8 +143,8 @@ impl Frozen {
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
-    /// Returns this snapshot with every item visible that no entry has removed, and without the
-    /// history.
+    /// Returns this snapshot without its history and its messages, and with the items that `Hidden`
+    /// conceals from reads made visible again. No entry has removed those items yet.
     pub(crate) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = Hidden::default();
         self.without_history()

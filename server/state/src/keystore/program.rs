@@ -43,7 +43,8 @@ impl Default for ProgramState {
 }
 
 impl ProgramState {
-    /// Passes a write that has just been executed to the running program, if it is a store.
+    /// Passes the value of a write that has just been executed to the running program. Operations
+    /// other than `Operation::Store` are ignored.
     #[inline]
     pub(crate) fn executed(&mut self, index: u64, operation: &Operation<&[u8]>) {
         if let ProgramState::Runs(program) = self

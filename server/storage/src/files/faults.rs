@@ -295,7 +295,8 @@ impl Watch {
     }
 
     /// Performs a write, subject to faults. A write that exceeds the quota writes the part that
-    /// fits, and a write with an injected error writes its first half.
+    /// fits. A write with an injected error writes its first half, unless the error is that the
+    /// file system is read-only.
     pub(super) fn write(
         &self,
         bytes: &[u8],

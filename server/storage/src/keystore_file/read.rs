@@ -113,8 +113,8 @@ pub fn read_from<R: Read>(
 
 /// Reads all blocks up to the footer and hands the item blocks to `crew`.
 ///
-/// Format 0 hashes items differently, so for such a file the expected sum is computed here and
-/// stored in `contents`.
+/// Format 0 hashes items differently, so the keystore's own sum cannot be compared with the footer
+/// of such a file. The items' format 0 hashes are therefore added up here, in `contents`.
 fn read_items<R: Read>(
     blocks: &mut Blocks<'_, R>,
     crew: &mut Crew<'_>,

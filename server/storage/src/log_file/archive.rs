@@ -49,8 +49,8 @@ impl LogArchive {
         Ok(LogArchive { reader, first, last, damage: found.damage })
     }
 
-    /// Returns the index of the first entry and of the last entry known to be committed, or `(n +
-    /// 1, n)` if there are none.
+    /// Returns the index of the first entry and of the last entry known to be committed. If there
+    /// are none, the result is `(n + 1, n)`.
     pub fn range(&self) -> (Index, Index) {
         (self.first, self.last.max(self.first - 1))
     }

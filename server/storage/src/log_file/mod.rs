@@ -63,16 +63,16 @@
 //!           8   4  length of the body
 //!           12  4  durable: everything before this offset of the file was
 //!                  known to be on disk when the record was written
-//!           16  2  votes: records of kind 2 in the stream before, modulo 65536
+//!           16  2  votes: the number of earlier kind 2 records in the log, modulo 65536
 //!           18  1  kind
 //!           19  1  zero
 //!           20  .  body
-//!           .   1  0xa5, so that a record without its end differs in more than one bit
+//!           .   1  0xa5, so that a truncated record differs in more than one bit
 //! position  index:u64 term:u64 of an entry
 //! promise   term:u64 vote:u64 (0: none) floor:position (zeros: none)
 //! kind 1    start: last:position promise commit:u64 first_segment:u64 turns:u64
 //!           bytes:u64. The first record of a segment, and only there: the state
-//!           at that point of the stream. Segments before `first_segment` are not
+//!           at that point of the log. Segments before `first_segment` are not
 //!           needed. `turns` counts how often entries were replaced or dropped.
 //!           The file is `bytes` long, or longer
 //! kind 2    promise
@@ -87,8 +87,8 @@
 //! kind 8    seal: the segment is complete; records continue in the next one
 //! kind 9    compaction mark: first_segment:u64 base:position; the log now begins
 //!           after `base`
-//! kind 10   stop: everything before is durable. Written when a process ends in
-//!           good order, and when it begins
+//! kind 10   stop: everything before is durable. Written at a clean shutdown
+//!           and at startup
 //! high-water  0   8  "STOREEND"
 //!             8   4  version (1)
 //!             12  16 id of the log

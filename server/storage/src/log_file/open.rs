@@ -114,8 +114,9 @@ impl LogFile {
     /// logs that must not need a repair, so any damage is an error.
     ///
     /// # Errors
-    /// Returns [`LogError::Damaged`], [`LogError::MissingSegment`], [`LogError::Foreign`],
-    /// [`LogError::NewerVersion`] or [`LogError::Io`]. The disk is then unchanged.
+    /// Returns [`LogError::Damaged`], [`LogError::MissingSegment`], [`LogError::Foreign`] or
+    /// [`LogError::NewerVersion`] if the log is unusable, in which case its contents are unchanged.
+    /// Returns [`LogError::Io`] or `LogError::NoRoom` if a file system call fails.
     pub fn open(
         dir: &Path,
         options: LogOptions,
@@ -311,7 +312,9 @@ impl LogOpener {
     /// old log or the new one.
     ///
     /// # Errors
-    /// Returns [`LogError::Io`], in which case the log is unchanged.
+    /// Returns [`LogError::Io`] if the new segment cannot be created. The log is unchanged unless
+    /// the segment was already renamed into place. Scanning and opening the rebuilt log can fail
+    /// too.
     pub fn rebuild(
         self,
         options: LogOptions,

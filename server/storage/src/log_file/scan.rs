@@ -360,8 +360,8 @@ impl Reading<'_> {
                 self.skip(number)?;
                 true
             } else if let Some(wanted) = self.wanted(number) {
-                // The reading thread stops at `last_used`. At most one more segment follows, and it
-                // is read here.
+                // Read the segment here if there is no reading thread, or if that thread has
+                // finished. It stops at `last_used`, after which at most one more segment follows.
                 let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));
                 self.segment(wanted.segment, &walked?)?
             } else if number >= self.last_used {

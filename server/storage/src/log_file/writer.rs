@@ -48,7 +48,7 @@ pub struct LogFile {
     pub(super) durable: usize,
     pub(super) last: Position,
     pub(super) promise: Promise,
-    /// The number of promises in the stream, modulo 65536.
+    /// The number of promise records in the log, modulo 65536.
     pub(super) votes: u16,
     pub(super) turns: u64,
     pub(super) commit: Index,

@@ -2,9 +2,9 @@
 //! entry.
 //!
 //! ```text
-//! entry 7  part 0          kept aside
-//! entry 8  part 1          kept aside
-//! entry 9  part 2, last    all three take effect, with the revision 9
+//! entry 7  part 0          buffered
+//! entry 8  part 1          buffered
+//! entry 9  part 2, last    all three take effect, with revision 9
 //! ```
 //!
 //! A large element or message is a single change that is split across several parts as *fragments*.

@@ -231,9 +231,10 @@ impl Tombstones {
 
     /// Returns whether a tombstone newer than `index` covers `key`.
     ///
-    /// In sorted order, a prefix comes directly before everything that starts with it. The last
-    /// tombstone up to the key is therefore either a prefix of the key, or starts with every other
-    /// tombstone that is.
+    /// In sorted order, a prefix comes directly before everything that starts with it. Any
+    /// tombstone that is a prefix of the key is therefore also a prefix of the last tombstone up to
+    /// the key. If that last tombstone does not match, the search continues with the bytes that it
+    /// shares with the key.
     fn search(&self, database: DatabaseId, key: &[u8], index: u64) -> bool {
         let Some(prefixes) = self.0.get(&database) else { return false };
         let mut key = key;

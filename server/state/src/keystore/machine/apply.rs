@@ -8,7 +8,7 @@
 //! *guard*:
 //!
 //! ```text
-//! entry  7  incr n          skipped: its session has just made room for another one
+//! entry  7  incr n          skipped: its session has just been evicted by another one
 //! entry  8  n = 6           guard: nothing skipped. It is outdated, and the leader runs it again
 //! entry  9  n = 5           guard: 7 skipped
 //! ```

@@ -121,7 +121,8 @@ pub enum Known {
     Applied(Outcome),
     /// The session is unknown or has expired. Do not apply the write.
     NoSession,
-    /// The write was answered, and the sender no longer needs its outcome. Do not apply it.
+    /// The session no longer tracks this sequence number, normally because the sender has already
+    /// received the reply. Do not apply the write.
     Forgotten,
 }
 
