@@ -9,7 +9,8 @@ const USED: &str = "\
 
 # Redis's directives
 
-What each line of a [redis.conf](configuration.md#in-place-of-redis-server) does here.
+This page describes how the store handles each directive of a
+[redis.conf](configuration.md#in-place-of-redis-server) file.
 
 ## With an effect
 
@@ -20,7 +21,8 @@ What each line of a [redis.conf](configuration.md#in-place-of-redis-server) does
 const REFUSED: &str = "
 ## Not supported
 
-Ignoring these in silence would let more clients in, or change results. A value that asks for nothing is accepted.
+Silently ignoring these directives would weaken access control or change results, so the store fails to start or prints
+a warning. It accepts a value that leaves the feature turned off.
 
 | directive | a start | instead |
 | --- | --- | --- |
@@ -29,7 +31,8 @@ Ignoring these in silence would let more clients in, or change results. A value 
 const IGNORED: &str = "
 ## Without an effect
 
-A start lists these once, and warns of a wrong value. `CONFIG SET` checks and keeps their values.
+The store accepts these directives but ignores them. At startup, it lists the ignored directives once, and warns about
+invalid values. `CONFIG SET` validates and stores their values.
 
 | because | directives |
 | --- | --- |
