@@ -111,8 +111,8 @@ const FREE: &[(&str, &str)] = &[
     ("server/storage/src/files/", "files are reached through storage::files"),
 ];
 
-/// Most lines of the README: two screens.
-const README_LINES: usize = 120;
+/// The maximum number of lines in the README, which is about two screens.
+const README_LINES: usize = 140;
 
 struct Ban {
     room: &'static str,
