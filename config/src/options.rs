@@ -116,8 +116,8 @@ options! {
     MEMORY_LIMIT: u64 = memory_limit,
         row("memory-limit", SERVER, Value("SIZE")).short('m').default("0").follows_redis();
     /// What to do at the memory limit: `none` refuses writes; `lru`, `lfu`, `lrm` and `random`
-    /// evict keys like the Redis policies of those names. With the prefix `volatile-`, they evict
-    /// only keys with a TTL. `volatile-ttl` evicts the keys that expire first
+    /// evict keys like the corresponding `allkeys-` policies of Redis. With the prefix `volatile-`,
+    /// they evict only keys with a TTL. `volatile-ttl` evicts the keys that expire first
     EVICT: EvictionPolicy = parsed,
         row("evict", SERVER, Value("POLICY")).default("none").follows_redis();
     /// Classes of keyspace notifications to publish, using Redis's letters, e.g. Ex; empty: none

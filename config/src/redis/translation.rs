@@ -272,7 +272,8 @@ impl Translation<'_> {
                 None => self.ignore(name, "there is no tls-port"),
             }
         }
-        // Without other Redis directives, `--port 0` is memcached's flag and means any free port.
+        // `--port 0` closes TCP only in a complete Redis configuration, or together with
+        // `unixsocket`. Otherwise it is memcached's flag, and means any free port.
         let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
         match all.get("port") {
             Some(port) if is_of_redis && port.value().parse() == Ok(0_u16) => self.close_tcp(port),

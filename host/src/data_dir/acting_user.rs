@@ -102,8 +102,9 @@ fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     let is_private = place.mode() & WORLD_WRITE == 0;
     let inherits_owner = is_in_unit_dir(existing)
         || intent == Intent::Restore && is_private && (existing == dir || is_system_account);
-    // Do not trust the owners of nodes in a world-writable directory, where anybody could have
-    // created one.
+    // Trust a node's owner only if it also owns the directory, or if the directory is writable by
+    // its group but not by everybody. In a world-writable directory, anybody could have created a
+    // node.
     let can_write = |node: &Metadata| {
         node.uid() == place.uid() || is_private && place.mode() & GROUP_WRITE != 0
     };

@@ -186,8 +186,9 @@ pub(super) fn serve(
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };
     if let Some(direct) = &config.direct {
-        // Require the cluster key from other machines at the server's own client port, because a
-        // firewall that was set up for Redis does not cover that port.
+        // On a single host without `--cport`, require the cluster key from other machines at the
+        // server's own client port, because a firewall that was set up for Redis does not cover
+        // that port.
         let is_single =
             plan.lbs.iter().all(|lb| [LOOPBACK, plan.place.peer.0].contains(&lb.address().ip()));
         let is_internal = is_single && !listen.is_loopback() && !plan.options.has(CPORT);

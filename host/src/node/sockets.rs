@@ -135,8 +135,8 @@ impl ListenAddresses {
         Ok(sockets.reached_at(self.client.0, self.peer.0))
     }
 
-    /// Binds the sockets of a node that has no peers on other hosts. Its socket for other nodes
-    /// gets any free loopback port.
+    /// Binds the sockets of a node of a `--memory-only` host, which no node outside this process
+    /// can join. Its socket for other nodes gets any free loopback port.
     pub(super) fn bind_alone(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
         let (ip, port) = self.client;
         let own = ListenAddresses {

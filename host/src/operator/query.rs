@@ -22,8 +22,8 @@ pub fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
     Ok(runtime.context("cannot start the runtime")?.block_on(answers))
 }
 
-/// Returns the status from the first load balancer that replies. They are queried concurrently, so
-/// a hung one causes little delay.
+/// Returns the status from the first load balancer that replies. Each gets only a short head start
+/// before the next one is also queried, so a hung one causes little delay.
 ///
 /// # Errors
 /// Fails if none replies. The error gives the reason for each, and what to do.

@@ -3,7 +3,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `commands` | the implementation of each command, in a module of the same name |
+//! | `commands` | the implementation of each command, usually in a module of the same name |
 //! | `command_line` | the definitions of the commands, their options and their help |
 
 mod command_line;

@@ -94,7 +94,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_others))
 }
 
-/// Handles `/api/read`, replying exactly as a client port would.
+/// Handles `/api/read`. The response body is the reply in memcached's protocol.
 async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
     let Some(request) = only_read(&line) else {
         let why = "Only mg, me and ml can be asked for here, without flags that write.\n";
@@ -110,7 +110,8 @@ async fn answer(node: &Node, request: Request) -> Response {
     }
 }
 
-/// Handles `/api/write`, which changes one item and replies exactly as a client port would.
+/// Handles `/api/write`, which changes one item. The response body is the reply in memcached's
+/// protocol.
 async fn write(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,

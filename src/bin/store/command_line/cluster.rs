@@ -167,7 +167,7 @@ pub(crate) struct MigrateArgs {
     /// report]
     #[arg(long, value_name = "WHAT", conflicts_with_all = ["keep", "shard", "follow"])]
     pub(crate) extra_keys: Option<redis::ExtraKeys>,
-    /// Replicate writes from the source Redis until you press Enter to switch over
+    /// Follow the writes of the source Redis as its replica, until you press Enter to switch over
     #[arg(long, conflicts_with_all = ["keep", "shard"])]
     pub(crate) follow: bool,
     /// Maximum time to spend comparing values before the switch [default: compare all]

@@ -188,8 +188,8 @@ pub(crate) struct RestoreArgs {
     /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
     #[arg(long, requires = "entries", value_parser = time::until, value_name = "WHEN")]
     pub(crate) until: Option<Until>,
-    /// If files are damaged or missing, or end before --until, restore the latest state available
-    /// before that point instead of failing
+    /// If files are damaged or missing, or end before --until, restore the latest state that can
+    /// still be reached instead of failing
     #[arg(long, requires = "entries")]
     pub(crate) allow_older: bool,
     /// Apply --log even if its server belongs to a different cluster than the backup

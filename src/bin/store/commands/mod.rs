@@ -1,5 +1,5 @@
-//! The implementations of the commands, each in a module of the same name. Their options and help
-//! are in `command_line`.
+//! The implementations of the commands, most of them in a module of the same name. Their options
+//! and help are in `command_line`.
 
 mod addlb;
 mod addsrv;

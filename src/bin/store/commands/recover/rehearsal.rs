@@ -31,8 +31,8 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let source = survivor.identity().name.clone();
     let reach = time::shown(survivor.clock_ms());
     let state = survivor.into_state()?;
-    // A command started by root has so far acted as the owner of the original. Switch to the owner
-    // for the copy.
+    // If root started this command, it has so far acted as the owner of the original. Switch to the
+    // user who must own the copy.
     acting_user::become_owner(into, Intent::Restore)?;
     restore::in_new_folder(into, NAME, |data_dir| {
         let anywhere = Config::default();
