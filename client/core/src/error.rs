@@ -62,7 +62,8 @@ pub enum Error {
     #[error("the server answered: {0}")]
     ServerError(String),
 
-    /// The server rejected the request as invalid. The message is the text after `CLIENT_ERROR`.
+    /// The request was rejected as invalid. The message is the text after the server's
+    /// `CLIENT_ERROR`, or this client's own explanation, for example if a `get` has too many keys.
     #[error("the request was refused: {0}")]
     ClientError(String),
 

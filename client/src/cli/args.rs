@@ -231,8 +231,9 @@ impl Command {
 
     /// Returns whether the command exits when its output pipe is closed.
     ///
-    /// Writes keep running, because their exit code reports whether they took effect. So do shell
-    /// scripts, which may contain writes, and watches that run a command.
+    /// Writes keep running, because their exit code reports whether they took effect. So does
+    /// `client shell` when it reads a script, which may contain writes, and so does a watch that
+    /// runs a command.
     pub(crate) fn ends_with_reader(&self, is_interactive: bool) -> bool {
         match self {
             Command::Request(request) => !request.is_write(),

@@ -63,8 +63,8 @@ struct Watcher<'a, 'c> {
     console: &'a mut Console<'c>,
     /// The latest id that the user has been given.
     printed: Option<EventId>,
-    /// The position up to which all events have been handled, or `None` until the listed items have
-    /// been.
+    /// The position up to which all events have been handled. With `--list`, this is `None` until
+    /// all listed items have been handled.
     handled: Option<EventId>,
 }
 

@@ -294,7 +294,8 @@ impl Cluster {
         }
     }
 
-    /// Deletes all items in database 0 after `delay_s` seconds, or immediately if `delay_s` is 0.
+    /// Deletes all items in database 0, except locks, after `delay_s` seconds, or immediately if
+    /// `delay_s` is 0.
     pub async fn flush_all(&self, delay_s: u32) -> Result<(), Error> {
         let line = format!("flush_all {delay_s}\r\n").into_bytes();
         match self.run(Call::without_ids(line, Expect::Ok)).await? {

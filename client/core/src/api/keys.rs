@@ -111,6 +111,7 @@ impl Cluster {
     }
 
     /// Atomically deletes all keys in database 0 that begin with `prefix`, whatever their type.
+    /// Locks are not deleted.
     ///
     /// # Errors
     /// Fails for the same reasons as `delete`. A memcached server does not have this command and

@@ -19,7 +19,8 @@
 //! ```
 //!
 //! These methods accept arbitrary bytes as keys. Keys that the text protocol cannot carry are sent
-//! in base64. Expiry times have the same format as in [`Cluster::store`].
+//! in base64, which limits them to 186 bytes. Expiry times have the same format as in
+//! [`Cluster::store`].
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -206,7 +206,8 @@ impl Access {
         Access { tls: Some((connector, None)), is_by_key: true, ..Access::default() }
     }
 
-    /// Falls back to `other` at nodes that deny access with these settings.
+    /// Falls back to `other` at nodes that deny access with these settings. A rejected password is
+    /// an error and does not cause a fallback.
     #[must_use]
     pub fn or(self, other: Access) -> Self {
         Access { otherwise: Some(Arc::new(other)), ..self }

@@ -30,7 +30,7 @@ pub(crate) struct LockArgs {
     /// Time after which the lock expires if its holder dies
     #[arg(long, default_value = "10s", value_parser = lock_time, value_name = "TIME")]
     pub(crate) ttl: Duration,
-    /// Maximum time to wait for the lock, or 0 to not wait [default: for ever]
+    /// Maximum time to wait for the lock, or 0 to not wait [default: forever]
     #[arg(long, value_parser = values::duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
     /// Release the lock when the command exits, even if processes that it started are still running

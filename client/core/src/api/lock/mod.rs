@@ -112,8 +112,8 @@ impl Lock {
     ///
     /// # Errors
     /// Returns [`Error::Locked`] if another client still holds the lock when the wait ends. It can
-    /// also fail like any other request. Once the store has replied at least once, an unreachable
-    /// store is no longer an error, and the client keeps waiting.
+    /// also fail like any other request. However, once this client has found that it must wait, it
+    /// keeps waiting if the store becomes unreachable.
     pub async fn acquire(
         cluster: &Cluster,
         name: &str,

@@ -74,9 +74,9 @@ impl Cluster {
     /// later writes.
     ///
     /// # Errors
-    /// Fails if the cluster is unreachable, does not support watches, or is not the cluster named
-    /// by `WatchOptions::of_cluster`, or if the prefix is too long. Later errors are delivered
-    /// through the stream.
+    /// Fails if the cluster is unreachable, does not support watches, keeps no event history, or is
+    /// not the cluster named by `WatchOptions::of_cluster`, or if the prefix is too long. Later
+    /// errors are delivered through the stream.
     pub async fn watch(
         &self,
         prefix: impl AsRef<[u8]>,
