@@ -383,7 +383,8 @@ pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Ve
 
 // Writes a stream, in one of the versions 1 to 3 of the grammar in `stream.rs`.
 
-/// The maximum number of entries and bytes in a stream node, matching Redis's defaults.
+/// A stream node is closed once it has reached this many entries or bytes, as with Redis's
+/// defaults. Its last entry may take it past the byte limit.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 

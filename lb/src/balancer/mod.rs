@@ -174,7 +174,8 @@ impl Balancer {
     }
 
     /// Returns the servers to which client requests may be routed: the leader and the followers
-    /// that have its log, sorted by id.
+    /// that have its log, sorted by id. Servers that are repairing their data are left out,
+    /// and so are slow servers unless all are slow.
     pub fn routes(&self) -> Routes {
         self.routes.clone()
     }

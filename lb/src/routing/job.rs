@@ -178,7 +178,9 @@ impl Job {
         !self.is_write && self.slice().iter().all(is_plain)
     }
 
-    /// Returns whether the slice must not overtake parked jobs.
+    /// Returns whether the slice must not overtake parked jobs. This applies to the poll with which
+    /// a blocked client leaves its queue: if that poll overtook the client's pop, the leader would
+    /// offer the element to the next waiter.
     pub(super) fn keeps_its_place(&self) -> bool {
         self.poll().and_then(Poll::waiter_stage) == Some(WaiterStage::Leaves)
     }

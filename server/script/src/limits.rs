@@ -70,8 +70,8 @@ impl Default for Limits {
 /// scripts. Above this size, the scripts are dropped and compiled again on demand.
 pub const MAX_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The maximum nesting depth of tables in JSON and MessagePack, and the maximum number of open
-/// choices in a pattern. Each level uses space on the thread's stack.
+/// The maximum nesting depth of tables in JSON and MessagePack, and the maximum backtracking depth
+/// when matching a pattern. Each level uses space on the thread's stack.
 pub const MAX_NESTING: usize = 100;
 
 /// The maximum number of results of a function. mlua can reference 9,000 values at a time.

@@ -209,8 +209,8 @@ pub(crate) struct Library<'a> {
 }
 
 impl Library<'_> {
-    /// Adds a function to the table. It must return already created Lua values. See
-    /// [`Native::new_string`].
+    /// Adds a function to the table. Any strings and tables that `work` returns must already be Lua
+    /// values, created for example with [`Native::new_string`].
     pub(crate) fn add<T: IntoLuaMulti>(
         &self,
         name: &'static str,

@@ -392,7 +392,8 @@ fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec
     [&ordered(score), separator].concat()
 }
 
-// The two binary encodings of a score. Neither is used for NaN or negative zero.
+// The two binary encodings of a score. A score is never NaN, and both encodings store negative zero
+// as positive zero.
 
 /// The length of the [`ordered`] form.
 const ORDERED_BYTES: usize = 8;

@@ -366,7 +366,8 @@ fn write_of_an_expired_session_is_resent_only_if_safe() {
     world.reply(0, again.number, done("STORED\r\n"));
     assert_eq!(once.answer().unwrap(), "STORED\r\n");
 
-    // A server that does not lead did not execute it, so it was sent at most once.
+    // A server that replies `NotLeader` has not executed the write, so the write can still be
+    // resent in a new session.
     let refused = world.ask(SET);
     let seen = world.only(0);
     world.reply(0, seen.number, NOT_LEADER);
@@ -403,7 +404,8 @@ fn client_assigned_write_ids_are_preserved() {
     world.reply(1, again[0].number, done("1\r\nSTORED\r\n"));
     assert_eq!(client.answer().unwrap(), "1\r\nSTORED\r\n");
 
-    // Only the client can assign other ids, and it may have sent the writes before.
+    // The load balancer cannot move these writes to a new session, because the client assigned
+    // their ids and may have sent them before.
     const UNKNOWN_SESSION: &str = "SERVER_ERROR session unknown, not executed\r\n";
     const OVER: &str = "SERVER_ERROR session unknown, outcome unknown\r\n";
     for (text, answer) in [("incr n 1 @5.9.9\r\n", UNKNOWN_SESSION), ("incr n 1 @5.9.9!\r\n", OVER)]
