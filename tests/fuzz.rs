@@ -1,6 +1,8 @@
-//! Every decoder with invalid bytes: it returns an error, never panics, and uses no more memory
-//! than the input justifies. The corpus and the seeds are fixed, so each run is the same.
-//! `FUZZ_ROUNDS=100 cargo test --test fuzz` tries more seeds.
+//! Feeds invalid bytes to every decoder. A decoder must reject them without panicking and without
+//! using more memory than the size of the input justifies.
+//!
+//! The corpus and the seeds are fixed, so the tests are deterministic. To try more seeds, run
+//! `FUZZ_ROUNDS=100 cargo test --test fuzz`.
 
 mod fuzzing;
 

@@ -1,5 +1,7 @@
-//! Rules that a compiler does not check: the direction of imports, no
-//! leftovers, no forbidden calls, no file outside of the documented folders.
+//! Checks repository rules that the compiler does not enforce, such as the direction of imports and
+//! the absence of leftovers, banned calls and files outside the documented directories.
+//!
+//! In these checks, a *room* is a directory or module to which a rule applies.
 
 #[path = "simulator/src/mutants/patch.rs"]
 #[expect(unreachable_pub, reason = "the simulator exports it")]

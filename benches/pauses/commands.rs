@@ -1,4 +1,4 @@
-//! Commands, with healthy nodes and with a load balancer that hangs.
+//! Measures how long commands take with healthy nodes and with a hung load balancer.
 
 use nix::sys::signal::Signal;
 use support::background::Background;

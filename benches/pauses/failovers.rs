@@ -1,4 +1,4 @@
-//! The leader is killed, freezes, stops or hands over.
+//! Measures the gap in writes when the leader is killed, freezes, stops or transfers leadership.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! How long clients and operators wait when a node fails or becomes slow. Each table takes up to a
-//! few minutes, on a machine that has no other work.
+//! Measures how long clients and operators wait when a node fails or becomes slow.
+//!
+//! Each table of results takes up to a few minutes. Run the benchmark on an otherwise idle machine:
 //!
 //! ```text
 //! cargo bench --bench pauses -- failovers commands slow-servers slow-networks regions

@@ -1,4 +1,4 @@
-//! What the clients of a healthy server notice when another one becomes slow.
+//! Measures the latency that clients of a healthy server see when another server becomes slow.
 
 use std::net::SocketAddr;
 use std::thread::sleep;

@@ -1,5 +1,6 @@
-//! A standby at a round trip of 100 ms with 1% loss: its lag, what it costs the clients, a switchover,
-//! and a recovery. It needs root and `redis-cli`.
+//! Measures a standby across a link with a 100 ms round trip and 1% loss: its replication lag, its
+//! effect on clients, and the duration of a switchover and a recovery. Requires root and
+//! `redis-cli`.
 
 use std::thread;
 use std::time::{Duration, Instant};

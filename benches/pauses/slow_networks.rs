@@ -1,4 +1,5 @@
-//! A server whose network becomes slow. Needs root, `ip`, `nft` and `/dev/net/tun`.
+//! Measures client latency when one server's network becomes slow. Requires root, `ip`, `nft` and
+//! `/dev/net/tun`.
 
 use std::time::Duration;
 

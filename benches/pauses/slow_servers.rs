@@ -1,4 +1,4 @@
-//! A server whose disk or processor becomes slow.
+//! Measures client latency when one server's disk or CPU becomes slow.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A load balancer's router, with one link, which goes to the leader.
+//! Drives a load balancer's router over a single in-memory link to the leader.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;

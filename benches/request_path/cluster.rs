@@ -1,4 +1,4 @@
-//! Three replicas in one thread. The first one leads.
+//! Runs three replicas on one thread, with the first as the leader.
 
 use std::net::SocketAddr;
 use std::path::Path;

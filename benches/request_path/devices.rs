@@ -1,4 +1,4 @@
-//! The devices of a replica, without a kernel or a network.
+//! In-memory implementations of a replica's devices, which stand in for the kernel and the network.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The bytes that clients send.
+//! Generates the encoded requests that the benchmark's clients send.
 
 use bytes::BytesMut;
 

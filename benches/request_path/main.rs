@@ -1,8 +1,8 @@
-//! The way of requests from socket to socket, without a kernel, QUIC or encryption.
-//! `benches/run instructions` counts what a request costs with it.
+//! Runs the request path from socket to socket, without the kernel, QUIC or encryption.
+//! `benches/run instructions` uses this program to count the instructions per request.
 //!
-//! Connections, a load balancer's router and three replicas run in one thread. They exchange the
-//! frames that they would send over their links. All of that is the product's code.
+//! The client connections, a load balancer's router and three replicas all run the production code
+//! on one thread. They exchange the same frames that they would send over real links.
 
 mod balancer;
 mod cluster;

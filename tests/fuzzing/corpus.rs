@@ -1,4 +1,4 @@
-//! Valid inputs of every decoder, the same in each run.
+//! A fixed corpus of valid inputs for each decoder, which the fuzzer mutates.
 
 use std::net::SocketAddr;
 

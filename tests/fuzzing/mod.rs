@@ -1,5 +1,5 @@
-//! Changing valid bytes, again and again, and watching what a decoder makes of
-//! them: it neither panics nor takes more memory than its input justifies.
+//! A small mutation fuzzer. It repeatedly mutates valid inputs and checks that a decoder neither
+//! panics nor uses more memory than the size of the input justifies.
 
 pub(crate) mod corpus;
 

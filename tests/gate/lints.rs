@@ -1,4 +1,4 @@
-//! Which files `.ci/lint` checks, and with what.
+//! Tests which files `.ci/lint` checks and which linter it uses for each.
 
 use std::process::Command;
 

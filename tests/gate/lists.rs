@@ -1,4 +1,4 @@
-//! The lists in `.ci` name only what they may.
+//! Tests that the lists of exempt files and test modules in `.ci` contain only valid entries.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The gate cannot be fooled. Its own scripts run here, in small repositories of their own.
+//! Tests that the CI scripts, called the *gate*, do not let failures pass. The tests run the real
+//! scripts in small temporary repositories.
 //!
 //! ```text
 //! .ci/release gate

@@ -1,5 +1,5 @@
-//! What makes `.ci/run` and `.ci/release` red. They and `.ci/watchdog` are the real scripts, and
-//! `step.sh` stands in for the steps.
+//! Tests the conditions under which `.ci/run` and `.ci/release` fail. The tests use the real
+//! versions of these scripts and of `.ci/watchdog`, with `step.sh` as a stub for each step.
 
 use std::fs;
 use std::path::Path;

@@ -1,13 +1,15 @@
-//! New types of the public API can grow: see "The Rust API" in docs/reference/compatibility.md.
+//! Checks that new types in the public API can be extended compatibly. See "The Rust API" in
+//! docs/reference/compatibility.md.
 //!
-//! A released type keeps its shape, because a program may name all its fields or variants.
-//! `#[non_exhaustive]` would break such a program, and even `..Default::default()`.
+//! A released type must keep its shape, because a program may name all of its fields or variants.
+//! Adding `#[non_exhaustive]` later would break such a program, and even one that uses
+//! `..Default::default()`.
 //!
 //! | to add | do this |
 //! | --- | --- |
-//! | an enum, or a struct with only public fields | mark it `#[non_exhaustive]`, so that it can grow; give options a `Default`. This file checks the mark |
-//! | an option beside a released struct, such as `Options` | add a method to a type with private fields: `Cluster`, `Access`, `Lock`, `Network`. Or add a new struct, with `From` for the old one, and a function that takes it |
-//! | a failure beside a released enum, such as `Error` | released functions return the nearest variant, with a text of its own. New functions may return a new enum |
+//! | an enum, or a struct with only public fields | Mark it `#[non_exhaustive]`, which this file checks. Implement `Default` for option structs. |
+//! | an option for a released struct, such as `Options` | Add a method to a type with private fields: `Cluster`, `Access`, `Lock`, `Network`. Or add a new struct, a `From` conversion from the old one, and a function that takes the new struct. |
+//! | a failure for a released enum, such as `Error` | In released functions, return the closest variant with a specific message. New functions may return a new enum. |
 
 use super::{assert_none, product, sources};
 

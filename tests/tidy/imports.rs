@@ -1,4 +1,4 @@
-//! The rooms of each crate, and which may import which others.
+//! Defines the layering of the modules in each crate and checks that imports respect it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The folder on disk, and the states that a crash may leave of it.
+//! Models a directory on disk and enumerates the states in which a crash can leave it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,8 +1,8 @@
-//! Computes the possible states of a disk after a crash from a journal.
+//! Computes the states in which a crash can leave a disk, given a journal of file operations.
 //!
-//! A journal is a list of [`Op`]s: the changes to the files of a folder, in order. [`Disk`] applies
-//! them one by one, and returns the possible states after a crash at that point. For example,
-//! settings are written beside and renamed, without a sync:
+//! A journal is an ordered list of [`Op`]s, each of which changes the files in a directory.
+//! [`Disk`] applies the operations one at a time and returns the states that a crash at that point
+//! could produce. In this example, a temporary file is written and then renamed without a sync:
 //!
 //! ```
 //! use crashed_disk::{Disk, FileId, Op};
@@ -16,10 +16,10 @@
 //! assert!(images.into_iter().any(|image| image.file("settings") == Some(b"")));
 //! ```
 //!
-//! Synced data are always there. For the rest, the worst is assumed: each write may be there or
-//! not, independently of others, and a write over several sectors may be there in part, even later
-//! sectors without earlier ones. Of the changes of names that no sync of the folder followed, the
-//! first few are there, as in the journal of a file system.
+//! Synced data always survives. For unsynced data, the model assumes the worst: each write may be
+//! lost independently of the others, and a write that spans several sectors may be torn, even so
+//! that later sectors survive without earlier ones. Directory changes that have not been synced
+//! survive as a prefix, as they do in a journaling file system.
 
 mod disk;
 

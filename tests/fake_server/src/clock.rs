@@ -1,8 +1,9 @@
-//! Virtual time for tests with real sockets.
+//! Virtual time for tests that talk to fake servers over real sockets.
 //!
-//! Tokio's paused clock jumps to the next timer whenever the runtime waits, even if a fake server is
-//! about to answer. This clock moves in small steps, and only while all fake servers of the test are
-//! idle. So a thread that stalls fires no timeout, and a server that stays silent does.
+//! Tokio's paused clock jumps to the next timer whenever the runtime is idle, even if a fake server
+//! is about to reply. This clock instead advances in small steps, and only while all of the test's
+//! fake servers are idle. A stalled thread therefore cannot trigger a timeout, but a server that
+//! deliberately stays silent does.
 
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! Small fake servers and load balancers, on threads and free ports.
+//! Scriptable fake servers and load balancers for tests. Each runs on threads and listens on a free
+//! port.
 
 #![allow(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! A server that answers the requests of watches with what a test gives it.
+//! A fake server that replies to watch requests with responses queued by the test.
 
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};

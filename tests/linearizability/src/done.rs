@@ -1,6 +1,7 @@
-//! Which calls have taken effect, in a form that stays small however long a
-//! history is: answered calls take effect nearly in the order in which they
-//! were made, so that of the set only a window is kept.
+//! A compact set of the calls that the search has linearized so far.
+//!
+//! Completed calls take effect in roughly the order in which they were made. Only a window of the
+//! set is therefore needed to identify it, however long the history is.
 
 const BITS: usize = u64::BITS as usize;
 

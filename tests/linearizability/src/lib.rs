@@ -1,14 +1,13 @@
-//! Whether some order explains what the clients of one object were told: the
-//! algorithm of Wing and Gong (1993) with the memory of Lowe (2017).
+//! A linearizability checker for the history of a single object. It uses the algorithm of Wing and
+//! Gong (1993) with the memoization of Lowe (2017).
 //!
-//! An object is anything that answers calls by its state alone; what it is and
-//! what its calls are, the caller says by an [`Object`]. Linearizability is
-//! local (Herlihy and Wing 1990, theorem 1): the keys of a store are searched
-//! one by one.
+//! An object is anything whose replies depend only on its state. The caller defines the object and
+//! its calls by implementing [`Object`]. Linearizability is local (Herlihy and Wing 1990, theorem
+//! 1), so the keys of a store can be checked one at a time.
 //!
-//! A call without a return may take effect at any time after it was made, or
-//! never. Such calls multiply the orders; they are tried only where nothing
-//! else explains an answer, and not at all once every answer is explained.
+//! A call that never returned may take effect at any time after it was made, or not at all. Such
+//! calls multiply the number of possible orders, so the search tries them only when nothing else
+//! explains a reply, and ignores them once every reply is explained.
 
 mod done;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Histories that are known to be good or bad, and all small ones against
-//! every order.
+//! Tests the checker on histories with known verdicts, and compares it with a brute-force search on
+//! small generated histories.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Packets on their way, and the thread that delivers them at their times.
+//! A queue of packets in flight, with a thread that delivers each packet at its scheduled time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,5 +1,5 @@
-//! A network path in user space, for tests and measurements: packets take time,
-//! overtake each other, get lost, come twice, wait for a slow link, are too large.
+//! A user-space network emulator for tests and benchmarks. It models delay, reordering, loss,
+//! duplication, limited bandwidth and an MTU.
 //!
 //! ```no_run
 //! # use std::time::Duration;
@@ -10,12 +10,12 @@
 //! // Whoever sends datagrams to `relay.address()` reaches port 6001 by that path.
 //! ```
 //!
-//! [`Relay`] carries the datagrams of one pair of UDP sockets and needs no
-//! privileges. [`Switch`] carries all IP packets between network namespaces, so
-//! that TCP and QUIC cross the very same path; it needs root and `/dev/net/tun`.
+//! [`Relay`] forwards datagrams between one pair of UDP sockets and needs no privileges. [`Switch`]
+//! forwards all IP packets between network namespaces, so TCP and QUIC traffic cross the same path.
+//! It requires root and `/dev/net/tun`.
 //!
-//! The seed decides what is drawn for each packet; which packet comes when is up to
-//! the machine.
+//! The seed determines the random choices for each packet, but the order and timing in which
+//! packets are sent still depend on the machine.
 
 mod courier;
 mod namespace;

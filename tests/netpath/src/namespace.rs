@@ -1,4 +1,4 @@
-//! Network namespaces: hosts of their own on this machine.
+//! Creates Linux network namespaces, which act as separate hosts on one machine.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Decides what happens to each packet.
+//! Describes a network path and decides whether and when each packet arrives.
 
 use std::time::{Duration, Instant};
 

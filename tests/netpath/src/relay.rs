@@ -1,4 +1,4 @@
-//! A path between two UDP sockets.
+//! Relays datagrams between two UDP sockets over an emulated path.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};

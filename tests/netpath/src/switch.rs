@@ -1,4 +1,4 @@
-//! A path for all IP packets between network namespaces.
+//! Forwards all IP packets between network namespaces over emulated paths.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -1,11 +1,11 @@
-//! How many entries per second one core of this machine replicates and applies on three nodes in
-//! memory, beside raft-rs 0.7:
+//! Measures how many entries per second one CPU core can replicate and apply on three in-memory
+//! nodes, for both this project's Raft core and raft-rs 0.7:
 //!
 //! ```text
 //! cargo bench --manifest-path tests/raft_bench/Cargo.toml
 //! ```
 //!
-//! Best sample of each, with entries of 100 bytes, in millions per second:
+//! The table shows the best sample for each library, in millions of 100-byte entries per second:
 //!
 //! | proposals in a batch | this core | raft-rs | ratio |
 //! | --- | ---: | ---: | ---: |

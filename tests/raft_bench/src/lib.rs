@@ -1,14 +1,16 @@
-//! Two Raft libraries that do the same work: three nodes in one thread,
-//! entries of [`PAYLOAD_BYTES`] bytes, proposed in batches to the leader,
-//! until all three have them committed, stored and applied.
+//! Runs the same workload on two Raft libraries. Three nodes share one thread, and entries of
+//! [`PAYLOAD_BYTES`] bytes are proposed to the leader in batches until every node has committed,
+//! stored and applied them.
 //!
-//! Both are driven alike: one message at a time to its node, then that node's
-//! turn; messages go by value through a queue; payloads are shared
-//! [`Bytes`](bytes::Bytes), so that a clone copies no payload; a batch of
-//! entries for the disk is appended to a list in memory, and that is the sync.
-//! The list, and the core's own copy, keep about [`KEPT_ENTRIES`] entries. Both
-//! have pre-vote and check-quorum on, send at most 256 KiB in an append, and
-//! have as many appends under way as they like.
+//! Both libraries are driven in the same way:
+//!
+//! - Messages pass by value through a queue. Each is delivered on its own, and the receiving node's
+//!   output is then processed.
+//! - Payloads are shared [`Bytes`](bytes::Bytes), so cloning an entry does not copy its payload.
+//! - Appending a batch of entries to an in-memory list counts as a sync. That list and the core's
+//!   own copy each keep about [`KEPT_ENTRIES`] entries.
+//! - Pre-vote and check-quorum are enabled. An append carries at most 256 KiB, and the number of
+//!   appends in flight is not limited.
 
 mod ours;
 mod raft_rs;

@@ -1,4 +1,4 @@
-//! This repository's core.
+//! Runs the benchmark workload on this repository's Raft core.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! raft-rs, the core of TiKV.
+//! Runs the benchmark workload on raft-rs, the Raft library of TiKV.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! A data folder whose nodes run as background processes. They have their own address, with the
-//! default ports, which nothing else uses while they are down.
+//! A data directory whose nodes run as background processes. The nodes use the default ports on an
+//! IP address of their own, so nothing else takes those ports while the nodes are down.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A bucket of a service with the protocol of Amazon S3, where SeaweedFS is installed.
+//! Provides an S3-compatible bucket for tests, if SeaweedFS is installed.
 
 use std::fs;
 use std::net::SocketAddr;

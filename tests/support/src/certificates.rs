@@ -1,4 +1,4 @@
-//! Certificates for tests of TLS.
+//! Generates certificates and opens client connections for TLS tests.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! A load balancer and servers as children of the test.
+//! Runs a load balancer and servers as child processes of the test.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

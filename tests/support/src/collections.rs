@@ -1,4 +1,5 @@
-//! Collections of all types, for tests that copy them. The large ones just exceed a page.
+//! Creates and compares collections of every type, for tests that copy data. The large collections
+//! slightly exceed one page.
 
 use super::resp::Redis;
 

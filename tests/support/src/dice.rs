@@ -1,4 +1,4 @@
-//! Random choices that a seed determines, whatever the version of any library.
+//! A seeded random number generator whose output does not depend on any library version.
 
 /// A small generator (xorshift64*).
 pub struct Dice(u64);

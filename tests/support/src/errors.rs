@@ -1,5 +1,5 @@
-//! Errors of the file system for running processes. A library that is loaded before the program
-//! refuses the calls that a test names, from one moment to another.
+//! Injects file system errors into running processes. A preloaded library fails the calls that a
+//! test selects, and the test can switch the errors on and off at any time.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,4 @@
-//! A `store up --foreground`, with its output in a file.
+//! Runs `store up --foreground` and captures its output in a file.
 
 use std::fs;
 use std::process::Command;

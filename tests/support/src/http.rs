@@ -1,4 +1,4 @@
-//! A plain blocking HTTP client, which can also send what no client should.
+//! A minimal blocking HTTP client that can also send malformed requests.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

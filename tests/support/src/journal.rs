@@ -1,5 +1,5 @@
-//! The changes that `store` and its child processes make to the files below a folder, recorded by
-//! `tests/preload/journal.c`.
+//! Reads the journal in which `tests/preload/journal.c` records the changes that `store` and its
+//! child processes make to the files under a directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

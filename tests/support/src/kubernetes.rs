@@ -1,7 +1,9 @@
-//! What Kubernetes does with `packaging/kubernetes`, on this machine. A pod is a process with the
-//! arguments, variables and folders of its manifest, and with an address of its own. A service has a
-//! name and an address, which lead to the pods that it selects. Everything is read from the
-//! manifests, so a wrong name or port in them fails the test. Needs root, `ip` and `nft`.
+//! Emulates a Kubernetes deployment of `packaging/kubernetes` on the local machine.
+//!
+//! A pod is a process with its own IP address and with the arguments, environment variables and
+//! directories from its manifest. A service has a name and an address that route to the pods it
+//! selects. Everything is read from the manifests, so a wrong name or port in them fails the test.
+//! Requires root, `ip` and `nft`.
 
 use std::collections::BTreeMap;
 use std::fs;

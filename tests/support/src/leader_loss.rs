@@ -1,4 +1,4 @@
-//! A cluster loses its leader while a client writes.
+//! A scenario in which a cluster loses its leader while a client is writing.
 
 use nix::sys::signal::Signal;
 

@@ -1,19 +1,23 @@
-//! Real processes on loopback, as children of a test, in a temporary folder. They end with the test.
+//! Helpers for tests that run real processes. The processes are children of the test, listen on
+//! loopback, use a temporary directory and exit when the test ends.
 //!
-//! - **Ports** come from [`ports::free_port`], or stay bound from the start. No test uses a default
-//!   port, where another cluster may run: `STORE_LB` is set to a load balancer that does not exist.
-//! - **[`cluster::TestCluster`]** runs nodes in the foreground, and prints their logs if the test
-//!   fails. [`background::Background`] is a folder for nodes that `up`, `addlb` and `addsrv` leave
-//!   running.
-//! - **Clusters** run side by side, as they mostly wait; `places.rs` says how many.
-//! - **Settings** are the default ones, unless an option is the subject of a test. [`timeouts`] has
-//!   the one exception.
-//! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
-//! - **Time.** Tests wait for conditions, and fail only if those never come. The simulator checks
-//!   promises about time, and `benches/pauses` measures them. A time to live is compared with clock
-//!   readings around the calls. What only a quick machine shows is in `tests/faults/punctual`.
-//! - **Failures** are final. A hang is a failure, and so is a node that panics.
-//! - **Programs beyond Rust** may be missing: ask [`has`] first, and add them to `.ci/install`.
+//! - **Ports** come from [`ports::free_port`] or stay bound from the start. No test uses a default
+//!   port on which another cluster might be running, and `STORE_LB` points to a load balancer that
+//!   does not exist.
+//! - **[`cluster::TestCluster`]** runs nodes in the foreground and prints their logs if the test
+//!   fails. [`background::Background`] is a directory for the nodes that `up`, `addlb` and `addsrv`
+//!   leave running.
+//! - **Clusters** run concurrently, because they spend most of their time waiting. `places.rs`
+//!   limits their number.
+//! - **Settings** keep their defaults unless the test is about that option. [`timeouts`] describes
+//!   the only exception.
+//! - **Compare servers** only once they are [`settled`], by calling `wait_until_level` first.
+//! - **Timing.** Tests wait for a condition and fail only if it never holds. The simulator checks
+//!   timing guarantees, and `benches/pauses` measures them. A time to live is compared with clock
+//!   readings taken around the calls. Tests that need a fast machine belong in
+//!   `tests/faults/punctual`.
+//! - **Failures** are never retried. A hang or a node that panics fails the test.
+//! - **External programs** may be missing. Check with [`has`] first, and add them to `.ci/install`.
 
 #![expect(missing_docs, reason = "only tests use this crate, and many names say all")]
 

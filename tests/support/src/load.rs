@@ -1,4 +1,4 @@
-//! Clients that write all the time and remember what was acknowledged.
+//! Clients that write continuously and record which writes were acknowledged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

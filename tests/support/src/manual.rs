@@ -1,4 +1,4 @@
-//! The commands on the pages of the manual.
+//! Extracts the example commands and their expected output from the pages of the manual.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The membership according to the load balancer and the leader.
+//! Queries and waits for the cluster membership that the load balancer and the servers report.
 
 use std::collections::BTreeMap;
 

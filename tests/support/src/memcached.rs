@@ -1,4 +1,4 @@
-//! A plain blocking memcached connection, one request at a time.
+//! A minimal blocking memcached client that sends one request at a time.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};

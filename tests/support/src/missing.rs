@@ -1,4 +1,4 @@
-//! What a machine lacks for a test.
+//! Checks for the external programs that a test needs, and reports tests that have to be skipped.
 
 use std::fmt::Display;
 use std::io::Write;

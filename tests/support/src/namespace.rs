@@ -1,6 +1,8 @@
-//! A namespace for some processes only: a file system or a network of the test's own. A process
-//! holds it. When the test ends in any way, that process ends, and the namespace with it. Needs no
-//! privileges where the system lets users make namespaces, and root elsewhere.
+//! Creates a private mount or network namespace for some of a test's processes.
+//!
+//! A helper process keeps the namespace alive. That process exits however the test ends, which
+//! destroys the namespace. Root is required only if the system does not allow unprivileged user
+//! namespaces.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

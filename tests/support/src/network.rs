@@ -1,8 +1,8 @@
-//! A network of the test's own: each node in a network namespace, all of them on one bridge, and a
-//! list of the nodes that do not hear each other.
+//! A private network that a test can partition. Each node has its own network namespace, and all
+//! nodes are attached to one bridge, which drops packets between selected nodes.
 //!
-//! The bridge has its own namespace, in which the clients run. Packets that it drops between nodes
-//! do not concern the clients, so they reach every node, and see both sides of a partition.
+//! Clients run in the bridge's own namespace. Their packets are never dropped, so they can reach
+//! every node and observe both sides of a partition.
 
 use std::net::Ipv4Addr;
 

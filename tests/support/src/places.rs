@@ -1,5 +1,8 @@
-//! How many clusters run side by side. Most tests wait for processes, elections and timeouts, so
-//! several share the machine. Those that need its full speed have it to themselves.
+//! Limits how many test clusters run at once.
+//!
+//! Most tests spend their time waiting for processes, elections and timeouts, so several can share
+//! the machine. A test that needs the machine's full speed takes all slots, called *places*, and
+//! runs alone.
 
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 

@@ -1,9 +1,11 @@
-//! Ports that belong to this program until it ends, also while their node is down.
+//! Reserves ports for the lifetime of the test program, so that a port stays free while its node is
+//! down.
 //!
-//! - The system does not take them: they are below the range from which it assigns its own.
-//! - Other test programs do not: each locks the blocks that it uses.
-//! - No port is bound to try it. A child that another thread starts at that moment would inherit
-//!   the socket, and could still have it when the node wants the port.
+//! - The ports are below the ephemeral range, so the operating system does not assign them.
+//! - Each test program locks the blocks of ports that it uses, so other test programs do not take
+//!   them.
+//! - Ports are never probed by binding them. A child process spawned by another thread at that
+//!   moment would inherit the socket and might still hold it when the node needs the port.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,8 +1,8 @@
-//! Libraries that are loaded before `store`, and record or refuse its calls of the file system:
-//! `tests/preload/NAME.c`, compiled when a test needs them.
+//! Compiles the `LD_PRELOAD` libraries in `tests/preload/NAME.c` on demand. They record or fail the
+//! file system calls of `store`.
 //!
-//! The product makes every such call through libc, so a preloaded library sees all of them. There is
-//! a C compiler wherever the product was built.
+//! `store` makes all such calls through libc, so a preloaded library sees every one. A C compiler
+//! is available on any machine that can build `store`.
 
 use std::path::PathBuf;
 use std::process::Command;

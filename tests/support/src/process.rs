@@ -1,4 +1,4 @@
-//! One `store` process in the foreground, as a child of the test.
+//! Runs a single `store` process in the foreground as a child of the test.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, PipeWriter, Write};

@@ -1,4 +1,4 @@
-//! A relay between a server and a load balancer, which a test can cut.
+//! A UDP relay between a server and a load balancer, with which a test can cut their link.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};

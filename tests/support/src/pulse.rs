@@ -1,4 +1,4 @@
-//! A client that writes each 10 ms, and notes its longest time without an answer.
+//! A client that writes every 10 ms and records the longest gap between acknowledgements.
 
 use std::fmt;
 use std::io;

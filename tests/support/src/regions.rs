@@ -1,5 +1,6 @@
-//! Two regions, with a round trip of 100 ms and 1% loss between them. Each host is a network namespace
-//! that runs `store redis-server`, those of the second region with `--standby`. It needs root.
+//! Emulates two regions with a 100 ms round trip and 1% packet loss between them. Each host is a
+//! network namespace that runs `store redis-server`, with `--standby` in the second region.
+//! Requires root.
 
 use std::collections::BTreeMap;
 use std::fs;

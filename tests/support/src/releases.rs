@@ -1,13 +1,13 @@
-//! Released versions of this project, from its git history: their sources, and their programs.
+//! Provides the sources and binaries of earlier releases, taken from the Git history.
 //!
 //! ```text
 //! let Some(old) = release.programs() else { return };    // before a cluster takes its place
 //! run(&old.store, dir, &["up"]);
 //! ```
 //!
-//! Both are kept in `target/tmp/releases/`, so only the first call takes time. A build shares the
-//! dependencies that were built for the tests. With `STORE_RELEASES=DIR`, the programs are
-//! `DIR/COMMIT/store` and `DIR/COMMIT/client`, and nothing is built.
+//! Sources and binaries are cached in `target/tmp/releases/`, so only the first call is slow.
+//! Builds reuse the dependencies that were compiled for the tests. If `STORE_RELEASES=DIR` is set,
+//! nothing is built, and `DIR/COMMIT/store` and `DIR/COMMIT/client` are used instead.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;

@@ -1,6 +1,6 @@
-//! A plain blocking RESP connection.
+//! A minimal blocking RESP client.
 //!
-//! Replies are compared as bytes, or as text in this form:
+//! Tests compare replies either as raw bytes or in the following text form:
 //!
 //! | reply | text |
 //! | --- | --- |

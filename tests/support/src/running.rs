@@ -1,4 +1,4 @@
-//! A child process that cannot outlive its test.
+//! A child process that is killed on drop, so that it cannot outlive its test.
 
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command, ExitStatus};

@@ -1,4 +1,5 @@
-//! The one barrier before a test begins, or compares servers.
+//! Waits until all servers follow the same leader and have applied the entire log. Tests use this
+//! barrier before they begin and before they compare servers.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! A real, small file system for some processes only: a tmpfs in a mount namespace.
+//! Provides a small real file system, a tmpfs in a private mount namespace, that tests can fill up.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! A process that gets little processor time.
+//! Starves a process of CPU time by suspending it for 90% of the time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The original memcached and Redis, where they are installed.
+//! Runs the original memcached and Redis servers, if they are installed.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! Which suite of tests is running, and which programs it tests.
+//! Identifies the running test suite and locates the binaries under test.
 
 use std::env;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A terminal for a program under test.
+//! Runs a program under test in a pseudoterminal.
 
 use std::fs::File;
 use std::io::{Read, Write};

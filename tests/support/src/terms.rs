@@ -1,4 +1,4 @@
-//! Who leads in which term, as the servers say themselves.
+//! Samples the leader and term that each server reports, and checks that no term has two leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,12 +1,13 @@
-//! The timeouts of nodes and clients.
+//! Chooses the timeouts of the nodes and clients in tests.
 //!
-//! `faults` and `shipping` have the default ones. `processes` must pass on a machine that stalls for
-//! seconds. An election or a refusal would then be right, but its tests are about something else.
-//! So their nodes wait longer, unless a test gives the option itself. A leader that is killed or
-//! stopped is still replaced at once.
+//! The `faults` and `shipping` suites use the defaults. The `processes` suite must pass on a
+//! machine that stalls for seconds at a time. An election or a refusal would be the correct
+//! reaction to such a stall, but would disturb tests that are about something else. Its nodes
+//! therefore use longer timeouts, unless a test sets the option itself. A leader that is killed or
+//! stopped is still replaced immediately.
 //!
-//! The commands of `store` give a node one second to answer, and have no option for that. See
-//! [`until_answered`] and [`promptly`].
+//! The commands of `store` give a node one second to reply, and this timeout is not configurable.
+//! See [`until_answered`] and [`promptly`].
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Three servers of a fixed cluster, for tests that kill them often. So no load balancer has to
-//! notice anything.
+//! Runs a fixed cluster, usually of three servers, for tests that kill servers often. A fixed
+//! cluster does not depend on a load balancer to detect the failures.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

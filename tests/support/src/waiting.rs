@@ -1,4 +1,4 @@
-//! Waits for conditions.
+//! Polls a condition until it holds or a timeout expires.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A cluster whose links to the load balancer can be cut, without root.
+//! A cluster in which a test can cut each server's link to the load balancer without needing root.
 
 use std::collections::BTreeMap;
 

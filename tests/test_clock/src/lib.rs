@@ -1,12 +1,12 @@
-//! Virtual time for tests with real sockets, whose tasks all run on the test's thread.
+//! Virtual time for tests that use real sockets and run all their tasks on the test's thread.
 //!
-//! On the real clock, a stalled thread fires the product's timers. tokio's paused clock does so,
-//! too: it jumps to the next timer while a packet waits in a socket. This clock counts the rounds of
-//! the scheduler instead, each of which polls the sockets. So a timer counts in full, and a stall
-//! does not count.
+//! With the real clock, a stalled thread makes timers fire spuriously. Tokio's paused clock has a
+//! similar problem, because it jumps to the next timer while a packet is waiting in a socket. This
+//! clock instead advances with the rounds of the scheduler, each of which polls the sockets. Timers
+//! therefore run for their full duration, and time spent in a stall is not counted.
 //!
-//! The clock does not outrun the real one, because the kernel's timers for TCP and other threads
-//! still need real time.
+//! The clock does not run ahead of real time, because the kernel's TCP timers and other threads
+//! still depend on real time.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Lets tests read what is logged.
+//! Captures logged warnings so that tests can inspect them.
 
 use std::sync::{Arc, Mutex, OnceLock};
 

@@ -1,4 +1,5 @@
-//! What a replica's disk holds in tests: hard state, log and newest checkpoint.
+//! An in-memory model of a replica's disk, which holds the hard state, the log and the latest
+//! checkpoint.
 
 use raft::{
     Body, Entry, HardState, Index, Membership, Persist, Position, Restored, SnapshotMeta, Term,

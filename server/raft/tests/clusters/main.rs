@@ -1,4 +1,5 @@
-//! Clusters of the core in memory. They differ in what decides the order of events:
+//! Tests the Raft core in in-memory clusters. The modules differ in what decides the order of
+//! events:
 //!
 //! | module | the order comes from |
 //! | --- | --- |

@@ -1,9 +1,10 @@
-//! Explores all possible orders of events in a small cluster, breadth first.
+//! A model checker that explores every order of events in a small cluster, breadth first.
 //!
-//! A state consists of the replicas, their disks, the messages on their way, and the memory of the
-//! checker. Any message may arrive next, so messages overtake each other, and a message that never
-//! arrives is lost. Equal states are visited once. Clocks stand still unless an action advances
-//! one, and all election timeouts are equal, so nothing is random.
+//! A state consists of the replicas, their disks, the messages in flight and the invariant
+//! checker's own state. Any message may be delivered next, which models reordering, and a message
+//! that is never delivered models loss. Each distinct state is visited once. The search is
+//! deterministic because clocks advance only through explicit actions and all election timeouts are
+//! equal.
 
 mod scopes;
 mod world;

@@ -1,9 +1,9 @@
-//! Explores small scopes completely: every interleaving of deliveries, losses, timeouts, syncs and
-//! crashes, up to a given depth. All invariants are checked in every state. Snapshots are not
-//! modelled.
+//! Exhaustively explores small scenarios, called scopes. Each test covers every interleaving of
+//! deliveries, losses, timeouts, syncs and crashes up to a given depth, and checks all invariants
+//! in every state. Snapshots are not modelled.
 //!
-//! In `cargo test`, this takes a few seconds. This goes deeper, takes some minutes and 3 GB, and has
-//! found no violation:
+//! The default depths take a few seconds. The following command searches deeper, takes several
+//! minutes and 3 GB of memory, and has found no violation:
 //!
 //! ```text
 //! EXPLORE=deep cargo test --release -p store-raft --test clusters explorer:: -- --nocapture

@@ -1,4 +1,4 @@
-//! A state of the cluster, and its possible next actions.
+//! The cluster state that the explorer searches, and the actions that are possible in each state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{Debug, Write as _};

@@ -1,4 +1,4 @@
-//! The cluster: machines, the wire between them, and what happened so far.
+//! The scripted cluster: its machines, the messages in flight between them and the output so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,30 +1,30 @@
-//! The language of the scripts: one command in a line.
+//! Parses and executes the script language, which has one command per line.
 //!
-//! | command | does |
+//! | command | effect |
 //! | --- | --- |
-//! | `cluster 3 +1 lease gap=0` | servers 1..3 as voters, 4 as a learner; settings follow |
-//! | `start 4` | a server with an empty disk that knows no members |
-//! | `campaign 1`, `elect 1` | an election at once; `elect` also delivers and beats once |
-//! | `gone 2 1 [t3]` | 2 is told that the process of 1 has ended, which led in this or that term |
-//! | `deliver`, `deliver 1->2 append first` | delivers all until quiet, or those meant, once |
-//! | `drop ..`, `dup ..`, `reverse ..` | loses, doubles or reorders those meant |
-//! | `wire` | prints what is on the way |
-//! | `tick 2 30ms`, `wait 300ms`, `run 1s` | one clock; all clocks; all clocks, delivering |
-//! | `timeout 2` | the clock of 2 jumps to its next deadline |
-//! | `hold-sync 2`, `sync 2 [n]`, `free-sync 2` | the disk of 2 is held; syncs n batches; flows |
-//! | `hold-tasks 1`, `task 1`, `free-tasks 1` | the same for fetches and snapshot chunks |
-//! | `propose 1 a b:5000`, `read 2 7` | commands (`b` of 5,000 bytes), reads by number |
-//! | `change 1 add`, `promote 4`, `remove 3`, `update 2` | membership |
-//! | `transfer 1 [2]` | hands leadership over |
-//! | `crash 1 [n]`, `restart 1` | loses what is not synced, except n batches |
-//! | `checkpoint 1 [n]` | and drops the log, except the last n entries |
-//! | `damage 2 31`, `damage 2` | the disk of 2 lost the entries from 31 on; or all but its end, term and vote |
-//! | `cut 1->2`, `partition 1 \| 2 3`, `heal` | links |
-//! | `send 2->1 t5 vote last 3@2` | hands 1 a message that nobody sent |
-//! | `status`, `peers 1`, `disk 2`, `state 2`, `members 1` | prints |
+//! | `cluster 3 +1 lease gap=0` | creates voters 1 to 3 and learner 4, with the settings that follow |
+//! | `start 4` | starts a server with an empty disk and no known members |
+//! | `campaign 1`, `elect 1` | starts an election now; `elect` also delivers messages and one heartbeat |
+//! | `gone 2 1 [t3]` | tells 2 that the process of 1, the leader of the current or given term, has exited |
+//! | `deliver`, `deliver 1->2 append first` | delivers messages until none remain, or the selected ones once |
+//! | `drop ..`, `dup ..`, `reverse ..` | drops, duplicates or reorders the selected messages |
+//! | `wire` | prints the messages in flight |
+//! | `tick 2 30ms`, `wait 300ms`, `run 1s` | advances one clock; all clocks; all clocks while delivering messages |
+//! | `timeout 2` | advances the clock of 2 to its next deadline |
+//! | `hold-sync 2`, `sync 2 [n]`, `free-sync 2` | suspends the syncs of 2; syncs n batches; resumes syncs |
+//! | `hold-tasks 1`, `task 1`, `free-tasks 1` | suspends, runs or resumes fetches and snapshot chunks |
+//! | `propose 1 a b:5000`, `read 2 7` | proposes commands (`b` has 5,000 bytes); starts a numbered read |
+//! | `change 1 add`, `promote 4`, `remove 3`, `update 2` | changes the membership |
+//! | `transfer 1 [2]` | transfers leadership |
+//! | `crash 1 [n]`, `restart 1` | crashes, losing unsynced data except for n batches; restarts |
+//! | `checkpoint 1 [n]` | writes a checkpoint and drops the log except for the last n entries |
+//! | `damage 2 31`, `damage 2` | destroys the entries of 2 from 31 on, or everything but the log's end position, term and vote |
+//! | `cut 1->2`, `partition 1 \| 2 3`, `heal` | cuts or restores links |
+//! | `send 2->1 t5 vote last 3@2` | delivers a fabricated message to 1 |
+//! | `status`, `peers 1`, `disk 2`, `state 2`, `members 1` | prints the current state |
 //!
-//! `quiet` before a command prints nothing of what happens, `brief` neither
-//! messages nor what is written.
+//! The prefix `quiet` suppresses the events that a command causes. The prefix `brief` suppresses
+//! only messages and disk writes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One computer: a replica, its clock, its disk and its state machine.
+//! One machine of the scripted cluster: a replica with its clock, disk and state machine.
 
 use std::collections::VecDeque;
 

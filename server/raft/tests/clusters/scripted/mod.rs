@@ -1,5 +1,7 @@
-//! The cluster for the scripts in `tests/scripts`. Nothing happens by itself: each replica has its
-//! own clock, messages wait until they are delivered, and disks can be held.
+//! The cluster that runs the scripts in `tests/scripts`.
+//!
+//! The script controls every event. Each replica has its own clock, messages stay in flight until
+//! the script delivers them, and the script can suspend a disk.
 
 mod cluster;
 mod command;

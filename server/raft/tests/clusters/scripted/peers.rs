@@ -1,11 +1,10 @@
-//! Messages that no honest peer sends, thrown at replicas in every role of a
-//! running cluster.
+//! Sends invalid messages to replicas in every role of a running cluster.
 //!
-//! There are two kinds of wrong messages. A *malformed* message can never be right: it is refused
-//! and counted, and changes nothing, so all invariants of the cluster hold. A *lie* is well-formed.
-//! If a peer acknowledges entries that it does not have, committed entries can be lost, as in any
-//! algorithm that trusts its members. But each replica must still not panic, and keep its own
-//! rules.
+//! There are two kinds of invalid message. A *malformed* message is wrong in any state. The replica
+//! rejects and counts it without any other change, so all cluster invariants still hold. A *lie* is
+//! well-formed but false. For example, a peer that acknowledges entries it does not have can cause
+//! the loss of committed entries, as in any algorithm that trusts its members. Even then, no
+//! replica may panic or violate its local invariants.
 
 use std::sync::Arc;
 

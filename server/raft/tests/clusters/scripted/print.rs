@@ -1,5 +1,5 @@
-//! How events, messages and states read in a script. An entry is
-//! `index@term`, followed by `=` and what it carries.
+//! Formats events, messages and states for script output. An entry is printed as `index@term`,
+//! followed by `=` and its payload.
 
 use raft::{
     Body, Entry, Envelope, Event, Membership, Message, Output, PeerState, Persist, RoleKind,

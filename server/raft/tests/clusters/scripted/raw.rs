@@ -1,5 +1,5 @@
-//! Messages that no replica has sent, for the command `send`. Scripts write them as they are
-//! printed.
+//! Parses the fabricated messages of the `send` command. The syntax is the same as in script
+//! output.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! Plays `tests/scripts/*.txt`: short stories of a cluster, one behaviour in
-//! each, with what must happen.
+//! Runs the scripts in `tests/scripts/*.txt`. Each is a short scenario that tests one behavior.
 //!
-//! A script begins with its intent, as `#` lines. Then come blocks: commands
-//! (see `command.rs`), a line `---`, and what they print, up to an
-//! empty line. `ok` stands for nothing. The invariants of `raft::invariants`
-//! are checked all along. `UPDATE_SCRIPTS=1` writes what is printed now into
-//! the files; then read the difference.
+//! A script starts with `#` lines that state its purpose, followed by blocks. A block consists of
+//! commands (see `command.rs`), a `---` line and the expected output, and ends with an empty line.
+//! `ok` means that there is no output. The invariants in `raft::invariants` are checked throughout.
+//!
+//! Set `UPDATE_SCRIPTS=1` to replace the expected output with the actual output, then review the
+//! diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

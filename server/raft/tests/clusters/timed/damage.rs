@@ -1,4 +1,5 @@
-//! Servers that lost durable entries, and know where their log ended.
+//! Tests replicas that have lost durable entries but know where their log ended. That position is
+//! called the *floor*.
 
 use raft::{Entry, Event, HardState, Message, Node, NodeId, Position, Restored, RoleKind};
 

@@ -1,4 +1,4 @@
-//! A busy leader spares the voters that its commits do not need.
+//! Tests that a busy leader defers appends to the voters that it does not need for a quorum.
 
 use std::cell::RefCell;
 use std::rc::Rc;

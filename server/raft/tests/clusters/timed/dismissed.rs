@@ -1,4 +1,4 @@
-//! All replicas remember dismissed servers.
+//! Tests that every replica keeps a tombstone for each server removed by a dismissal.
 
 use raft::{Change, ChangeError, MAX_DISMISSED, Membership, NodeId};
 

@@ -1,4 +1,5 @@
-//! Elections, and when they must not happen.
+//! Tests elections and leadership transfers, including the cases in which no election may take
+//! place.
 
 use raft::{Message, ProposeError, RoleKind, TransferError};
 

@@ -1,5 +1,5 @@
-//! Thousands of short runs of small clusters, with random faults. The invariants hold after every
-//! step. After the last fault, the cluster converges and serves.
+//! Runs many short simulations of small clusters with random faults. The invariants must hold after
+//! every step, and after the last fault the cluster must converge and serve requests.
 
 use raft::Change;
 

@@ -1,4 +1,4 @@
-//! Arbitrary messages cause neither a panic nor a broken invariant.
+//! Tests that arbitrary messages neither cause a panic nor violate an invariant.
 
 use raft::invariants::check_node;
 use raft::{

@@ -1,4 +1,4 @@
-//! The leader's process ends, and other replicas notice it.
+//! Tests the fast election that follows when replicas detect that the leader's process has exited.
 
 use raft::RoleKind;
 

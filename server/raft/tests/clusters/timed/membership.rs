@@ -1,4 +1,4 @@
-//! Changes of the membership.
+//! Tests adding, promoting, updating and removing members.
 
 use raft::{Change, ChangeError, Membership, RoleKind};
 

@@ -1,5 +1,5 @@
-//! Whole clusters in memory: a test for each rule of the algorithm, and many short runs with
-//! faults.
+//! Tests in-memory clusters on virtual time, with one test for each rule of the algorithm and many
+//! short runs with random faults.
 
 mod damage;
 mod deferred_appends;

@@ -1,5 +1,5 @@
-//! Linearizable reads. The test cluster checks that no read misses an entry that was acknowledged
-//! before the read began.
+//! Tests linearizable reads. The test cluster checks that every read sees all entries that were
+//! acknowledged before the read began.
 
 use raft::{Change, HardState, Message};
 

@@ -1,4 +1,4 @@
-//! Replication and commitment of entries.
+//! Tests how entries are replicated and committed.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,5 +1,7 @@
-//! Limits for messages without progress. Messages take no time here. So replicas that answer each
-//! other without end are caught, because the clock stands still.
+//! Tests that replicas send a bounded number of messages while they make no progress.
+//!
+//! Messages have no latency in these tests. An endless exchange of replies is therefore detected,
+//! because it keeps the clock from advancing.
 
 use std::cell::Cell;
 use std::rc::Rc;

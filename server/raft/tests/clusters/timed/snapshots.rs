@@ -1,4 +1,4 @@
-//! Snapshots for replicas that need entries which were removed.
+//! Tests snapshot transfers to replicas that need entries which the leader has already compacted.
 
 use std::cell::Cell;
 use std::rc::Rc;

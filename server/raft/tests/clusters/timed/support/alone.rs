@@ -1,4 +1,4 @@
-//! A single replica, and small helpers.
+//! Helpers for testing a single replica without a cluster, and for building messages and entries.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A machine of the test cluster: a replica, its disk and its state.
+//! One machine of the test cluster: a replica with its disk and state machine.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
-//! A cluster in memory, with virtual time, a network and disks that can fail, and invariants that
-//! are checked after every step.
+//! An in-memory cluster on virtual time. Tests can inject faults into its network and disks, and
+//! the Raft invariants are checked after every step.
 
 mod alone;
 mod machine;
