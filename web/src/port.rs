@@ -177,8 +177,9 @@ async fn add_security_headers(mut answer: Response) -> Response {
 }
 
 async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
-    let public =
-        public_paths(node).fallback((StatusCode::FORBIDDEN, PRIVATE)).layer(map_response(add_security_headers));
+    let public = public_paths(node)
+        .fallback((StatusCode::FORBIDDEN, PRIVATE))
+        .layer(map_response(add_security_headers));
     let paths = paths.clone().layer(map_response(add_security_headers));
     let mut open = VecDeque::<AbortHandle>::new();
     loop {

@@ -130,12 +130,14 @@ impl Copied {
 
 /// Returns how many of these items are missing even though they have not expired.
 async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error> {
-    let (mut plain, others): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| it.key.starts_with(&PLAIN));
+    let (mut plain, others): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|it| it.key.starts_with(&PLAIN));
     for listed in &mut plain {
         listed.key.drain(..PREFIX_BYTES);
     }
     let mut found: Vec<_> = get_valid(store, &plain).await?.iter().map(Option::is_some).collect();
-    let with_databases: Vec<_> = others.iter().map(|it| (it.key[1], &it.key[PREFIX_BYTES..])).collect();
+    let with_databases: Vec<_> =
+        others.iter().map(|it| (it.key[1], &it.key[PREFIX_BYTES..])).collect();
     found.extend(exist(store, &with_databases).await?);
     let expired_up_to = now() + INEXACT_S;
     let missing = plain.iter().chain(&others).zip(found).filter(|(_, is_found)| !is_found);

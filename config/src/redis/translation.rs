@@ -366,7 +366,9 @@ impl Translation<'_> {
             return Ok(());
         }
         if is_protected && !self.has_login() && addresses.are_reachable() {
-            if let Some(bind) = bind.filter(|_| has_explicit_address && !addresses.first.is_loopback()) {
+            if let Some(bind) =
+                bind.filter(|_| has_explicit_address && !addresses.first.is_loopback())
+            {
                 return Err(bind.error(PROTECTED));
             }
             self.notes.push(PROTECTED.to_owned());

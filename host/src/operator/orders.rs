@@ -78,11 +78,12 @@ pub fn introduce(
     lb: SocketAddr,
     others: &[SocketAddr],
 ) -> CommandResult<String> {
-    with_order_channel(&key(data_dir)?, others, "", async |mut channel: OrderChannel| {
-        match channel.ask(&Order::Introduce { lb }).await? {
-            OrderOutcome::Done(names) => Ok(names),
-            other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
-        }
+    with_order_channel(&key(data_dir)?, others, "", async |mut channel: OrderChannel| match channel
+        .ask(&Order::Introduce { lb })
+        .await?
+    {
+        OrderOutcome::Done(names) => Ok(names),
+        other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
     })
 }
 

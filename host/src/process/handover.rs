@@ -148,7 +148,10 @@ pub fn finish(dir: &Path) {
 
 fn call_keeper(dir: &Path, wish: u8) -> Option<UnixStream> {
     let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
-    keeper.set_read_timeout(Some(KEEPER_TIMEOUT)).and(keeper.set_write_timeout(Some(KEEPER_TIMEOUT))).ok()?;
+    keeper
+        .set_read_timeout(Some(KEEPER_TIMEOUT))
+        .and(keeper.set_write_timeout(Some(KEEPER_TIMEOUT)))
+        .ok()?;
     keeper.write_all(&[wish]).ok().map(|()| keeper)
 }
 

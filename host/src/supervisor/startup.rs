@@ -444,7 +444,9 @@ mod tests {
         for port in [1, 2] {
             member.note(&no(port, true));
         }
-        assert!(member.until() >= began + PEER_ACCEPT_TIMEOUT && waits(&member) <= PEER_ACCEPT_TIMEOUT);
+        assert!(
+            member.until() >= began + PEER_ACCEPT_TIMEOUT && waits(&member) <= PEER_ACCEPT_TIMEOUT
+        );
         let vote =
             Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![], format: 1 };
         member.note(&vote);
@@ -462,7 +464,10 @@ mod tests {
             replaces: vec![],
             format: 1,
         });
-        assert!(member.until() >= began + VOTER_REGISTRATION_TIMEOUT && waits(&member) <= VOTER_REGISTRATION_TIMEOUT);
+        assert!(
+            member.until() >= began + VOTER_REGISTRATION_TIMEOUT
+                && waits(&member) <= VOTER_REGISTRATION_TIMEOUT
+        );
         assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());
     }
 }

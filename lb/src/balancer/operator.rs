@@ -217,7 +217,8 @@ impl Balancer {
             }
             _ => return,
         };
-        let is_known = |event: &Event| event.text == text && self.now - event.at < OPERATOR_LINK_TIMEOUT;
+        let is_known =
+            |event: &Event| event.text == text && self.now - event.at < OPERATOR_LINK_TIMEOUT;
         if !self.events.iter().any(is_known) {
             self.log(Severity::Info, text);
         }
@@ -247,8 +248,9 @@ impl Balancer {
         let now = self.now;
         let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.at) >= ORDER_TIMEOUT;
         self.give_up("the leader has not answered", unanswered);
-        let overdue =
-            |_: &LinkId, operator: &mut Operator| now.saturating_sub(operator.since) >= OPERATOR_LINK_TIMEOUT;
+        let overdue = |_: &LinkId, operator: &mut Operator| {
+            now.saturating_sub(operator.since) >= OPERATOR_LINK_TIMEOUT
+        };
         let over: Vec<_> = self.operators.links.extract_if(.., overdue).collect();
         for (link, _) in over {
             self.operator_link_closed(link);

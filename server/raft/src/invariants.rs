@@ -95,7 +95,10 @@ pub fn check_node<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
 
 /// Checks that `take_output` left no pending work, other than work that is waiting for the disk to
 /// accept a batch. This matters because a driver may loop for as long as there is output.
-fn check_no_pending_output<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
+fn check_no_pending_output<P: Payload>(
+    node: &Node<P>,
+    output: &Output<P>,
+) -> Result<(), Violation> {
     let more = match output.persist.is_some() || output.holds_batch {
         true => node.has_output_beside_batch(),
         false => node.has_output(),

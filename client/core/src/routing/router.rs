@@ -197,7 +197,12 @@ impl Router {
     }
 
     /// Completes a request with the result of an attempt, unless the request must be retried.
-    fn handle_result(&mut self, call: &mut Call, answer: Result<Answer, NoReply>, attempts: &mut Attempts) {
+    fn handle_result(
+        &mut self,
+        call: &mut Call,
+        answer: Result<Answer, NoReply>,
+        attempts: &mut Attempts,
+    ) {
         let (ended, cause) = match answer {
             Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
                 Some(ended) => {

@@ -200,7 +200,9 @@ impl PkiFile {
             Ok(all) if all.is_empty() => Err(self.error(format!("no {kind}: {}", self.content()))),
             Ok(all) => Ok(all),
             // The legacy format for encrypted keys has PEM headers, on which the parser fails.
-            Err(_) if contains_bytes(&self.text, b"\nProc-Type: 4,ENCRYPTED") => Err(self.encrypted()),
+            Err(_) if contains_bytes(&self.text, b"\nProc-Type: 4,ENCRYPTED") => {
+                Err(self.encrypted())
+            }
             // Discard the library's error, because it may quote a line of a private key.
             Err(_) => Err(self.error(format!(
                 "no {kind}: the text after a line -----BEGIN is damaged or cut off; copy the file \
@@ -218,7 +220,8 @@ impl PkiFile {
     }
 
     fn der(&self) -> Option<&[u8]> {
-        let is_der = self.bytes.first() == Some(&SEQUENCE) && !contains_bytes(&self.bytes, b"-----BEGIN");
+        let is_der =
+            self.bytes.first() == Some(&SEQUENCE) && !contains_bytes(&self.bytes, b"-----BEGIN");
         is_der.then_some(&self.bytes)
     }
 
@@ -332,7 +335,8 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
              {file} -out new.key` adds that"
         );
     }
-    let is_rsa = matches!(key, PrivateKeyDer::Pkcs1(_)) || contains_bytes(der, &alg_id::RSA_ENCRYPTION);
+    let is_rsa =
+        matches!(key, PrivateKeyDer::Pkcs1(_)) || contains_bytes(der, &alg_id::RSA_ENCRYPTION);
     // An RSA private key takes about 1,200 bytes at 2048 bits, and about 2,350 bytes at 4096 bits.
     let kind = match (unsupported_kind(der), der.len()) {
         (Some(kind), _) => kind,

@@ -184,7 +184,10 @@ fn post(notification: Notification) {
 /// which ends the caller's responsibility for it.
 fn send_pending() -> bool {
     let attempted = locked(&OUTBOX).pending.clone();
-    if attempted.as_ref().is_some_and(|notification| !notify_supervisor(&notification.assignments())) {
+    if attempted
+        .as_ref()
+        .is_some_and(|notification| !notify_supervisor(&notification.assignments()))
+    {
         return false;
     }
     if matches!(attempted, Some(Notification::Ready(_))) {

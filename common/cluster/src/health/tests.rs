@@ -110,7 +110,10 @@ fn silent_load_balancer_is_reported_unless_it_produced_the_status() {
         three(|_, report| report.lb_list = Some(list.clone()))
     };
     assert_eq!(ids(&with(2, LbState::Silent)), ["lb-away lb-2"]);
-    assert_first_finding_mentions(&with(2, LbState::Silent), &["127.0.0.1:5012", "`store removelb lb-2`"]);
+    assert_first_finding_mentions(
+        &with(2, LbState::Silent),
+        &["127.0.0.1:5012", "`store removelb lb-2`"],
+    );
     assert_eq!(ids(&with(2, LbState::Restarting)), HEALTHY);
     assert_eq!(ids(&with(1, LbState::Silent)), HEALTHY, "it has answered");
 }
@@ -138,7 +141,10 @@ fn missing_voters_and_lack_of_a_spare_are_reported() {
     assert_eq!(ids(&cluster(5, &[1, 2, 3, 4], |_, _| {})), ["server-away srv-5"]);
     let mut two = cluster(3, &[1, 3], |_, _| {});
     assert_eq!(ids(&two), ["server-away srv-2", "no-spare-server"]);
-    assert_first_finding_mentions(&two, &["srv-2 is down: it is silent -> look at", "`store start srv-2`"]);
+    assert_first_finding_mentions(
+        &two,
+        &["srv-2 is down: it is silent -> look at", "`store start srv-2`"],
+    );
     let away = two.servers.get_mut("srv-2").unwrap();
     (away.peer, away.state) = ("10.0.0.2:6002".parse().unwrap(), State::Stopped);
     assert_first_finding_mentions(&two, &["it was stopped -> on its host, 10.0.0.2: "]);
@@ -153,11 +159,20 @@ fn missing_voters_and_lack_of_a_spare_are_reported() {
 fn missing_cluster_or_leader_is_reported() {
     let none = Status { lb: Some(balancer()), ..Status::of_servers(&[]) };
     assert_eq!(ids(&none), ["no-cluster"]);
-    assert_first_finding_mentions(&none, &["0 of 3 servers have registered", "`store addsrv --join 127.0.0.1:5001`"]);
+    assert_first_finding_mentions(
+        &none,
+        &["0 of 3 servers have registered", "`store addsrv --join 127.0.0.1:5001`"],
+    );
     let minority = cluster(3, &[3], |_, report| report.leader = None);
     assert_eq!(ids(&minority), ["no-leader", "server-away srv-1", "server-away srv-2"]);
-    assert_first_finding_mentions(&minority, &["1 of 3 voters are live, and a leader needs 2", "start the others"]);
-    assert_first_finding_mentions(&three(|_, report| report.leader = None), &["an election takes a moment"]);
+    assert_first_finding_mentions(
+        &minority,
+        &["1 of 3 voters are live, and a leader needs 2", "start the others"],
+    );
+    assert_first_finding_mentions(
+        &three(|_, report| report.leader = None),
+        &["an election takes a moment"],
+    );
 }
 
 #[test]
@@ -165,7 +180,10 @@ fn a_leader_that_commits_nothing_is_a_problem_although_all_are_live() {
     let after = |secs| three_with(&[1], |report| report.driver.commit_stalled_secs = secs);
     assert_eq!(ids(&after(4)), HEALTHY);
     assert_eq!(ids(&after(5)), ["writes-stalled"]);
-    assert_first_finding_mentions(&after(7), &["srv-1 has committed nothing for 7 s", "drops UDP packets"]);
+    assert_first_finding_mentions(
+        &after(7),
+        &["srv-1 has committed nothing for 7 s", "drops UDP packets"],
+    );
 }
 
 #[test]
@@ -175,7 +193,10 @@ fn fewer_voters_than_wanted_is_reported() {
         cluster(voters, &live, |_, report| report.settings.wanted_voters = Some(wanted))
     };
     assert_eq!(ids(&of(2, 3)), ["fewer-voters", "no-spare-server"]);
-    assert_first_finding_mentions(&of(2, 3), &["only 2 of the 3 voters", "`store config set voters 2`"]);
+    assert_first_finding_mentions(
+        &of(2, 3),
+        &["only 2 of the 3 voters", "`store config set voters 2`"],
+    );
     assert_eq!(ids(&of(4, 5)), ["fewer-voters"]);
     assert_eq!([ids(&of(4, 4)), ids(&of(5, 4))], [HEALTHY, HEALTHY]);
     // The load balancer lists a removed server for a minute.
@@ -193,7 +214,10 @@ fn two_followers_without_a_link_could_not_replace_the_leader() {
     };
     assert_eq!(ids(&with(&[2])), HEALTHY, "the other one has just started");
     assert_eq!(ids(&with(&[2, 3])), ["voters-unlinked"]);
-    assert_first_finding_mentions(&with(&[2, 3]), &["srv-2 and srv-3", "127.0.0.1:6002 and 127.0.0.1:6003"]);
+    assert_first_finding_mentions(
+        &with(&[2, 3]),
+        &["srv-2 and srv-3", "127.0.0.1:6002 and 127.0.0.1:6003"],
+    );
 }
 
 #[test]
@@ -224,7 +248,10 @@ fn full_disks_report_no_spare_server_then_refused_writes() {
     let with = |named: &[u64], trouble| three_with(named, |it| it.trouble = Some(trouble));
     assert_eq!(ids(&with(&[3], Trouble::SlowDisk)), ["server-trouble srv-3"]);
     assert_eq!(ids(&with(&[3], Trouble::DiskFull)), ["server-trouble srv-3", "no-spare-server"]);
-    assert_first_finding_mentions(&with(&[3], Trouble::DiskFull), &["srv-3 has a problem: disk-full -> make room"]);
+    assert_first_finding_mentions(
+        &with(&[3], Trouble::DiskFull),
+        &["srv-3 has a problem: disk-full -> make room"],
+    );
     for named in [&[1][..], &[2, 3]] {
         assert_eq!(ids(&with(named, Trouble::DiskFull))[0], "writes-refused");
     }
@@ -279,7 +306,10 @@ fn a_store_is_full_if_it_has_no_room_or_has_just_refused_a_write() {
     assert_eq!(ids(&with(8 * MIB, false, Some(300))), HEALTHY);
     assert_eq!(ids(&with(MIB, false, Some(0))), HEALTHY, "one item was huge");
     assert_eq!(ids(&with(10 * MIB, true, None)), HEALTHY, "it is a cache");
-    assert_first_finding_mentions(&with(11 * MIB, false, None), &["11.0 MiB of 10.0 MiB", "set memory-limit 22`"]);
+    assert_first_finding_mentions(
+        &with(11 * MIB, false, None),
+        &["11.0 MiB of 10.0 MiB", "set memory-limit 22`"],
+    );
 }
 
 #[test]
@@ -313,13 +343,22 @@ fn a_certificate_is_a_finding_from_two_weeks_before_its_end() {
     assert_eq!(ids(&port(NOW_MS + 14 * DAY_MS)), HEALTHY);
     assert_eq!(ids(&port(NOW_MS + 13 * DAY_MS)), ["certificate-expiring srv-2"]);
     assert_eq!(ids(&port(NOW_MS - 1)), ["certificate-expired srv-2"]);
-    assert_first_finding_mentions(&port(NOW_MS - DAY_MS), &["to clients has expired 1 d 0 h ago", "--tls-cert"]);
+    assert_first_finding_mentions(
+        &port(NOW_MS - DAY_MS),
+        &["to clients has expired 1 d 0 h ago", "--tls-cert"],
+    );
     let host = three_with(&[3], |it| it.vitals.host_cert_expires_ms = Some(NOW_MS + HOUR_MS));
-    assert_first_finding_mentions(&host, &["srv-3 shows to other nodes expires in 1 h 0 m", "cluster.key"]);
+    assert_first_finding_mentions(
+        &host,
+        &["srv-3 shows to other nodes expires in 1 h 0 m", "cluster.key"],
+    );
     let shown = ClientCertificate { from: [10, 0, 0, 7].into(), expires_ms: NOW_MS + HOUR_MS };
     let client = three_with(&[1], |it| it.vitals.expiring_client_cert = Some(shown));
     assert_eq!(ids(&client), ["client-certificate-expiring srv-1"]);
-    assert_first_finding_mentions(&client, &["a client at 10.0.0.7 has shown srv-1 a certificate that expires in 1 h"]);
+    assert_first_finding_mentions(
+        &client,
+        &["a client at 10.0.0.7 has shown srv-1 a certificate that expires in 1 h"],
+    );
 }
 
 #[test]
@@ -343,8 +382,14 @@ fn nodes_that_differ_or_are_closed_are_named() {
     let of_release = three(|id, report| {
         (report.settings.wanted_voters, report.limit_bytes) = (None, id / 2 * 2 * MIB);
     });
-    assert_first_finding_mentions(&of_release, &["memory limit: 2 MiB (srv-2, srv-3), none (srv-1)"]);
-    assert_first_finding_mentions(&three_with(&[1, 3], |it| it.open_to_all = true), &["reaches srv-1, srv-3 can"]);
+    assert_first_finding_mentions(
+        &of_release,
+        &["memory limit: 2 MiB (srv-2, srv-3), none (srv-1)"],
+    );
+    assert_first_finding_mentions(
+        &three_with(&[1, 3], |it| it.open_to_all = true),
+        &["reaches srv-1, srv-3 can"],
+    );
     let old = three_with(&[2], |it| it.version = "0.0.9".to_owned());
     assert_eq!(ids(&old), ["versions-differ"]);
     assert_first_finding_mentions(&old, &["0.0.9 (srv-2)"]);
@@ -356,11 +401,17 @@ fn wrong_clock_is_distinguished_from_wrong_cluster_time() {
     assert_eq!(ids(&behind(&[1, 2, 3], 1999)), HEALTHY);
     assert_eq!(ids(&behind(&[3], 2000)), ["clock-off srv-3"]);
     assert_eq!(ids(&behind(&[1, 3], DAY_MS)), ["cluster-time-off"]);
-    assert_first_finding_mentions(&behind(&[1, 3], DAY_MS), &["86400 s ahead", "`store reset-time`"]);
+    assert_first_finding_mentions(
+        &behind(&[1, 3], DAY_MS),
+        &["86400 s ahead", "`store reset-time`"],
+    );
     let ahead = three_with(&[1], |it| it.driver.clock_ahead_ms = 60_000);
     assert_first_finding_mentions(&ahead, &["that of srv-1 is 60 s ahead of the cluster's time"]);
     let time = |named: &[u64], ms| three_with(named, |it| it.driver.time_ms = Some(ms));
-    assert_first_finding_mentions(&time(&[1, 2, 3], NOW_MS + DAY_MS), &["that of lb-1 is 86400 s behind"]);
+    assert_first_finding_mentions(
+        &time(&[1, 2, 3], NOW_MS + DAY_MS),
+        &["that of lb-1 is 86400 s behind"],
+    );
     assert_eq!(ids(&time(&[1, 2], NOW_MS - 9000)), HEALTHY, "these reports are old");
 }
 
@@ -380,7 +431,10 @@ fn old_failing_or_unscheduled_backups_are_reported() {
     assert_eq!(ids(&with(Some(2 * HOUR_MS), &[2], 10)), HEALTHY, "another server has written it");
     assert_eq!(ids(&with(Some(HOUR_MS), &[1, 2, 3], 10)), ["backup-failing"]);
     assert_eq!(ids(&with(Some(2 * HOUR_MS + 1), &[], 10)), ["backup-old"]);
-    assert_first_finding_mentions(&with(Some(DAY_MS), &[2], 10), &["is 1 d 0 h old", "attempt failed: no room"]);
+    assert_first_finding_mentions(
+        &with(Some(DAY_MS), &[2], 10),
+        &["is 1 d 0 h old", "attempt failed: no room"],
+    );
     let log = |log_ms| {
         let last_ms = Some(NOW_MS - HOUR_MS);
         let backups = Backups { last_ms, log_ms: Some(log_ms), ..Backups::every(3600) };

@@ -313,7 +313,11 @@ impl Backups {
         self.is_wanted |= shipped.has_gap;
     }
 
-    fn update_own_state(&mut self, driver: &mut Driver, change: impl FnOnce(&mut control::Backups)) {
+    fn update_own_state(
+        &mut self,
+        driver: &mut Driver,
+        change: impl FnOnce(&mut control::Backups),
+    ) {
         if let Some(mut own) = driver.published().backups.clone() {
             change(&mut own);
             driver.published_mut().backups = Some(own);

@@ -242,13 +242,14 @@ impl Transport {
         acknowledged: Option<Reached>,
     ) -> Option<(NodeId, bool)> {
         let caller = &hello.from;
-        let from = match self.gate.check(caller, acknowledged, self.other_live_address(caller, link)) {
-            Ok(from) => from,
-            Err(why) => {
-                turn_away(link, &why);
-                return None;
-            }
-        };
+        let from =
+            match self.gate.check(caller, acknowledged, self.other_live_address(caller, link)) {
+                Ok(from) => from,
+                Err(why) => {
+                    turn_away(link, &why);
+                    return None;
+                }
+            };
         self.gate.enters(from, caller);
         let number = LINKS.fetch_add(1, Ordering::Relaxed);
         let peer = self.peers.entry(from).or_default();

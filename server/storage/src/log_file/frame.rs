@@ -93,7 +93,11 @@ pub(super) fn put(
 /// from an earlier use of the file, or one copied to another offset, is therefore never valid.
 pub(super) fn look(bytes: &[u8], seed: u32, offset: usize) -> Found {
     let Some(head) = head(bytes, seed, offset) else { return Found::Nothing };
-    if body_is_valid(bytes, head, seed, offset) { Found::Record(head) } else { Found::HeadAlone(head) }
+    if body_is_valid(bytes, head, seed, offset) {
+        Found::Record(head)
+    } else {
+        Found::HeadAlone(head)
+    }
 }
 
 /// Returns the record header at the beginning of `bytes`, if it is valid.

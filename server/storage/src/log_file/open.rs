@@ -361,7 +361,12 @@ fn write_again(file: &File, end: usize) -> io::Result<()> {
 
 /// Durably appends a stop record if the segment has space for it, and returns the number of bytes
 /// written. The record makes the segment distinguishable from its state before this start.
-fn write_startup_marker(file: &File, active: &Segment, end: usize, votes: u16) -> io::Result<usize> {
+fn write_startup_marker(
+    file: &File,
+    active: &Segment,
+    end: usize,
+    votes: u16,
+) -> io::Result<usize> {
     if end + STOP_BYTES + LAST_BYTES > active.capacity {
         return Ok(0);
     }

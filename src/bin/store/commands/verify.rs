@@ -19,7 +19,8 @@ A server repairs itself from the others when it starts, or says why it cannot; d
 tells what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
 
 /// Advice about files that could not be read.
-const UNREADABLE_ADVICE: &str = "What is UNREADABLE may be intact: check it again when it can be read.";
+const UNREADABLE_ADVICE: &str =
+    "What is UNREADABLE may be intact: check it again when it can be read.";
 
 /// The findings about one server or backup.
 struct Report {

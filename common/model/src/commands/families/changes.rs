@@ -13,8 +13,10 @@ use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY, STANDALONE,
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL | FORMAT_3),
-    Spec::read("changes.list", -2, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction)
+        .with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.list", -2, NO_KEY, reject_in_transaction)
+        .with(STANDALONE | INTERNAL | FORMAT_3),
     Spec::read("changes.keys", -1, NO_KEY, reject_in_transaction)
         .with(STANDALONE | INTERNAL | FULL_RIGHTS | since(5)),
 ];

@@ -80,11 +80,13 @@ impl Process {
             self.last_pause = now - late..now;
         }
         self.recent_us = decayed(self.recent_us, passed, SECOND_US) + pause;
-        self.recent_queued_us = decayed(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
+        self.recent_queued_us =
+            decayed(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
         self.lasting_us = decayed(self.lasting_us, passed, LASTING_US) + pause;
         let each_ns = queued * 1000 / used.runs.saturating_sub(before.runs).max(1);
         for (queued_ns, within) in self.queued_ns.iter_mut().zip([SECOND_US, LASTING_US]) {
-            *queued_ns = decayed(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
+            *queued_ns =
+                decayed(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
         }
         let weight = passed.min(TIMER_INTERVAL_US);
         self.late_us = decayed(self.late_us, weight, 8 * TIMER_INTERVAL_US)

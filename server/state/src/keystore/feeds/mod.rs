@@ -57,9 +57,7 @@ impl Feeds {
     fn records_expiries(&self, source: &ExpirySource<'_>, clock_ms: u64) -> bool {
         let dues = source.deadlines.after(source.keyspace.clock_ms());
         match self.history.is_unwatched() && !self.keyspace_events.is_on() {
-            true => {
-                dues.take_while(|due| due.ms <= clock_ms).nth(MAX_UNWATCHED_EXPIRIES).is_none()
-            }
+            true => dues.take_while(|due| due.ms <= clock_ms).nth(MAX_UNWATCHED_EXPIRIES).is_none(),
             false => self.has_expiry_events(),
         }
     }

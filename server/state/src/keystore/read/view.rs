@@ -118,7 +118,8 @@ impl View<'_> {
         let (mut last, swap) = (*effects, effects.swap().unwrap_or(Swap::NONE));
         let (mut bytes, mut work_bytes) = (0, 0);
         for (effect, length) in effects.sized() {
-            let is_large = length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
+            let is_large =
+                length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
             let is_full = bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes;
             if is_full || (is_large && bytes > 0) {
                 let changes = &last.changes[..bytes];

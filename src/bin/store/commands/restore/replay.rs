@@ -162,7 +162,11 @@ pub(super) fn of_server(
 
 /// Rejects a log that belongs to a different cluster than the backup. This compares ids, because
 /// terms cannot tell clusters apart: two unrelated clusters both count their terms from 1.
-fn reject_foreign_log(state: &ReplayedState, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
+fn reject_foreign_log(
+    state: &ReplayedState,
+    cluster: Option<ClusterId>,
+    files: &Files,
+) -> CommandResult {
     let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
     let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
     // After `store recover`, a former member continues its log under a new cluster id.

@@ -43,7 +43,8 @@ pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     launch::prepare(&mut config, data_dir)?;
     let (lb, mut processes) = start(&config, data_dir)?;
     let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
-    let within = if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
+    let within =
+        if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
     let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, within)?;
     let after = began.elapsed().as_secs_f64();
     say!("{name} ({leader}) leads: the cluster serves after {after:.2} s.\n");
@@ -131,7 +132,8 @@ async fn demonstrate(lb: SocketAddr, began: Instant) -> Result<(), client::Error
     let key = format!("store-up-check-{}", std::process::id());
     // Use a long deadline, because the leader may have only just been elected, or may change.
     let access = access::access();
-    let options = client::Options { deadline: LEADER_TIMEOUT, access, ..client::Options::default() };
+    let options =
+        client::Options { deadline: LEADER_TIMEOUT, access, ..client::Options::default() };
     let cluster = client::Cluster::new(vec![lb], options);
     cluster.delete(&key).await?;
     let asked = Instant::now();
