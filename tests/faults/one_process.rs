@@ -282,9 +282,9 @@ fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
             }
         };
         assert!(refusal.starts_with("-MISCONF"), "{refusal}");
-        host.running.as_ref().unwrap().output().find("only deletes are taken").ok_or(refusal)
+        host.running.as_ref().unwrap().output().find("accepted are deletes").ok_or(refusal)
     });
-    host.start().says("only deletes are taken");
+    host.start().says("accepted are deletes");
     let mut client = host.connect();
     assert_eq!(client.ask("GET 1"), value);
     assert!(client.ask("SET more 1").starts_with("-MISCONF"));

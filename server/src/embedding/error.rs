@@ -10,7 +10,8 @@ use replica::control::Ending;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The id is not a member of the network.
-    #[error("{0} is not a member of the network: give one of the ids that it was made with")]
+    #[error("{0} is not a member of the network: use one of the ids that the network was created \
+         with")]
     NotAMember(NodeId),
     /// A replica with this id is already running in this process.
     #[error("{0} is running already: stop it, and wait until it has stopped")]
@@ -31,7 +32,7 @@ pub enum StartError {
     #[error("{0}")]
     Folder(String),
     /// The state machine panicked while restoring its snapshot.
-    #[error("the state machine panicked while it took its snapshot: see its message")]
+    #[error("the state machine panicked while taking a snapshot: see the panic message")]
     Panicked,
 }
 
@@ -46,12 +47,13 @@ pub enum ProposeError {
         usize,
     ),
     /// The command was not executed, because no leader accepted it in time.
-    #[error("not executed, because no leader took the command in time: propose it again")]
+    #[error("not executed, because no leader accepted the command in time: propose it again")]
     NotExecuted,
     /// The command may or may not be executed, now or later.
     #[error(
-        "the outcome is unknown: the deadline passed, or the replica skipped ahead by a snapshot; \
-         look whether the command took effect before it is proposed again"
+        "the outcome is unknown: the deadline passed, or the replica skipped ahead by \
+             installing a snapshot; check whether the command took effect before proposing it \
+             again"
     )]
     OutcomeUnknown,
     /// The replica has stopped. If it had accepted the command, the outcome is unknown.
@@ -82,7 +84,7 @@ pub enum Failure {
     #[error("{0}")]
     Refused(String),
     /// The state machine panicked.
-    #[error("the replica's thread panicked, most likely in its state machine: see its message")]
+    #[error("the replica's thread panicked, most likely in its state machine: see the panic message")]
     Panicked,
 }
 

@@ -62,7 +62,7 @@ impl Embedded {
         };
         let path = resources.config.keystore_file.display().to_string();
         let taken = disk.keystore.run(program).map_err(anyhow::Error::msg);
-        taken.with_context(|| format!("the state machine cannot take its state in {path}"))?;
+        taken.with_context(|| format!("the state machine cannot load its state from {path}"))?;
         let mut member = Member::start(resources, cluster, id, disk)?;
         member.devices.transport.cut_by(is_cut_from);
         Ok(Embedded(member))

@@ -347,7 +347,7 @@ impl Member {
         if let Some((state, meta)) = checkpoint
             && let Err(error) = keystore_file::write(&resources.config.keystore_file, &state, &meta)
         {
-            tracing::warn!(%error, "no checkpoint at the end; the next start replays the log");
+            tracing::warn!(%error, "no checkpoint was written at shutdown; the next start replays the log");
         }
         let (path, keystore) = (&resources.config.keystore_file, replica.driver().keystore());
         if resources.folder.is_on_disk()

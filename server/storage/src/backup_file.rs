@@ -231,19 +231,19 @@ impl<R: Read> Opened<R> {
         }
         let (version, length) = ((&head[8..]).get_u32_le(), (&head[12..]).get_u32_le() as usize);
         if length > MAX_TEXT_BYTES {
-            return Err(damaged(path, 0, "the length of its head cannot be"));
+            return Err(damaged(path, 0, "its header has an invalid length"));
         }
         take(&mut head, length + 4)?;
         let (covered, mut crc) = head.split_at(HEAD_BYTES + length);
         if crc.get_u32_le() != crc32c::crc32c(covered) {
-            return Err(damaged(path, 0, "the checksum of its head does not match"));
+            return Err(damaged(path, 0, "the checksum of its header does not match"));
         }
         if version != VERSION {
             let file = path.to_owned();
             return Err(KeystoreFileError::NewerVersion { file, version, known: VERSION });
         }
         let about = serde_json::from_slice(&head[HEAD_BYTES..HEAD_BYTES + length])
-            .map_err(|_| damaged(path, 0, "its head describes nothing"))?;
+            .map_err(|_| damaged(path, 0, "its header cannot be decoded"))?;
         Ok(Opened { about, rest: file, head_bytes: head.len() as u64, size })
     }
 
@@ -255,7 +255,7 @@ impl<R: Read> Opened<R> {
         // The header's item count includes hidden items, such as scripts and subscriptions.
         let items = keystore.position().sum.items;
         if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
-            return Err(damaged(path, 0, "its head describes other contents"));
+            return Err(damaged(path, 0, "its header does not match its contents"));
         }
         let about = BackupMeta { hidden_items: items - keystore.len(), ..about };
         Ok(Backup { about, keystore, meta })

@@ -100,7 +100,7 @@ pub enum FolderError {
     },
     /// Both copies of the identity are damaged or missing.
     #[error(
-        "{file} is damaged: {what}; put a copy of it back, or {way_out}", file = file.display()
+        "{file} is damaged: {what}; restore it from a copy, or {way_out}", file = file.display()
     )]
     Damaged {
         /// The path of the identity file.

@@ -16,9 +16,10 @@ const FILE_NAME: &str = "superseded";
 /// The error returned for a directory whose cluster has been superseded by a rival.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "after a recovery, another cluster has taken the place of this server's cluster, so it serves no \
-     more. Its data stay in {dir}, and may have writes that the other cluster lacks. To join that \
-     cluster, move the data directory away, and start on an empty one with the cluster key",
+    "after a recovery, another cluster has taken the place of this server's cluster, so it \
+         serves no more requests. Its data remains in {dir}, and may include writes that the \
+         other cluster lacks. To join that cluster, move the data directory away, and start \
+         with an empty one and the cluster key",
     dir = .0.display()
 )]
 pub struct Superseded(PathBuf);

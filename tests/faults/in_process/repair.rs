@@ -91,7 +91,7 @@ fn lost_entries_are_fetched_from_the_others() {
     flip(&segments(&trio, id)[0], 200 * 1024);
     trio.run(id);
     is_whole(&trio, id, 100);
-    said(&trio, "are to be fetched from the others");
+    said(&trio, "will be fetched from the other servers");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_lost_checkpoint_is_sent_again_when_the_log_is_too_short() {
     fs::remove_file(trio.home(id).join("keystore-file")).unwrap();
     trio.run(id);
     is_whole(&trio, id, 1000);
-    said(&trio, "are to be fetched from the others");
+    said(&trio, "will be fetched from the other servers");
     // It is a whole member again, over another start too.
     trio.stop(id);
     trio.run(id);
@@ -173,7 +173,7 @@ fn data_that_differ_are_fetched_anew() {
     fs::write(trio.home(id).join("refetch"), "a test").unwrap();
     trio.run(id);
     is_whole(&trio, id, 200);
-    said(&trio, "a test: everything is fetched anew");
+    said(&trio, "a test: all data is fetched again");
     assert!(!trio.home(id).join("refetch").exists());
 }
 

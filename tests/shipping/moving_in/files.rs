@@ -54,7 +54,7 @@ fn nothing_of_a_damaged_file_is_stored_and_what_is_left_is_named() {
         load(&cluster, bytes, "").expect(1).complains(why).complains("nothing was copied");
     }
     migrate(&cluster, "missing.rdb").expect(2).complains("cannot read missing.rdb");
-    migrate(&cluster, "/dev/zero").expect(2).complains("no regular file");
+    migrate(&cluster, "/dev/zero").expect(2).complains("not a regular file");
     load(&cluster, &sound, "--follow").expect(2);
     load(&cluster, &sound, "--check").expect(1).says("Problem: 1 of type list: larger than");
     ours.expect(&[("SELECT 3", "+OK"), ("DBSIZE", ":0")]);

@@ -119,7 +119,7 @@ fn what_is_no_whole_listing_is_an_error() {
     let expired = "<Error><Code>ExpiredToken</Code><Message>Too\x1b old</Message><Token-0>hush</Token-0></Error>";
     std::thread::scope(|scope| {
         for (fault, why) in [
-            (Fault::Answer(200, "<html><p>Log in</p></html>"), "no listing"),
+            (Fault::Answer(200, "<html><p>Log in</p></html>"), "not a bucket listing"),
             (Fault::Answer(200, partial), "only a part"),
             (Fault::Answer(400, expired), "ExpiredToken: Too  old"),
         ] {

@@ -52,7 +52,7 @@ pub(crate) fn examine(
             return Ok(Action::Load(Box::new(Load::first(ledger, source))));
         }
         (Some(source), Some(_)) if source.is_guard() => complain!(
-            "store: serving its own data: {} has none, as an AOF is written only at a clean stop",
+            "store: starting with its own data: {} has none, as an AOF is written only at a clean stop",
             source.path().display()
         ),
         (Some(source), Some((node, settings))) => {
@@ -62,7 +62,7 @@ pub(crate) fn examine(
             }
         }
         (None, Some(_)) => complain!(
-            "store: serving its own data, from {}, although Redis would find none: to begin empty, send FLUSHALL",
+            "store: starting with its own data, from {}, although Redis would find none: to begin empty, send FLUSHALL",
             data_dir.dir().display()
         ),
         (_, None) => {}
@@ -110,7 +110,7 @@ fn is_chosen(
         Choice::File => return Ok(true),
         Choice::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
             complain!(
-                "store: serving its own data, although Redis would find no AOF, and begin empty"
+                "store: starting with its own data, although Redis would find no AOF, and begin empty"
             );
         }
         Choice::Same | Choice::Beside => {}
@@ -120,7 +120,7 @@ fn is_chosen(
             let kept =
                 source.keep(KEPT).inspect_err(|error| complain!("store: warning: {error:#}"));
             complain!(
-                "store: serving its own data, which may be newer than {shown}. To go back to that file, stop the store and run `{}`",
+                "store: starting with its own data, which may be newer than {shown}. To go back to that file, stop the store and run `{}`",
                 restore_command(kept.as_ref().unwrap_or(source).path(), data_dir)
             );
         }

@@ -160,8 +160,8 @@ impl Backups {
         }
         self.note_writers(now, driver);
         let Some(chosen) = self.choose_for_backup(now, driver) else {
-            let why = "there is no schedule: begin one by `store config set backup-to PLACE`, or start \
-                       the servers with --backup-to";
+            let why = "there is no schedule for backups: create one with `store config set backup-to \
+                 PLACE`, or start the servers with --backup-to";
             return OrderOutcome::Refused(why.to_owned());
         };
         if self.is_backup_in_progress(now, driver) || self.writers.contains_key(&chosen) {

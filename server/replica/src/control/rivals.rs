@@ -186,7 +186,7 @@ impl RivalsHandler<'_> {
         let json = serde_json::to_string(&all).expect("they are plain data");
         let change = Change::of(Source::Membership, STOPPED_RIVALS, Some(json));
         if self.driver.local.configure(now, &change).is_ok() {
-            tracing::error!(rivals = ?all, "a rival cluster has given way: see `store status`");
+            tracing::error!(rivals = ?all, "a rival cluster has yielded to this one: see `store status`");
             *proposed = (term, self.driver.node().last_index());
         }
     }

@@ -62,19 +62,20 @@ impl NeedsRestart {
     /// Creates the error for a log-file that has failed permanently.
     pub(crate) fn disk_failed(error: impl std::fmt::Display) -> Self {
         NeedsRestart(format!(
-            "{error}; what a failed write left behind cannot be known, so nothing more is built on \
-             it: check the disk; a start recovers from what it holds, and from the other servers"
+            "{error}; the server stops, because the file's contents are unknown after a \
+                 failed write. Check the disk. The next start recovers from the disk, and from \
+                 other servers if there are any"
         ))
     }
 
     /// Creates the error for an in-memory state that no longer matches the applied entries.
     pub(crate) fn memory_failed(error: impl std::fmt::Display) -> Self {
-        NeedsRestart(format!("{error}; a start reads everything from the disk again"))
+        NeedsRestart(format!("{error}; the next start reloads all data from the disk"))
     }
 
     /// Creates the error for data that differs from the other servers'.
     pub(crate) fn data_differ(why: impl std::fmt::Display) -> Self {
-        NeedsRestart(format!("{why}: a start fetches everything from the other servers"))
+        NeedsRestart(format!("{why}: the next start fetches all data from the other servers"))
     }
 }
 

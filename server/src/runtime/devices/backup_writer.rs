@@ -108,7 +108,7 @@ impl Finish for Confirmation {
     fn finish(&self, finished: Finished) {
         let result = match finished.complete {
             true => Ok(()),
-            false => Err("it cannot tell now whether its data are current".to_owned()),
+            false => Err("the server cannot currently confirm that its data is up to date".to_owned()),
         };
         self.inbox.push(Arrival::BackupConfirmed(self.asker.clone(), result));
     }
@@ -139,11 +139,11 @@ pub(crate) fn is_too_early(driver: &Driver) -> bool {
 /// reached.
 pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     if driver.local.awaits_state {
-        return refuse(resources, &asker, "it is taking over a snapshot");
+        return refuse(resources, &asker, "the server is installing a snapshot");
     }
     let frozen = driver.keystore().freeze();
     let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
-        return refuse(resources, &asker, "it has just taken over a snapshot");
+        return refuse(resources, &asker, "the server has just installed a snapshot");
     };
     let MemberInfo { name, .. } = &resources.info;
     let (cluster, server) = (Some(driver.process().cluster), name.clone());
@@ -243,7 +243,7 @@ impl LogShipper {
             match told.recv_timeout(STALLED_AFTER) {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => break format!("{error:#}"),
-                Err(RecvTimeoutError::Timeout) => break "the place is too slow".to_owned(),
+                Err(RecvTimeoutError::Timeout) => break "the backup location is too slow".to_owned(),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         };

@@ -220,7 +220,7 @@ fn watch(file: &Weak<DumpFile>) {
         if !std::mem::replace(&mut has_failed, result.is_err())
             && let Err(error) = result
         {
-            tracing::warn!("cannot look after Redis's files: {error:#}");
+            tracing::warn!("cannot maintain Redis's files: {error:#}");
         }
         std::thread::sleep(CHECK_INTERVAL);
     }

@@ -103,7 +103,7 @@ impl Drop for LogWriter {
         }
         let mut log = locked(&self.log);
         if let Err(error) = log.note_commit(self.commit).and_then(|()| log.finish()) {
-            tracing::debug!(%error, "the log ends without its mark");
+            tracing::debug!(%error, "the log was closed without its end mark");
         }
     }
 }

@@ -389,7 +389,7 @@ impl Threads for RealDevices {
         let failed = task.not_run();
         let thread = std::thread::Builder::new().name("transaction".to_owned());
         if let Err(error) = thread.spawn(move || inbox.push(Input::Ran(task.run()))) {
-            tracing::warn!(%error, "a long transaction gets no thread: raise the limit of processes");
+            tracing::warn!(%error, "cannot start a thread for a long transaction: raise the process limit");
             self.resources.inbox.push(Input::Ran(failed));
         }
     }
@@ -438,7 +438,8 @@ impl ServerFolder for RealDevices {
         files.has_tried_refetch |= files.refetch.start(move || {
             let noted = quarantine::want_refetch(&dir, &why);
             if !is_retry && let Err(error) = &noted {
-                tracing::error!(%error, "the need for a repair cannot be noted on its disk: it is tried again");
+                tracing::error!(%error, "cannot record on disk that this server needs a repair; this will be \
+                     retried");
             }
             noted.is_ok()
         });

@@ -342,7 +342,7 @@ impl Side {
         let found = keystore_file::verify(&self.path, file()?, open.length)
             .map_err(|error| error.to_string())?;
         if found != *meta {
-            return Err("it stands for something else than was announced".to_owned());
+            return Err("the snapshot does not match the one that was announced".to_owned());
         }
         open.file.sync_all().map_err(|error| error.to_string())?;
         let (sender, old) = mpsc::channel();

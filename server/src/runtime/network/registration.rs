@@ -114,7 +114,7 @@ impl Receive for LbReceiver {
             Lane::Request => return self.route(frame),
             Lane::Urgent | Lane::Large => return self.route_once(frame, lane == Lane::Large),
             Lane::Bulk | Lane::Snapshot => {
-                return self.link.link.close("a load balancer has nothing to say on this lane");
+                return self.link.link.close("unexpected message from a load balancer on this lane");
             }
         }
         match ToServer::from_json(&frame) {

@@ -79,7 +79,7 @@ fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<Replayed
         read => read.with_context(|| format!("cannot read {}", path.display()))?,
     };
     let Some((at, membership, saved)) = decode_snapshot(bytes.into()) else {
-        bail!("{} is damaged: put a copy of it back", path.display());
+        bail!("{} is damaged: restore it from a copy", path.display());
     };
     ensure_same_members(path, &membership, &state)?;
     if at.index > 0 {
@@ -113,7 +113,8 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
     let (index, term) = (state.meta.index, state.meta.term);
     let mut found = log_file::read_unconverted(path, index)?;
     let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
-    ensure!(is_reached, "{} begins after the snapshot beside it: put that back", path.display());
+    ensure!(is_reached, "{} begins after the end of the snapshot in the same directory: restore the matching \
+         snapshot", path.display());
     for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
         ensure_same_members(path, membership, state)?;
     }

@@ -42,8 +42,8 @@ pub(crate) fn quarantine_folder(
     tracing::error!(
         why,
         kept = %aside.display(),
-        "this server does not know any more what it has promised: its data are set aside, and it \
-         joins as a new server"
+        "this server has lost the record of its votes and acknowledgements: its data is \
+             set aside, and it joins as a new server"
     );
     progress(Progress::SetAside { why: why.to_owned(), aside });
     Ok(())
@@ -82,7 +82,7 @@ pub(crate) fn identify(
             return Err(error.into());
         };
         incarnation = known.incarnations.last();
-        tracing::warn!(%error, "this start could not be recorded: it counts as the one before it");
+        tracing::warn!(%error, "this start could not be recorded, so it counts as the previous start");
     }
     Ok(MemberInfo { folder: own, name, peer, client, incarnation, standby: config.standby })
 }

@@ -175,30 +175,33 @@ pub(crate) fn read(
             file = %torn.file.display(),
             offset = torn.offset,
             bytes = torn.bytes,
-            "a torn write at the end of the log was cut; nothing of it was acknowledged"
+            "a torn write at the end of the log was removed; none of it had been \
+                 acknowledged"
         );
     }
     let mut found = match recovery::decide(Found { id: NodeId(id.0), checkpoint, log }) {
         Decision::Start(found) => found,
         Decision::Amnesia(why) => return Ok(Read::Amnesia(why)),
         Decision::Refuse(why) => anyhow::bail!(
-            "{why}: put the damaged files back from a copy, or begin anew from a backup"
+            "{why}. Restore the damaged files from a copy, or create a new cluster from a \
+                 backup with `store restore`"
         ),
     };
     if lost {
         found.notes.push(format!(
-            "{} is lost: its state is made anew from the log and the other servers",
+            "{} is lost: the state is rebuilt from the log and, if necessary, from other \
+                 servers",
             config.keystore_file.display()
         ));
     }
     if let Some(why) = quarantine::wanted_refetch(&config.dir)? {
-        found.notes.push(format!("{why}: everything is fetched anew from the other servers"));
+        found.notes.push(format!("{why}: all data is fetched again from the other servers"));
         forget_state(config, &mut found)?;
         state = None;
     }
     if !found.notes.is_empty() || found.restored.floor.is_some() {
         for note in &found.notes {
-            tracing::warn!("the disk is repaired: {note}");
+            tracing::warn!("repairing the server's files: {note}");
         }
         say(Progress::Repairing { what: found.notes.join("; ") });
     }

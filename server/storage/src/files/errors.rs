@@ -53,13 +53,13 @@ pub fn judge(error: &io::Error) -> Diagnosis {
     use Meaning::{Refuse, Restart, Wait};
     let (meaning, trouble, advice) = match (error.kind(), error.raw_os_error()) {
         (ErrorKind::StorageFull | ErrorKind::WriteZero, _) => {
-            (Wait, Trouble::DiskFull, "make room on its disk")
+            (Wait, Trouble::DiskFull, "free space on its disk")
         }
         (ErrorKind::QuotaExceeded, _) => {
-            (Wait, Trouble::OverQuota, "make room there, or raise the quota of its user")
+            (Wait, Trouble::OverQuota, "free space there, or raise the user's quota")
         }
         (ErrorKind::ReadOnlyFilesystem, _) => {
-            (Wait, Trouble::ReadOnly, "let its file system be written to")
+            (Wait, Trouble::ReadOnly, "make its file system writable")
         }
         (_, Some(EMFILE)) => {
             (Wait, Trouble::TooManyFiles, "raise the limit of open files (ulimit -n)")
@@ -69,16 +69,16 @@ pub fn judge(error: &io::Error) -> Diagnosis {
         }
         (ErrorKind::OutOfMemory, _) => (Wait, Trouble::NoMemory, "free memory on this machine"),
         (ErrorKind::Interrupted | ErrorKind::WouldBlock, _) => {
-            (Wait, Trouble::DiskFails, "if it lasts, check its disk")
+            (Wait, Trouble::DiskFails, "if this persists, check its disk")
         }
         (ErrorKind::PermissionDenied, _) => {
-            (Refuse, Trouble::NoPermission, "let the server's user write there")
+            (Refuse, Trouble::NoPermission, "give the server's user permission to write there")
         }
         (ErrorKind::FileTooLarge, _) => {
-            (Refuse, Trouble::DiskFails, "raise the limit of a file's size (ulimit -f)")
+            (Refuse, Trouble::DiskFails, "raise the file size limit (ulimit -f)")
         }
         (ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory, _) => {
-            (Refuse, Trouble::DiskFails, "put back what was there")
+            (Refuse, Trouble::DiskFails, "restore the original file or directory")
         }
         _ => (Restart, Trouble::DiskFails, "check its disk"),
     };

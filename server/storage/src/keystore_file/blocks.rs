@@ -151,35 +151,35 @@ impl<'a, R: Read> Blocks<'a, R> {
         let Sections { settings, databases, history, ring, parts, .. } = &mut self.sections;
         let mut body = &block.body[..];
         match block.kind {
-            SESSIONS if self.has_sessions => return Err("its sessions come twice"),
+            SESSIONS if self.has_sessions => return Err("it has two session blocks"),
             kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
                 self.sections.sessions =
-                    self.sessions_with(block).ok_or("these are no sessions")?;
+                    self.sessions_with(block).ok_or("the sessions cannot be decoded")?;
                 self.has_sessions = true;
             }
             SETTINGS => {
                 *settings =
-                    Arc::new(serde_json::from_slice(body).or(Err("these are no settings"))?);
+                    Arc::new(serde_json::from_slice(body).or(Err("the settings cannot be decoded"))?);
             }
-            DATABASES => *databases = Databases::decode(body).ok_or("these are no databases")?,
+            DATABASES => *databases = Databases::decode(body).ok_or("the databases cannot be decoded")?,
             HISTORY => {
                 take_event_id(&mut body)
                     .filter(|id| history.get_or_insert_with(|| History::after(*id)).restore(body))
-                    .ok_or("these are no events")?;
+                    .ok_or("the events cannot be decoded")?;
             }
             VERSIONS => {
                 let is_valid = history.as_mut().is_some_and(|it| it.restore_versions(body));
-                is_valid.then_some(()).ok_or("these are no versions of hashes")?;
+                is_valid.then_some(()).ok_or("the versions of hashes cannot be decoded")?;
             }
             MESSAGES => {
                 take_event_id(&mut body)
                     .filter(|id| ring.get_or_insert_with(|| Ring::after(*id)).restore(body))
-                    .ok_or("these are no messages")?;
+                    .ok_or("the messages cannot be decoded")?;
             }
-            PART if Part::new(0, false, body).is_none() => return Err("these are no effects"),
+            PART if Part::new(0, false, body).is_none() => return Err("the effects cannot be decoded"),
             PART => parts.push(Bytes::copy_from_slice(body)),
             PROGRAM => self.program.extend_from_slice(body),
-            POSITION => return Err("its position comes twice"),
+            POSITION => return Err("it has two position blocks"),
             _ => return Err("there is no such kind of block"),
         }
         Ok(())
@@ -204,11 +204,11 @@ impl<'a, R: Read> Blocks<'a, R> {
         let Some([_, items, contents, _]) =
             footer.filter(|footer| (footer[0], footer[3]) == (count, digest))
         else {
-            let what = "the footer does not match what is before it";
+            let what = "the footer does not match the preceding blocks";
             return Err(self.damaged(&block, what));
         };
         if self.at != self.size {
-            return Err(self.damaged(&block, "there are bytes behind the footer"));
+            return Err(self.damaged(&block, "there are bytes after the footer"));
         }
         Ok(Some(Footer { items, contents, block }))
     }

@@ -101,7 +101,7 @@ pub fn read_from<R: Read>(
         let keystore = Keystore::restored(start.hasher, start.position.clone(), parts, sections);
         let found = keystore.position().sum;
         if found.items != footer.items || found.items != start.position.sum.items {
-            return Err(blocks.damaged(&footer.block, "there are more or fewer items than it says"));
+            return Err(blocks.damaged(&footer.block, "the number of items differs from the recorded count"));
         }
         if contents.unwrap_or(found.contents) != footer.contents {
             let what = "the items are not those that were written";
@@ -163,7 +163,7 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
             let length = body.try_get_u32_le().map_err(|_| "an item is cut short")? as usize;
             let (mut item, rest) = body.split_at_checked(length).ok_or("an item is cut short")?;
             if block.is_format0 {
-                format0::item(item, &mut converted).ok_or("these bytes are no item")?;
+                format0::item(item, &mut converted).ok_or("an item cannot be decoded")?;
                 item = &converted;
             }
             restorer.put(Some(group), item)?;
@@ -329,7 +329,7 @@ pub fn read_in_parts<R: Read>(
     };
     finish(part);
     if items != footer.items {
-        return Err(blocks.damaged(&footer.block, "there are more or fewer items than it says"));
+        return Err(blocks.damaged(&footer.block, "the number of items differs from the recorded count"));
     }
     Ok(start.meta)
 }

@@ -82,8 +82,8 @@ pub enum LogError {
     /// An earlier write or sync failed. It is unknown how much of it reached the disk, so the log
     /// can no longer guarantee durability.
     #[error(
-        "an earlier write or sync of the log failed: the server must restart with the data of its \
-         disk"
+        "an earlier write or sync of the log failed: the server must restart and reload \
+             its data from the disk"
     )]
     Poisoned,
     /// The caller skipped an index, or would replace a committed entry.

@@ -47,12 +47,12 @@ pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
 /// # Errors
 /// Returns a description of the problem. A damaged excerpt is never decoded partially.
 pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> {
-    let head = bytes.get(..HEAD_BYTES).ok_or("it ends within its head")?;
-    let mut fields = head.strip_prefix(MAGIC).ok_or("it is no excerpt of a log")?;
+    let head = bytes.get(..HEAD_BYTES).ok_or("its header is truncated")?;
+    let mut fields = head.strip_prefix(MAGIC).ok_or("it is not a log excerpt")?;
     let (version, first, last) = (fields.get_u32_le(), fields.get_u64_le(), fields.get_u64_le());
     let seed = fields.get_u32_le();
     if seed != crc32c::crc32c(&head[..HEAD_BYTES - 4]) {
-        return Err("the checksum of its head does not match");
+        return Err("the checksum of its header does not match");
     }
     if version != VERSION {
         return Err("a newer program wrote it");
@@ -66,10 +66,10 @@ pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> 
         at += head.total();
         match decode(head, bytes.slice(body)) {
             Some(Record::Entry(entry)) if entry.index == index => entries.push(entry),
-            _ => return Err("its entries do not follow each other"),
+            _ => return Err("its entries are not consecutive"),
         }
     }
-    if at == bytes.len() { Ok(entries) } else { Err("there is more behind its last entry") }
+    if at == bytes.len() { Ok(entries) } else { Err("there are bytes after its last entry") }
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
 /// reached. Records may then be missing from its end, including a vote.
 pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
     if untold {
-        let what = "neither this file nor its copy tells how far the log had come".to_owned();
+        let what = "the log's last position cannot be read from this file or its copy".to_owned();
         found.damage.push(Damage { file: dir.join(COPIES[0]), offset: 0, bytes: 0, what });
         found.hard_state_certain = false;
     }

@@ -218,7 +218,7 @@ impl LogOpener {
             }
             None => {
                 let file = path_of(&dir, scan.highest + 1);
-                let what = "the log went on in it".to_owned();
+                let what = "the log continued in this segment".to_owned();
                 return Err(LogError::MissingSegment { file, what, way_out: REJOIN });
             }
         };

@@ -126,7 +126,7 @@ impl Replay {
         let lost = head.votes.wrapping_sub(self.votes);
         let Some(open) = self.open.take() else {
             if lost != 0 && self.begun {
-                return Err(format!("{lost} records of term and vote are not there"));
+                return Err(format!("{lost} records of term and vote are missing"));
             }
             return Ok(());
         };

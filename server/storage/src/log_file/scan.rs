@@ -282,7 +282,7 @@ fn same_log(openings: &BTreeMap<u64, Opening>, mut known: Option<u128>) -> Resul
     for opening in openings.values() {
         let Some(header) = opening.header() else { continue };
         if *known.get_or_insert(header.log) != header.log {
-            let what = "it belongs to another one".to_owned();
+            let what = "it belongs to another log".to_owned();
             return Err(LogError::Foreign { file: opening.path.clone(), what });
         }
     }

@@ -153,7 +153,7 @@ impl Header {
         }
         let named = (&header[32..40]).get_u64_le() == number;
         if &header[..8] != MAGIC && !named && header.iter().any(|byte| *byte != 0) {
-            let what = "it does not begin as one".to_owned();
+            let what = "it does not begin with a segment header".to_owned();
             return Err(LogError::Foreign { file: path.to_owned(), what });
         }
         Ok(HeaderFound::Damaged("the checksum of its header does not match"))
@@ -162,7 +162,7 @@ impl Header {
     fn parse(header: &[u8; HEADER_BYTES], path: &Path, number: u64) -> Result<Self, LogError> {
         let file = || path.to_owned();
         if &header[..8] != MAGIC {
-            let what = "it does not begin as one".to_owned();
+            let what = "it does not begin with a segment header".to_owned();
             return Err(LogError::Foreign { file: file(), what });
         }
         let seed = (&header[HEADER_BYTES - 4..]).get_u32_le();

@@ -190,7 +190,8 @@ pub struct Recovery<P> {
     /// The repair that the log-file needs. `restored.floor` is recorded as part of the repair.
     pub repair: LogRepair,
     /// Messages for the server's log output that describe each piece of damage and its
-    /// consequences.
+    /// consequences. If there is a floor or the log needs a repair, the last note describes the
+    /// repair.
     pub notes: Vec<String>,
 }
 
@@ -240,14 +241,14 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         FoundLog::Missing(file) => {
             let file = file.display();
             return Decision::Amnesia(format!(
-                "{file} is missing: what this server has voted and acknowledged is not known"
+                "{file} is missing, so this server's votes and acknowledgements are unknown"
             ));
         }
     };
     if !scan.hard_state_certain {
         let damage = format_damage(&scan.damage);
         return Decision::Amnesia(format!(
-            "{damage}: this may hide what this server has voted, so that it must not vote again"
+            "{damage}: the damage may hide a vote by this server, so it must not vote again"
         ));
     }
     // A term is written to the log before any entry of that term, so a checkpoint with a later term
@@ -256,8 +257,9 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         && term > scan.hard_state.term
     {
         return Decision::Amnesia(format!(
-            "the checkpoint ends with entry {index} of term {term}, but the log-file knows of no \
-             term after {}: it is older than it was, and so may be what this server has voted",
+            "the checkpoint ends with entry {index} of term {term}, but the log-file \
+                 records no term after {}: the log-file is outdated, so it may lack this \
+                 server's latest vote",
             scan.hard_state.term
         ));
     }
@@ -297,22 +299,22 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     } else {
         LogRepair::Keep
     };
-    notes.extend(describe(repair, floor, last, checkpoint_lost));
-    if checkpoint_lost && log.memberships.is_empty() {
-        notes.push("who is in the cluster is not known here until a leader tells".to_owned());
-    }
     if let (Some(floor), Some(membership)) = (floor, latest)
         && !is_resumed
         && !membership.voters().any(|voter| voter != found.id)
     {
-        return Decision::Refuse(format!(
-            "{}: the log went up to entry {} and is readable up to {}, and no other server votes \
-             that could supply the rest",
-            notes.join("; "),
-            floor.index,
-            last.index
+        notes.push(format!(
+            "log entries {} to {} are missing or unreadable, and the cluster has no other voting \
+             server to recover them from",
+            last.index + 1,
+            floor.index
         ));
+        return Decision::Refuse(notes.join("; "));
     }
+    if checkpoint_lost && log.memberships.is_empty() {
+        notes.push("the cluster's membership is unknown until a leader reports it".to_owned());
+    }
+    notes.extend(describe(repair, floor, last, checkpoint_lost));
     let restored = Restored {
         hard_state: scan.hard_state,
         commit: log.commit.min(last.index),
@@ -338,17 +340,18 @@ fn describe(
 ) -> Option<String> {
     let kept = match repair {
         LogRepair::Keep if floor.is_none() && !checkpoint_lost => return None,
-        LogRepair::Keep => "the log stays as it is".to_owned(),
-        LogRepair::Cut { first, last } if last < first => format!("no entry before {first} stays"),
-        LogRepair::Cut { first, last } => format!("entries {first} to {last} stay"),
-        LogRepair::Restart(index) => format!("the log begins anew behind entry {index}"),
+        LogRepair::Keep => "the log is unchanged".to_owned(),
+        LogRepair::Cut { first, last } if last < first => format!("entries before {first} are discarded"),
+        LogRepair::Cut { first, last } => format!("entries {first} to {last} are kept"),
+        LogRepair::Restart(index) => format!("the log restarts after entry {index}"),
     };
     let Some(floor) = floor else {
         return Some(format!("{kept}; nothing that is needed was lost"));
     };
     Some(format!(
-        "{kept}; entries {} to {} are to be fetched from the others: until then this server does \
-         not campaign, and votes only for those who have entry {} of term {}",
+        "{kept}; entries {} to {} will be fetched from the other servers: until then this \
+             server does not campaign, and votes only for candidates that have entry {} of \
+             term {}",
         last.index + 1,
         floor.index,
         floor.index,

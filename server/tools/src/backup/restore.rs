@@ -133,8 +133,8 @@ pub fn replay_archive(
     let begin = state.meta.index;
     ensure!(
         first <= begin + 1,
-        "{} begins at entry {first}, but the backup ends at entry {begin}: the entries between are \
-         not there; use a later backup, or a log that was kept with --keep-log",
+        "{} begins at entry {first}, but the backup ends at entry {begin}: the entries in \
+             between are missing; use a later backup, or a log that was kept with --keep-log",
         log_file.display()
     );
     let mut shared = archive.entries(begin..=begin);
@@ -143,7 +143,7 @@ pub fn replay_archive(
     {
         ensure!(
             entry.term == state.meta.term,
-            "{} is the log of another cluster: its entry {begin} is not that of the backup",
+            "{} is the log of another cluster: its entry {begin} does not match the backup",
             log_file.display()
         );
     }
@@ -183,8 +183,8 @@ fn last_entry(
             );
             ensure!(
                 index <= commit,
-                "{log} knows entries up to {commit} to be committed, not {index} (write @{index} if \
-                 this was meant as a time)"
+                "{log} records entries as committed only up to {commit}, not {index} \
+                     (write @{index} if this was meant as a time)"
             );
             Ok(index)
         }
@@ -264,7 +264,7 @@ impl Survivor {
         })?;
         ensure!(
             identity.cluster.is_some() && identity.server.is_some(),
-            "{} was in no cluster yet: it holds nothing to recover",
+            "{} never joined a cluster: it holds nothing to recover",
             identity.name
         );
         let (state, mut checkpoint) = checkpoint(&dir.join("keystore-file"))?;
@@ -275,7 +275,7 @@ impl Survivor {
             replay::read_log(&mut state, &mut checkpoint, &log_file, identity.log)?;
         ensure!(
             !opener.is_missing(),
-            "{} is missing: make a new cluster of a backup with `store restore`",
+            "{} is missing: create a new cluster from a backup with `store restore`",
             log_file.display()
         );
         // Treat the term and vote as certain. The server's votes only matter in the old cluster,
@@ -289,11 +289,13 @@ impl Survivor {
             Decision::Start(recovery) => recovery,
             Decision::Amnesia(why) | Decision::Refuse(why) => bail!("{why}"),
         };
+        // Omit the last note, which describes a repair that relies on other servers.
+        let damage = &recovery.notes[..recovery.notes.len().saturating_sub(1)];
         ensure!(
             !recovery.checkpoint_lost || !matches!(recovery.repair, LogRepair::Restart(_)),
-            "{}: the entries that are left begin too late to be of use; recover another server, or \
-             make a new cluster of a backup with `store restore`",
-            recovery.notes.join("; ")
+            "{}: the remaining log entries begin too late to rebuild the data; recover \
+                 another server, or create a new cluster from a backup with `store restore`",
+            damage.join("; ")
         );
         let clock = recovery.restored.entries.iter().rev().find_map(|entry| match &entry.body {
             Body::Command(payload) => Command::stamp_of(&payload.0).ok(),
@@ -345,7 +347,7 @@ impl Survivor {
         if let Some(floor) = restored.floor {
             let (from, to) = (self.last().index + 1, floor.index);
             losses
-                .push(format!("entries {from} to {to}, or some of them, were there and are lost"));
+                .push(format!("some or all of entries {from} to {to} are lost"));
         }
         losses
     }

@@ -172,7 +172,7 @@ impl BackupRequest {
             crc32c = crc32c::crc32c_append(crc32c, &chunk);
             bytes += chunk.len() as u64;
             if let Err(why) = self.send_chunk(&chunk).await {
-                tracing::warn!(operator = %self.link.remote(), why, "a backup was given up");
+                tracing::warn!(operator = %self.link.remote(), why, "a backup was abandoned");
                 return self.link.close(why);
             }
         }
@@ -208,7 +208,7 @@ impl BackupRequest {
         match tokio::time::timeout(SEND_TIMEOUT, room).await {
             Ok(Ok(permit)) => permit.forget(),
             Ok(Err(_)) => return Err("the operator is gone"),
-            Err(_) => return Err("the operator takes nothing"),
+            Err(_) => return Err("the operator is not reading the backup"),
         }
         let sent = self.link.send_with(Lane::Bulk, |out| {
             out.reserve(chunk.len() + 1);

@@ -396,7 +396,7 @@ pub(crate) fn opened_backup<R: Read>(
         (meta.index, meta.term, checked.items) == (about.index, about.term, about.items)
     });
     if findings.is_empty() && !described {
-        let what = "its head describes other contents";
+        let what = "its header does not match its contents";
         findings.push(Finding { offset: Some(0), ..Finding::new(path, Health::Damaged, what) });
     } else if findings.is_empty() {
         let cluster = about.cluster.map_or("an unknown cluster".to_owned(), |c| c.to_string());

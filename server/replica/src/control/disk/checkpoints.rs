@@ -263,8 +263,8 @@ impl Checkpoints {
         if self.failed.replace(now.mono_us).is_none() {
             tracing::error!(
                 %error,
-                "no checkpoint was written: the log-file keeps everything, and it is tried again \
-                 every {} seconds",
+                "no checkpoint was written: the log-file keeps all entries, and the \
+                     checkpoint is retried every {} seconds",
                 RETRY_AFTER.as_secs()
             );
         }

@@ -378,7 +378,8 @@ impl WriteErrors {
         self.is_on_reserve = !self.is_on_reserve;
         match self.is_on_reserve {
             true => tracing::error!(
-                "the disk is full, and only deletes are taken: make room, or delete data"
+                "the disk is full, so the only writes accepted are deletes: free disk \
+                     space, or delete data"
             ),
             false => tracing::info!("the disk has room again"),
         }
@@ -399,8 +400,8 @@ impl WriteErrors {
             self.since = now.mono_us;
             tracing::error!(
                 error,
-                "the log cannot be written: writes are refused, reads go on; it is tried again \
-                 until it can"
+                "the log cannot be written: writes are refused and reads continue, while \
+                     the server retries until it succeeds"
             );
             reporter.note(now, Condition::Log(self.trouble()), driver, devices);
         }
@@ -416,7 +417,7 @@ impl WriteErrors {
     ) {
         if self.trouble.take().is_some() {
             if !self.is_on_reserve {
-                tracing::info!("the log can be written again: writes go on");
+                tracing::info!("the log can be written again: writes resume");
             }
             reporter.note(now, Condition::Log(self.trouble()), driver, devices);
         }

@@ -217,7 +217,8 @@ impl Snapshots {
     ) {
         if driver.local.awaits_state {
             let why =
-                "a snapshot was whole, but cannot be read, and the state has made room for it";
+                "a snapshot was received completely but cannot be read, and the previous \
+                     state was already discarded to free memory for it";
             return shutdown.end(NeedsRestart::memory_failed(why).into());
         }
         self.reader = None;
@@ -284,7 +285,7 @@ impl Snapshots {
                     tracing::warn!(error, "the checkpoint cannot be sent now: it is tried again");
                 }
                 Unread::Damaged(error) => {
-                    tracing::error!(error, "the checkpoint cannot be sent: a new one is written");
+                    tracing::error!(error, "the checkpoint cannot be sent, so a new one will be written");
                     checkpoints.renew();
                 }
             }

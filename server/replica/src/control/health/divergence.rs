@@ -44,9 +44,10 @@ impl Divergence {
         );
         if driver.node().membership().voters().all(|voter| voter == driver.node().id()) {
             // This server is the only voter, so there is no other copy to fetch.
-            return tracing::error!("{why}, but nobody else has any: it goes on with its own");
+            return tracing::error!("{why}, but no other voting server is left to fetch the data from, so this \
+                 server continues with its own");
         }
-        tracing::error!("{why}: it serves nothing until it has fetched theirs");
+        tracing::error!("{why}: this server serves no requests until it has fetched their data");
         let is_noted = devices.want_refetch(&why);
         self.differ = Some(Differ { since: now.mono_us, why, is_noted });
         reporter.note(now, Condition::DataDiffer, driver, devices);
@@ -64,12 +65,13 @@ impl Divergence {
         devices: &mut impl LoadBalancers,
     ) {
         let why = format!(
-            "entries that are committed in this server's log are others in that of server \
-             {leader}, which leads: one of the two folders is not what it was. It serves \
-             nothing. Keep this folder: it may be the only one with something that was \
-             acknowledged, which `store log` and `store keystore` show. If the other servers lack \
-             nothing, move it away and start the server again: it joins as a new one and fetches \
-             everything from them"
+            "committed entries in this server's log differ from those of the leader, \
+                 server {leader}, so one of the two directories has been altered or replaced. \
+                 This server serves no requests. Keep its directory: it may hold the only copy \
+                 of acknowledged writes, which you can inspect with `store log` and `store \
+                 keystore`. If the other servers are missing nothing, move the directory away \
+                 and start the server again: it joins as a new server and fetches all data \
+                 from them"
         );
         tracing::error!("{why}");
         let (since, is_noted) = (now.mono_us, false);

@@ -106,7 +106,7 @@ impl Balancers {
         let all = &self.keeper.list.balancers;
         match all.iter().find(|lb| lb.name == name).map(|lb| lb.state) {
             Some(LbState::Live) => OrderOutcome::Refused(format!(
-                "{name} runs: `store stop {name}` on its host stops it, and that is enough"
+                "{name} is running: to remove it, just run `store stop {name}` on its host"
             )),
             Some(_) => OrderOutcome::Pending(format!("{name} has been ending")),
             None => OrderOutcome::Done(format!("The cluster misses no load balancer {name}")),

@@ -69,14 +69,14 @@ impl Members {
             match few_voters(now, id, voters, &status.peers) {
                 Some(FewVoters::For(why)) => {
                     return OrderOutcome::Refused(format!(
-                        "without {name} {why}; --force removes it all the same"
+                        "without {name} {why}; --force removes it anyway"
                     ));
                 }
                 Some(FewVoters::Perhaps) => {
                     let leader = &driver.process().info.name;
                     let why = format!(
-                        "{leader} has just become the leader, and has not heard a \
-                        majority yet"
+                        "{leader} has just become the leader, and has not heard from a \
+                             majority yet"
                     );
                     return OrderOutcome::Pending(why);
                 }
@@ -174,7 +174,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
             let voters = status.peers.iter().filter(|peer| peer.suffrage == Suffrage::Voter);
             match voters.filter(there).max_by_key(|peer| peer.matched) {
                 Some(peer) => (peer.id, name_of(driver, peer.id)),
-                None => return OrderOutcome::Refused("no other voter was heard lately".to_owned()),
+                None => return OrderOutcome::Refused("no other voter has responded recently".to_owned()),
             }
         }
     };
@@ -183,16 +183,17 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     }
     if !status.peers.iter().filter(there).any(|peer| peer.id == to) {
         return OrderOutcome::Refused(format!(
-            "{name} was not heard lately: start it first, or name another server"
+            "{name} has not responded recently: start it first, or name another server"
         ));
     }
     if driver.roster().is_standby(to) {
         return OrderOutcome::Refused(format!(
-            "{name} is a standby: it can lead only after a switchover, see `store switchover --help`"
+            "{name} is a standby: it can become the leader only after a switchover, see \
+                 `store switchover --help`"
         ));
     }
     if !status.membership.is_voter(to) {
-        return OrderOutcome::Refused(format!("{name} is a learner: it can lead once it votes"));
+        return OrderOutcome::Refused(format!("{name} is a learner: it can become the leader once it is a voter"));
     }
     match driver.local.transfer(now, Some(to), HandOver::Operator) {
         Ok(()) => OrderOutcome::HandsOver(name),

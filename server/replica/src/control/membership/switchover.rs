@@ -84,7 +84,8 @@ impl Switchover<'_> {
         }
         if chosen.len() < MIN_VOTERS && members.len() > MIN_VOTERS && !force {
             return Err(OrderOutcome::Refused(format!(
-                "only {} would vote, so its loss would stop the cluster: name all servers that shall vote, or add --force",
+                "only {} would vote, so its loss would stop the cluster: name all servers \
+                     that should vote, or add --force",
                 chosen[0].info.name
             )));
         }
@@ -195,8 +196,8 @@ fn ask_for_names(members: &[MemberRecord]) -> String {
     let standbys = members.iter().filter(|member| member.info.standby);
     let names: Vec<&str> = standbys.map(|member| member.info.name.as_str()).collect();
     match names.is_empty() {
-        true => "name the servers that shall vote; the cluster has no standby".to_owned(),
-        false => format!("name the servers that shall vote; the standbys are {}", names.join(" ")),
+        true => "name the servers that should vote; the cluster has no standby".to_owned(),
+        false => format!("name the servers that should vote; the standbys are {}", names.join(" ")),
     }
 }
 

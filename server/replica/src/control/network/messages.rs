@@ -177,7 +177,7 @@ impl Replica {
                 } else if stops_after_refusal(&self.driver, own, cluster, self.config.lbs) {
                     self.shutdown.refuse(refused);
                 } else if cluster.is_some_and(|it| !it.supersedes(own) && !own.supersedes(it)) {
-                    tracing::warn!(%lb, why, "a load balancer of another cluster, not listened to");
+                    tracing::warn!(%lb, why, "ignoring a load balancer of another cluster");
                 }
             }
             ToServer::Whereabouts { members } => devices.set_whereabouts(&members),

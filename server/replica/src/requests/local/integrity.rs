@@ -262,7 +262,8 @@ impl Integrity {
             index,
             own = format!("{own:016x}"),
             agreed = format!("{agreed:016x}"),
-            "the data of this server is not that of the others: check this machine's memory"
+            "this server's data differs from that of the other servers: check this \
+                 machine's memory"
         );
         self.failures += 1;
         self.failure = Some(IntegrityFailure { index, own, agreed });

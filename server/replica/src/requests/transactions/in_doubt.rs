@@ -82,8 +82,8 @@ impl InDoubt {
         if let pops @ 1.. = settlements.acked.len() {
             tracing::warn!(
                 pops,
-                "dropped the oldest elements in doubt, as there are too many: `INDOUBT RETURN` or \
-                 `INDOUBT DROP` settles the others"
+                "dropped the oldest elements in doubt, as there are too many: resolve the \
+                     others with `INDOUBT RETURN` or `INDOUBT DROP`"
             );
         }
     }

@@ -135,7 +135,7 @@ impl Trial<'_> {
                 let named =
                     |(name, _): &(&Path, _)| why.contains(&*self.dir.join(name).to_string_lossy());
                 let advises =
-                    ["move it away", "put it back", "put a copy"].iter().any(|a| why.contains(a));
+                    ["move it away", "put it back", "from a copy"].iter().any(|a| why.contains(a));
                 match self.lost.iter().any(named) && advises {
                     true => Ok(()),
                     false => Err(format!("it does not say what to do with which file: {why}")),

@@ -318,7 +318,8 @@ fn sole_voter_refuses_to_start_after_losing_entries() {
     };
     let log = || vec![begin(stretch(1, &[1, 1, 1], 2)), stretch(5, &[1], 2)];
     let Decision::Refuse(why) = decide(found(alone(), scan(log(), at(5, 1)))) else { panic!() };
-    assert!(why.contains("offset 4711") && why.contains("up to entry 5"), "{why}");
+    assert!(why.contains("offset 4711") && why.contains("entries 4 to 5"), "{why}");
+    assert!(!why.contains("fetched"), "{why}");
     // A later stretch shows that there may be another voter, so the server starts.
     let mut later = log();
     later[1].memberships.push((5, voters(&[1, 2])));

@@ -80,7 +80,7 @@ pub fn load(
 ) -> anyhow::Result<Loaded> {
     ensure!(
         !source.is_guard(),
-        "{} has no data: a store was running there, and kept them in its own directory",
+        "{} has no data: a store was running there, and kept the data in its own directory",
         source.path().display()
     );
     let paths = source.parts()?;
@@ -112,7 +112,7 @@ pub fn load(
 
 fn size_of_file(path: &Path) -> anyhow::Result<u64> {
     let found = path.metadata().with_context(|| format!("cannot read {}", path.display()))?;
-    ensure!(found.is_file(), "{} is no regular file", path.display());
+    ensure!(found.is_file(), "{} is not a regular file", path.display());
     Ok(found.len())
 }
 
@@ -227,7 +227,7 @@ impl Loader {
                 .iter()
                 .try_for_each(|section| self.take_section(section, &mut failed_scripts))
         })?;
-        ensure!(self.keys() == keys, "it is damaged: a key comes twice");
+        ensure!(self.keys() == keys, "it is damaged: a key appears twice");
         let mut omissions = snapshot.omissions().clone();
         omissions.scripts += failed_scripts;
         Ok(omissions)

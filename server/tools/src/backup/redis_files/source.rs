@@ -49,7 +49,8 @@ impl Source {
         if !found.is_file() {
             let [manifest] = &manifests_in(path)[..] else {
                 bail!(
-                    "{name} is no regular file: name an RDB file, an AOF, or the directory of one"
+                    "{name} is not a regular file: name an RDB file, an AOF, or the \
+                         directory of one"
                 );
             };
             return Ok(Source::Manifest(manifest.clone()));

@@ -361,7 +361,7 @@ impl HttpService for Checked {
 /// tags is safe, because XML escapes `<` in keys.
 fn sanitize_listing(page: &str) -> Result<String, &'static str> {
     if !page.contains("<ListBucketResult") {
-        return Err("the answer is no listing of a bucket: check AWS_ENDPOINT_URL");
+        return Err("the reply is not a bucket listing: check AWS_ENDPOINT_URL");
     }
     let is_cut = text_of(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
     if is_cut && text_of(page, "NextContinuationToken").is_none_or(str::is_empty) {

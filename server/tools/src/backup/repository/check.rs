@@ -99,7 +99,8 @@ impl Repository {
         findings.extend(gaps(generation).into_iter().map(|(first, last)| {
             let path = self.location.path(&format!("*-{cluster}-{first}-{last}{SUFFIX}"));
             let what =
-                format!("the log lacks entries {first} to {last}: no restore gets past them");
+                format!("the log lacks entries {first} to {last}: a restore cannot continue past \
+                     this gap");
             Finding { entries: Some((first, last)), ..Finding::new(&path, Health::Missing, what) }
         }));
         Ok(())

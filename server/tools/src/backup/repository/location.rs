@@ -59,8 +59,8 @@ fn open_bucket(_: &str, _: &str, _: Duration) -> anyhow::Result<Box<dyn Files>> 
 }
 
 /// The error message of a build without S3 support.
-const WITHOUT_S3: &str = "this program was built without s3://: take one from a package, or build it \
-                          with `cargo build --release --features s3`";
+const WITHOUT_S3: &str = "this program was built without s3:// support: install it from a package, or build it with \
+     `cargo build --release --features s3`";
 
 /// The error kind for a repository that is unreachable or reports an internal failure.
 pub(super) const AWAY: io::ErrorKind = io::ErrorKind::HostUnreachable;

@@ -89,8 +89,8 @@ impl Repository {
         let (begin, end) = log.range();
         ensure!(
             shipped.is_none_or(|last| last <= end),
-            "the log there is longer than that of this cluster, so it is of an earlier one: choose \
-             another place with --backup-to"
+            "the log at the backup location is longer than this cluster's, so it belongs \
+                 to an earlier cluster: choose another location with --backup-to"
         );
         let mut next = shipped.map_or(1, |last| last + 1);
         let has_gap = next < begin;
@@ -123,7 +123,7 @@ impl Repository {
         let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
         let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
         let (begin, end) = log.range();
-        ensure!(begin <= own.last() + 1, "the entries before {begin} are neither there nor here");
+        ensure!(begin <= own.last() + 1, "the entries before {begin} are neither at the backup location nor on this server");
         let mut next = own.excerpts.iter().map(|excerpt| excerpt.last + 1).fold(begin, Index::max);
         while next <= commit.min(end) {
             next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), date_ms)? + 1;
@@ -172,7 +172,7 @@ impl Repository {
         };
         let what = match read_excerpt(&bytes.into()) {
             Ok(entries) if is_named(&entries) => return Ok(entries),
-            Ok(_) => "it has another name than it was given",
+            Ok(_) => "it has been renamed",
             Err(NEWER) => {
                 let source = std::io::Error::other(format!("{NEWER}: use that program"));
                 return Err(KeystoreFileError::Io { file, source });

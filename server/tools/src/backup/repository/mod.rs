@@ -310,7 +310,7 @@ impl Repository {
         old.retain(|kept| Some(*kept) != own.proof() && kept.taken_ms / 1000 != newest_second);
         self.remove_all(old.iter().map(|kept| kept.name()))?;
         if let Some(error) = unread {
-            anyhow::bail!("{error}; it stays, and so does the log, until you remove it");
+            anyhow::bail!("{error}; this backup and the log are kept until you remove the backup");
         }
         // If no backup was removed, all of the log is still needed.
         let Some((_, oldest)) = rest.first().filter(|_| !old.is_empty()) else { return Ok(()) };

@@ -262,7 +262,7 @@ fn the_log_beside_the_backups_has_each_committed_entry() {
     let findings = repository.verify().unwrap();
     assert!(findings[0].what.contains("entries 1 to 10, then 21 to 30"), "{findings:?}");
     let error = repository.ship(scratch, CLUSTER, &first.reader(), None, 10, NOON_MS).unwrap_err();
-    assert!(error.to_string().contains("an earlier one"), "{error}");
+    assert!(error.to_string().contains("an earlier cluster"), "{error}");
     let other = open(&dir.path().join("other"));
     let shipped = other.ship(scratch, CLUSTER, &late.reader(), None, 30, NOON_MS).unwrap();
     assert_eq!(shipped, Shipped { last: 30, has_gap: true }, "only a backup leads there");
