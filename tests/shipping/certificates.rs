@@ -264,7 +264,7 @@ fn a_refused_client_learns_why_and_the_log_says_it_once() {
         let refused = home.client(&format!("{with} set a 1")).expect(3);
         message = refused.complains("it refuses this client's certificate").complains(cause).err;
     }
-    home.client("--tls-ca ca.pem get a").expect(3).complains("--tls-identity names one");
+    home.client("--tls-ca ca.pem get a").expect(3).complains("specify one with --tls-identity");
     let lb = home.home().join("lb-1");
     wait_for_log(&lb, &["WARN", "its certificate is refused", flawed.last().unwrap().2, "openssl"]);
     let lines = fs::read_to_string(lb.join("server.log")).unwrap().matches("no TLS with").count();

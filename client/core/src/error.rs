@@ -24,7 +24,8 @@ pub enum Error {
     /// All of this client's connections stayed in use for half of the request's deadline. The
     /// request was not sent.
     #[error(
-        "all {connections} connections of this client were in use; allow more of them, or fewer requests at once"
+        "all {connections} connections of this client were in use; allow more connections, \
+             or send fewer requests at once"
     )]
     Busy {
         /// The client's connection limit.
@@ -211,22 +212,26 @@ pub(crate) fn is_text_of(text: &str, line: &str) -> bool {
 
 /// The advice given when a port denies this client access.
 pub(crate) const ADVICE_ACCESS: &str =
-    "--login names a file with the user, --tls-ca one with the authority of the certificates";
+    "use --login to specify a file with the user's credentials, and --tls-ca to specify a \
+         file with the certificate authority";
 
 /// The advice given when a port rejects the login.
 pub(crate) const ADVICE_PASSWORD: &str =
-    "correct the file that --login names or the URL, or ask the store's operator for a user";
+    "correct the credentials in the --login file or the URL, or ask the store's operator \
+         for a user";
 
 /// The advice given when neither a load balancer nor its servers reply.
-pub(crate) const ADVICE_LB: &str = "name its load balancer with --lb or STORE_LB, or start a cluster on this machine with `store up`";
+pub(crate) const ADVICE_LB: &str = "specify its load balancer with --lb or STORE_LB, or start a cluster on this machine with \
+     `store up`";
 
 /// The advice given when a load balancer replies but there is no leader.
 pub(crate) const ADVICE_MAJORITY: &str =
-    "more than half of the voters must run, and `store status` shows which do";
+    "more than half of the voters must be running; `store status` shows which ones are";
 
 /// The advice given when servers that were specified directly do not reply.
 pub(crate) const ADVICE_SERVER: &str =
-    "check that more than half of the servers run, and that --server names an address for clients";
+    "check that more than half of the servers are running, and that --server specifies a \
+         client address";
 
 /// Summarizes why the client could not use the store. A denial from one port is more informative
 /// than other ports being down, so it takes precedence.

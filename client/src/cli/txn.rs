@@ -163,8 +163,8 @@ const OPERATIONS: &str = "an operation is get, gets, set, delete, touch, ttl, in
 
 const QUOTES_COUNT: &str = "in a condition, quotes are part of the key or value";
 
-const TWO_READINGS: &str = "a transaction keeps these backslashes or inner quotes, unlike redis-cli: \
-    put the word in single quotes if that is meant, or else use MULTI in the shell";
+const TWO_READINGS: &str = "unlike redis-cli, a transaction keeps these backslashes or inner quotes: put the argument \
+     in single quotes if you want to keep them, or else use MULTI in the shell";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Branch {
@@ -202,8 +202,8 @@ impl Parser {
         let (branch, operation) = match (&word.to_ascii_lowercase()[..], self.branch) {
             ([] | [b'#', ..], _) => return Ok(()),
             (b"if", None) => return self.condition(rest, executor),
-            (b"if", Some(_)) => return Err("conditions come before all operations".into()),
-            (b"then", Some(Branch::Else)) => return Err("`then` comes before `else`".into()),
+            (b"if", Some(_)) => return Err("conditions must come before all operations".into()),
+            (b"then", Some(Branch::Else)) => return Err("`then` must come before `else`".into()),
             (b"then", _) => (Branch::Then, rest),
             (b"else", _) if !self.has_conditions => return Err("`else` needs an `if`".into()),
             (b"else", _) => (Branch::Else, rest),
@@ -303,7 +303,7 @@ fn operations_of(
         Request::Ttl { key } => (Op::get(bytes(key)), Verb::Ttl, bytes(key)),
         Request::Set(args) => (set(args, executor)?, Verb::Write, args.key()),
         Request::Delete(args) if args.prefix().is_some() => {
-            return Err("a transaction cannot delete a prefix: name the keys".into());
+            return Err("a transaction cannot delete a prefix: list the keys individually".into());
         }
         Request::Delete(args) => (Op::delete(args.key()), Verb::Delete, args.key()),
         Request::Touch(args) => {
@@ -319,7 +319,7 @@ fn operations_of(
 
 fn reads(args: &GetArgs, verb: Verb) -> Result<Vec<(Op, Label)>, String> {
     if args.style.raw || args.style.value_only {
-        return Err("a transaction has no --raw and no --value-only: use --json".into());
+        return Err("a transaction does not support --raw or --value-only: use --json".into());
     }
     Ok(args.keys().into_iter().map(|key| (Op::get(&key), Label::new(verb, key))).collect())
 }
@@ -337,7 +337,7 @@ fn set(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> 
 }
 
 fn count(args: &NumberArgs, sign: i64) -> Result<Op, String> {
-    let delta = i64::try_from(args.delta).map_err(|_| format!("N is at most {}", i64::MAX))?;
+    let delta = i64::try_from(args.delta).map_err(|_| format!("N must be at most {}", i64::MAX))?;
     Ok(Op::incr(bytes(&args.key), sign * delta))
 }
 

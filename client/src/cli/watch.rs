@@ -43,14 +43,15 @@ pub(super) async fn run(
         End::Watch(WatchError::TooOld { oldest, .. }) => (
             SAID_NO,
             format!(
-                "the watch is too old: the history has only the events after {oldest}. Begin again \
-                 with --list; the setting history-size says how much is kept"
+                "the watch is too old: the history has only the events after {oldest}. \
+                     Start again with --list; the setting history-size controls how much \
+                     history is kept"
             ),
         ),
         End::Watch(error) => (SAID_NO, error.to_string()),
         End::Command(Failed { code, why }, event) => {
             let option = watcher.handled.map_or("--list".to_owned(), |id| format!("--from {id}"));
-            (code, format!("{why}, at {event}. To go on with that event, use {option}"))
+            (code, format!("{why}, at {event}. To resume from that event, use {option}"))
         }
     };
     writeln!(console.stderr, "Error: {text}")?;
@@ -82,8 +83,9 @@ impl Watcher<'_, '_> {
         let now = watch.began_at();
         match from {
             Some(id) if *id > now => self.say(&format!(
-                "Warning: {id} is in the future, and nothing is shown until then: the newest \
-                 revision is {now}. If the cluster was restored, begin again with --list"
+                "Warning: {id} is in the future, and nothing is shown until then: the \
+                     newest revision is {now}. If the cluster was restored, start again with \
+                     --list"
             )),
             None if !*list => self.say(&format!("watching the changes after revision {now}")),
             _ => {}
@@ -96,9 +98,9 @@ impl Watcher<'_, '_> {
             let is_stalled = matches!(update, Update::Stalled(_));
             match &update {
                 Update::Stalled(why) if !was_stalled => {
-                    self.say(&format!("Warning: the watch waits, and keeps trying: {why}"));
+                    self.say(&format!("Warning: the watch is stalled, and keeps trying: {why}"));
                 }
-                _ if was_stalled && !is_stalled => self.say("the watch goes on"),
+                _ if was_stalled && !is_stalled => self.say("the watch has resumed"),
                 _ => {}
             }
             was_stalled = is_stalled;

@@ -365,9 +365,9 @@ async fn check_empty(cluster: &Cluster) -> Result<(), String> {
     match transfer::count(cluster).await {
         Ok(None | Some(0)) => Ok(()),
         Ok(Some(items)) => Err(format!(
-            "the cluster has {items} items: it must be empty before it gets those of the memcached. \
-             If clients were switched to it before, do not flush it, but give them the address of a \
-             load balancer"
+            "the cluster has {items} items: it must be empty before the memcached's items \
+                 are copied to it. If clients were already switched to the cluster, do not \
+                 flush it; give them the address of a load balancer instead"
         )),
         Err(error) => Err(error.to_string()),
     }

@@ -496,7 +496,7 @@ fn of_fields(
     }
     let expiries: HashMap<_, _> = expiries.into_iter().flat_map(|pairs| pairs.0).collect();
     if let Some(name) = expiries.keys().find(|name| !names.contains(name)) {
-        return Err(format!("`field_expires_ms` has `{}`, which is no field", name.escape_ascii()));
+        return Err(format!("`field_expires_ms` has `{}`, which is not a field", name.escape_ascii()));
     }
     let element = |(name, value): (Text, Text)| {
         let expires_ms = expiries.get(&name).copied();
@@ -583,7 +583,7 @@ mod tests {
             (r#""list":[]"#, "a list needs an element"),
             (r#""set":["a"],"flags":1"#, "only strings and hashes"),
             (r#""zset":{"a":null}"#, "a score must be"),
-            (r#""hash":{"a":""},"field_expires_ms":{"b":1}"#, "`b`, which is no field"),
+            (r#""hash":{"a":""},"field_expires_ms":{"b":1}"#, "`b`, which is not a field"),
             (r#""value":"","field_expires_ms":{}"#, "only a hash"),
             (r#""stream":{"entries_added":1}"#, "need a `last_id`"),
             (r#""stream":{"entry":[]}"#, "unknown field `entry`"),

@@ -119,7 +119,7 @@ impl<'a> Keys<'a> {
         let mut words = vec![b"scan", &cursor[..], b"match", &self.pattern, b"count", SCAN_COUNT];
         words.extend(self.item_type.iter().flat_map(|it| [b"type", it.name().as_bytes()]));
         let (next, mut keys) = page(self.store.command_in_database(self.db, words).await?)
-            .ok_or_else(|| Error::ListingBroken { cause: "the reply to SCAN is no page".into() })?;
+            .ok_or_else(|| Error::ListingBroken { cause: "the reply to SCAN is not a page of keys".into() })?;
         self.cursor = Some(next).filter(|next| next != b"0");
         keys.retain(|key| !is_staging(key));
         Ok(Some(keys))
@@ -248,11 +248,11 @@ async fn receive_metadump(
             None if refusal_of_line(&line).is_some() => return Ok(Err(said.to_string())),
             None if is_first => {
                 return Err(Error::ServerError(format!(
-                    "{said} (it does not list its keys; a memcached does from 1.6.9 on, unless it \
-                     was started with `-X`)"
+                    "{said} (it does not list its keys; memcached supports listing from \
+                         version 1.6.9, unless it was started with `-X`)"
                 )));
             }
-            None => return Err(Error::ServerError(format!("no line of keys: {said}"))),
+            None => return Err(Error::ServerError(format!("unexpected line in the list of keys: {said}"))),
         }
         is_first = false;
         next = connection.line(Instant::now() + LINE_WAIT).await;

@@ -165,7 +165,7 @@ const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
 /// The reason reported when the staged parts of an item have disappeared.
 const VANISHED: &str =
-    "its first parts were evicted or deleted, or have expired, before the last one came";
+    "its first parts were evicted, were deleted or expired before the last part arrived";
 
 /// Returns whether `key` is the temporary key of an unfinished item.
 pub(super) fn is_staging(key: &[u8]) -> bool {

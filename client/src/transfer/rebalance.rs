@@ -205,7 +205,7 @@ pub enum RebalanceError {
     #[error("{0} and {1} are the same cluster: name each cluster once")]
     SameCluster(String, String),
     /// The named store reports no cluster id, so it cannot be distinguished from the others.
-    #[error("{0} reports no cluster id: name a load balancer of a running cluster")]
+    #[error("{0} reports no cluster id: specify a load balancer of a running cluster")]
     NoCluster(String),
 }
 

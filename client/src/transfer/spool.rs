@@ -98,7 +98,8 @@ pub(super) fn check_room(bytes: u64) -> io::Result<()> {
 /// Adds advice to an error from writing a temporary file.
 pub(super) fn cannot_write(folder: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!(
-        "cannot write a temporary file in {}: {error}; set TMPDIR to a directory with room",
+        "cannot write a temporary file in {}: {error}; set TMPDIR to a directory with \
+             enough free space",
         folder.display()
     ))
 }

@@ -11,8 +11,8 @@ use client_core::error::Error;
 use model::version::TRANSACTIONS;
 use tokio::time::Instant;
 
-const OLD_LOAD_BALANCER: &str = "this load balancer is of an earlier release, and would hide the \
-    cluster's hashes and databases: upgrade it, or name a server with --server";
+const OLD_LOAD_BALANCER: &str = "this load balancer runs an earlier release, and would hide the cluster's hashes and \
+     databases: upgrade it, or specify a server with --server";
 
 /// Returns whether the store supports transactions. If it does not, all of its items are plain.
 ///

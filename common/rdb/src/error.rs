@@ -6,7 +6,7 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The input does not start with a snapshot header.
-    #[error("it is no RDB file of Redis or Valkey")]
+    #[error("it is not a Redis or Valkey RDB file")]
     NoSnapshot,
     /// The input violates the format in the described way.
     #[error("it is damaged: {0}")]

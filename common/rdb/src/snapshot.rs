@@ -178,6 +178,6 @@ impl<R: BufRead> Snapshot<R> {
         if self.is_preamble || self.input.is_at_end()? || !b"*#R".contains(&self.input.byte()?) {
             return Ok(());
         }
-        Err(Error::Unsupported("more data behind the snapshot, as in an append-only file".into()))
+        Err(Error::Unsupported("more data after the snapshot, as in an append-only file".into()))
     }
 }

@@ -9,7 +9,7 @@ use crate::packed::{Node, Packing};
 use crate::stream;
 use crate::visitor::{Element, ValueType, Visitor};
 
-const BAD_SCORE: &str = "a score is no number";
+const BAD_SCORE: &str = "a score is not a number";
 
 /// The flavor of the format. Redis and Valkey agree up to version 11, but assign different meanings
 /// to later codes.

@@ -49,7 +49,7 @@ fn nothing_of_a_damaged_file_is_stored_and_what_is_left_is_named() {
         (&sound[..sound.len() / 2], "it ends too early (at byte "),
         (&[&sound[..], b"*1\r\n"].concat(), "append-only"),
         (b"REDIS0042", "version 42"),
-        (b"", "no RDB file"),
+        (b"", "not a Redis or Valkey RDB file"),
     ] {
         load(&cluster, bytes, "").expect(1).complains(why).complains("nothing was copied");
     }

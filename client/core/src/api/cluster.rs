@@ -380,7 +380,7 @@ impl Cluster {
 /// Returns the error for a reply of the wrong kind. The connection already validates replies, so
 /// this error should never occur.
 pub(crate) fn misfit(answer: &Answer) -> Error {
-    Error::ServerError(format!("an answer that does not fit the request: {answer:?}"))
+    Error::ServerError(format!("the reply does not match the request: {answer:?}"))
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub async fn ask(address: SocketAddr, within: Duration, access: &Access) -> Resu
     match asked.map_err(|failure| failure.cause)? {
         Answer::Stats(stats) => {
             let (name, text) = stats.into_iter().next().unwrap_or_default();
-            let unreadable = |error| format!("it is of another version: {error}");
+            let unreadable = |error| format!("it runs another version: {error}");
             match name.as_str() {
                 "status" => {
                     let status = Status::from_json(text.as_bytes()).map_err(unreadable)?;
@@ -151,8 +151,8 @@ impl Peer {
         match self {
             // Nodes of release b67f1a9 report this version and provide no status that this client
             // can read.
-            Peer::Memcached(version) if version == "1.1.0" => "it is of the release b67f1a9, and \
-                all nodes must stop for an upgrade from that: `store down`, then `store up`"
+            Peer::Memcached(version) if version == "1.1.0" => "it runs release b67f1a9, and upgrading from that release requires stopping \
+                 all nodes: run `store down`, then `store up`"
                 .to_owned(),
             _ => format!("it is {self}, not {wanted}"),
         }
@@ -198,7 +198,7 @@ mod tests {
         let why = found.load_balancer().unwrap_err();
         assert_eq!(why, "it is a memcached 1.6.31, not a load balancer");
         let first = Peer::Memcached("1.1.0".to_owned()).server().unwrap_err();
-        assert!(first.contains("all nodes must stop"), "{first}");
+        assert!(first.contains("stopping all nodes"), "{first}");
         let silent = Fake::start(|_, _| Act::Silence);
         assert_eq!(
             ask(silent.address, WITHIN, &Access::default()).await.unwrap_err(),

@@ -127,8 +127,8 @@ fn fill_and_measure(
         if report.sets < plan.keys && ends.get().is_none() {
             let errors: Vec<&String> = report.errors.keys().collect();
             return Err(Error::ServerError(format!(
-                "only {} of {} keys could be set before the measurement: {errors:?}; \
-                 look at the server, lower --keys, or go without with --no-prefill",
+                "only {} of {} keys could be set before the measurement: {errors:?}; check \
+                     the server, lower --keys, or skip this step with --no-prefill",
                 report.sets, plan.keys
             )));
         }

@@ -192,7 +192,7 @@ fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
 fn value_size(text: &str) -> Result<usize, String> {
     match input::size(text)? {
         bytes @ ..=MAX_VALUE_BYTES => Ok(bytes as usize),
-        _ => Err(format!("it is at most {}", input::size_text(MAX_VALUE_BYTES))),
+        _ => Err(format!("it must be at most {}", input::size_text(MAX_VALUE_BYTES))),
     }
 }
 
@@ -204,6 +204,6 @@ fn exptime(text: &str) -> Result<u64, String> {
 pub(super) fn within(least: f64, most: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-        number.ok_or_else(|| format!("it is between {least} and {most}"))
+        number.ok_or_else(|| format!("it must be between {least} and {most}"))
     }
 }

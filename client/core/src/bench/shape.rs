@@ -51,14 +51,14 @@ impl Shares {
     /// Parses a list like `100:9,4k:1` and normalizes the weights, which may have any sum.
     fn parse(text: &str, number: impl Fn(&str) -> Result<u64, String>) -> Result<Self, String> {
         if text.split(',').count() > MAX_SHARES {
-            return Err(format!("the list has at most {MAX_SHARES} entries"));
+            return Err(format!("the list may have at most {MAX_SHARES} entries"));
         }
         let mut list = Vec::new();
         for entry in text.split(',') {
             let (value, share) =
                 entry.rsplit_once(':').ok_or("each entry needs a share, as in 100:0.9,200:0.1")?;
             let share = share.parse::<f64>().ok().filter(|share| *share > 0.0 && *share <= 1e9);
-            list.push((number(value)?, share.ok_or("a share is above 0, and at most 1e9")?));
+            list.push((number(value)?, share.ok_or("a share must be above 0 and at most 1e9")?));
         }
         let sum: f64 = list.iter().map(|(_, share)| share).sum();
         Ok(Shares(list.into_iter().map(|(value, share)| (value, share / sum)).collect()))
@@ -68,14 +68,14 @@ impl Shares {
 fn sizes(text: &str) -> Result<Shares, String> {
     Shares::parse(text, |size| match input::size(size)? {
         bytes @ ..=MAX_VALUE_BYTES => Ok(bytes),
-        _ => Err(format!("a size is at most {}", input::size_text(MAX_VALUE_BYTES))),
+        _ => Err(format!("a size must be at most {}", input::size_text(MAX_VALUE_BYTES))),
     })
 }
 
 fn ttls(text: &str) -> Result<Shares, String> {
     Shares::parse(text, |ttl| match Expiry::parse(ttl)?.exptime {
         seconds @ 0..=LONGEST_RELATIVE_S => Ok(seconds as u64),
-        _ => Err("a TTL is from 1s to 30d, or never".to_owned()),
+        _ => Err("a TTL must be from 1s to 30d, or never".to_owned()),
     })
 }
 
@@ -309,7 +309,7 @@ mod tests {
             ("--value-sizes 100", "needs a share"),
             ("--value-sizes 100:0", "above 0"),
             ("--value-sizes 100:inf", "above 0"),
-            ("--value-sizes 2m:1", "a size is at most"),
+            ("--value-sizes 2m:1", "a size must be at most"),
             ("--value-sizes 1:1 -d 5", "cannot be used with"),
             ("--ttls 31d:1", "1s to 30d"),
             ("--ttls 1:1 --exptime 5", "cannot be used with"),

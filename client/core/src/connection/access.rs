@@ -267,7 +267,7 @@ impl Access {
         let text = error.to_string();
         let is_it = |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
         let Some(alert) = REFUSALS.into_iter().find(is_it) else { return error };
-        let why = self.own_flaw.as_deref().unwrap_or("there is none, and --tls-identity names one");
+        let why = self.own_flaw.as_deref().unwrap_or("no certificate was given; specify one with --tls-identity");
         io::Error::new(error.kind(), format!("{OWN_CERTIFICATE} ({alert:?}): {why}"))
     }
 
@@ -330,7 +330,7 @@ fn identity(path: &Path) -> Result<(SingleCertAndKey, String), FileError> {
     let file = PkiFile::read(path)?;
     let own = pki::identity(&file, &file, Usage::Client)?;
     let flaw = pki::flaw(&own.cert, Usage::Client, UnixTime::now());
-    let why = flaw.as_deref().unwrap_or("it may be of another authority; the node's log says more");
+    let why = flaw.as_deref().unwrap_or("it may have been issued by another authority; see the node's log for details");
     Ok((own.into(), FileError::new(path, why).to_string()))
 }
 
@@ -459,9 +459,9 @@ impl User {
         let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().starts_with('#'));
         let (number, line, user) = lines
             .find_map(|(number, line)| Some((number, line, User::of_line(line.trim())?)))
-            .ok_or_else(|| FileError::new(path, "a line `name:password` is wanted"))?;
+            .ok_or_else(|| FileError::new(path, "expected a line of the form `name:password`"))?;
         let doubt = (line.trim() != line).then(|| {
-            format!("in line {number} of {}, spaces at its ends are left out", path.display())
+            format!("in line {number} of {}, leading and trailing spaces are ignored", path.display())
         });
         Ok(User { doubt, ..user })
     }
@@ -542,8 +542,8 @@ fn system_authorities() -> io::Result<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     let usual = || SYSTEM_AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists());
     named.map(PathBuf::from).or_else(usual).ok_or_else(|| {
-        let why = "rediss:// needs the authority of the certificate, and this system has none: \
-                   name its file in the variable SSL_CERT_FILE";
+        let why = "rediss:// needs a certificate authority, and none was found on this system: set \
+             the variable SSL_CERT_FILE to a file that contains one";
         io::Error::new(ErrorKind::NotFound, why)
     })
 }

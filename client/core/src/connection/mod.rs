@@ -272,7 +272,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let address = std::str::from_utf8(&line).ok().and_then(|text| text.trim().parse().ok());
             match address {
                 Some(address) if servers.len() < MAX_SERVER_LINES => servers.push(address),
-                Some(_) => return Err("get-servers answered without end".into()),
+                Some(_) => return Err("the reply to get-servers lists too many servers".into()),
                 None => {
                     return Err(match Line::parse(&line) {
                         Line::ClientError(text) | Line::ServerError(text) => lossy(text),
@@ -295,7 +295,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 match is_last {
                     true => return Ok(Answer::Page(page)),
                     false if page.items.len() <= at_most => continue,
-                    false => return Err("a page of keys does not end".into()),
+                    false => return Err("a page of keys has more entries than expected".into()),
                 }
             }
             let line = Line::parse(&text);
@@ -393,7 +393,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
         match self.read_line().await? {
             line if line.is_empty() => Ok(block),
-            line => Err(unexpected("the request (behind a value)", &line)),
+            line => Err(unexpected("the request (after a value)", &line)),
         }
     }
 

@@ -241,7 +241,8 @@ pub(crate) fn encode_get(verb: &str, keys: &[impl AsRef<[u8]>]) -> Result<Vec<u8
     }
     if line.len() > MAX_GET_LINE_BYTES {
         let text = format!(
-            "the keys of one get fill {} bytes, the limit is {MAX_GET_LINE_BYTES}; ask for fewer keys at once",
+            "the keys of one get take {} bytes, but the limit is {MAX_GET_LINE_BYTES}; ask \
+                 for fewer keys at once",
             line.len()
         );
         return Err(Error::ClientError(text));

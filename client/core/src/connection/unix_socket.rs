@@ -16,8 +16,8 @@ use crate::error::Tried;
 pub const ADDRESS: SocketAddr = Tried::UNIX_SOCKET;
 
 /// The advice given when nothing responds on the socket.
-pub(crate) const ADVICE: &str = "check that a node runs with this path as its --unix-socket, and \
-    that its --unix-mask lets this user in";
+pub(crate) const ADVICE: &str = "check that a node is running with this path as its --unix-socket, and that its \
+     --unix-mask gives this user access";
 
 /// Connects without waiting and returns a non-blocking stream. The stream is wrapped in
 /// `TcpStream`, which only reads, writes and polls its descriptor, so that the same code handles

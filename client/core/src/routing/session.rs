@@ -143,7 +143,7 @@ impl Call {
 
     pub(crate) fn into_result(self) -> Result<Answer, Error> {
         let unsettled =
-            || Err(Error::OutcomeUnknown { cause: "it was not sent to its end".into() });
+            || Err(Error::OutcomeUnknown { cause: "the request was not sent completely".into() });
         self.result.unwrap_or_else(unsettled)
     }
 

@@ -71,6 +71,6 @@ fn lock_time(text: &str) -> Result<Duration, String> {
     let time = values::duration(text)?;
     match time.subsec_nanos() == 0 && (1..=24 * 3600).contains(&time.as_secs()) {
         true => Ok(time),
-        false => Err("it must be whole seconds, from 1s to 24h".to_owned()),
+        false => Err("it must be a whole number of seconds, from 1s to 24h".to_owned()),
     }
 }

@@ -216,8 +216,9 @@ impl Holder<'_, '_> {
                     Report::Ended(status) => return Some(ExitStatus::from_raw(status)),
                     Report::NotRenewed => is_lost = true,
                     Report::Outlived(by) => say(self.console, &format!(
-                        "the command has ended, but the lock `{name}` is held until its processes \
-                        end: {by}. With --leave-running, they would go on without the lock"
+                        "the command has ended, but the lock `{name}` is held until its \
+                             processes end: {by}. Use --leave-running to let them continue \
+                             without the lock"
                     )),
                 },
                 () = sleep_until(held_until), if !is_held => return None,
@@ -253,7 +254,7 @@ impl Holder<'_, '_> {
         };
         let released = tokio::select! {
             biased;
-            () = impatient => Err("a signal has ended the attempt".to_owned()),
+            () = impatient => Err("the attempt was interrupted by a signal".to_owned()),
             released = lock.release() => released.map_err(|error| error.to_string()),
         };
         match released {
@@ -261,7 +262,7 @@ impl Holder<'_, '_> {
             Ok(false) => self.report_lost_lock(),
             Err(why) => {
                 let ttl = self.args.ttl.as_secs();
-                let text = format!("the lock could not be released, it expires in {ttl} s: {why}");
+                let text = format!("the lock could not be released, and will expire in {ttl} s: {why}");
                 say(self.console, &text);
                 code
             }

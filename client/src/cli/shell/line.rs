@@ -81,13 +81,15 @@ pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
     }
     if is_set_of_redis(line) {
         return Some(
-            "a value is the rest of its line, so Redis's options are stored as text: this SET has no \
-             condition, and does not expire. For Redis's SET, begin the line with `redis`",
+            "the value is the rest of the line, so Redis's options are stored as text: \
+                 this SET has no condition, and does not expire. For Redis's SET, begin the \
+                 line with `redis`",
         );
     }
     words(line).iter().any(|word| is_quoted(word.as_encoded_bytes())).then_some(
-        "these quotes are part of the key or value. For the quotes of redis-cli, begin the line \
-         with `redis`; to keep them without this warning, write -- before the key",
+        "these quotes are part of the key or value. To quote as in redis-cli, begin the \
+             line with `redis`; to keep the quotes without this warning, write -- before the \
+             key",
     )
 }
 
@@ -212,7 +214,7 @@ fn take_quoted<'a>(
             [] => return Err("a quote is not closed"),
             [end, rest @ ..] if *end == quote => {
                 let ends_word = rest.first().is_none_or(u8::is_ascii_whitespace);
-                return if ends_word { Ok(rest) } else { Err("a closing quote must end its word") };
+                return if ends_word { Ok(rest) } else { Err("a closing quote must be at the end of an argument") };
             }
             _ => quoted_byte(text, quote),
         };

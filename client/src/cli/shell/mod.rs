@@ -89,7 +89,7 @@ fn run_lines(
     if session.is_in_multi() {
         writeln!(
             executor.console.stderr,
-            "Error: no EXEC follows MULTI, so nothing of it has run"
+            "Error: no EXEC follows MULTI, so none of the queued commands were run"
         )?;
         return Ok(worst.max(USAGE));
     }

@@ -66,8 +66,8 @@ pub(in crate::cli) async fn run_alone(
     executor: &mut Executor<'_, '_>,
 ) -> Result<u8, Stop> {
     let why = match &words[0].to_ascii_lowercase()[..] {
-        b"multi" => "MULTI needs further lines: send them all to the command `shell`",
-        b"select" => "SELECT would end with this command: give each command --db N",
+        b"multi" => "MULTI needs several lines of input: send them all to the `shell` command",
+        b"select" => "SELECT has no effect on later commands here: give each command --db N",
         _ => return Session::new().run_words(words, executor).await,
     };
     Err(Stop::Usage(why.into()))
@@ -114,8 +114,9 @@ impl Session {
     pub(super) fn warning(&mut self, line: &[u8]) -> Option<&'static str> {
         let differs = matches!(split_word(line).0, b"INCR" | b"DECR" | b"APPEND" | b"TOUCH");
         (differs && !std::mem::replace(&mut self.has_warned, true)).then_some(
-            "in a script, INCR, DECR, APPEND and TOUCH are memcached's: they create no key, and DECR \
-             stops at 0. For Redis's, begin the line with `redis`",
+            "in a script, INCR, DECR, APPEND and TOUCH behave as in memcached: they create \
+                 no key, and DECR stops at 0. For the Redis commands, begin the line with \
+                 `redis`",
         )
     }
 
@@ -147,7 +148,8 @@ impl Session {
         if matches!(reply, Ok(Reply::Nil)) && spec.is_some_and(|it| it.may_block(slices())) {
             executor
                 .console
-                .warn(Some("this client does not wait for an element: redis-cli does"))?;
+                .warn(Some("this client does not wait for an element: use redis-cli for blocking \
+                     commands"))?;
         }
         let (out, messages) = (&mut *executor.console.stdout, &mut executor.console.stderr);
         match reply {

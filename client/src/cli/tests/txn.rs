@@ -64,8 +64,8 @@ fn invalid_line_is_reported_and_nothing_is_sent() {
     let endless = format!("get{}\n", " a".repeat(1000)).repeat(1001);
     for (lines, why) in [
         ("# nothing\n", "the transaction is empty"),
-        ("set a 1\nif exists a", "line 2: conditions come before"),
-        ("if exists a\nelse\nthen", "line 3: `then` comes before"),
+        ("set a 1\nif exists a", "line 2: conditions must come before"),
+        ("if exists a\nelse\nthen", "line 3: `then` must come before"),
         ("set a 1\nelse", "line 2: `else` needs an `if`"),
         ("if a = 1", "line 1: a condition is"),
         ("if exists a b", "a condition is"),
@@ -79,7 +79,7 @@ fn invalid_line_is_reported_and_nothing_is_sent() {
         ("decr a 9223372036854775808", "at most"),
         ("redis", "no name"),
         ("redis set a \"b", "not closed"),
-        ("redis set a \"b\"c", "must end its word"),
+        ("redis set a \"b\"c", "end of an argument"),
         (&endless, "line 1001: the transaction cannot be run: it has more than 1000000 operations"),
     ] {
         let error = sent(&[], lines).unwrap_err();

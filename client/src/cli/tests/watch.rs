@@ -45,7 +45,7 @@ fn each_event_is_one_line() {
 15-0 flush ""
 "#;
     assert_eq!((code, out.as_str()), (SAID_NO, expected));
-    assert!(err.contains("too old") && err.contains("after 99. Begin again with --list"), "{err}");
+    assert!(err.contains("too old") && err.contains("after 99. Start again with --list"), "{err}");
     let expected = r#"{"event":"set","key":"a","value":"1","cas":0}
 {"id":"10","event":"bookmark","key":""}
 {"id":"11-0","event":"set","key":"b","value":"grün und blau","cas":0}
@@ -84,7 +84,7 @@ $STORE_WATCH_KEY_BASE64,$STORE_WATCH_TYPE,$STORE_WATCH_FLAGS,$STORE_WATCH_EXPIRE
         set,11-1,no key,YSBiAA==,string,7,5000,2\ndeadline,12-0,b,Yg==,,,6000,0\n\
         deadline,13-0,b,Yg==,,,,0\n";
     assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
-    let said = "Error: sh has failed (exit status: 7), at `deadline b`. To go on with that event, \
+    let said = "Error: sh has failed (exit status: 7), at `deadline b`. To resume from that event, \
         use --from 12-0\n";
     assert_eq!((code, out.as_str(), err.as_str()), (7, "", said));
 
@@ -106,7 +106,7 @@ fn watch_reports_invalid_arguments_and_unusable_stores() {
     }
     assert!(watch(&["k", "--from=11"], []).2.starts_with("Warning: 11 is in the future"));
     let (code, _, err) = Store::new().run(&["watch", "k"]);
-    assert!(code == SAID_NO && err.contains("the server has no watches"), "{err}");
+    assert!(code == SAID_NO && err.contains("does not support watches"), "{err}");
     let nobody = format!("--server={}", refusing_address());
     assert_eq!(client(&[&nobody, "watch", "k"], b"").0, UNREACHABLE);
 }

@@ -87,11 +87,12 @@ impl Survey {
         let (lasting, changing) = left.split_changing();
         let mut problems = lasting.lines();
         problems.extend(reserved.map(|stream| {
-            format!("streams named changes:... are kept for watches; rename them, such as {stream}")
+            format!("streams named changes:... are reserved for watches; rename them, such as \
+                 {stream}")
         }));
         if let Some(room) = MemoryStats::of(to).await?.room().filter(|room| *room < bytes) {
             let room = size_text(room);
-            problems.push(format!("the cluster has room for {room}; raise its memory limit (-m)"));
+            problems.push(format!("the cluster has space for only {room}; raise its memory limit (-m)"));
         }
         if spooled_bytes > 0 {
             problems.extend(check_room(spooled_bytes as u64).err().map(|error| error.to_string()));
@@ -107,7 +108,7 @@ impl Survey {
             }
             break;
         }
-        let unmeasured = format!("{changing} keys have kept changing, and were not measured");
+        let unmeasured = format!("{changing} keys kept changing, and were not measured");
         let notes = Vec::from_iter((changing > 0).then_some(unmeasured));
         Ok(Forecast { items, bytes, problems, notes })
     }
@@ -164,14 +165,15 @@ pub(super) async fn compare_settings(
         )),
         Some(_) => {}
         None => notes.push(format!(
-            "it refuses CONFIG GET, so its settings are not compared: see to {NOTIFY_KEYSPACE_EVENTS}"
+            "it refuses CONFIG GET, so its settings are not compared: check \
+                 {NOTIFY_KEYSPACE_EVENTS} yourself"
         )),
     }
     let ours = Limit::of(to).await?.string_bytes;
     let theirs = link.parameter("proto-max-bulk-len").await?.and_then(|it| it.parse().ok());
     if let Some(theirs) = theirs.filter(|theirs| *theirs > ours) {
         let [theirs, ours] = [theirs, ours].map(|bytes| size_text(bytes as u64));
-        notes.push(format!("it takes values of up to {theirs}, and the cluster only of {ours}"));
+        notes.push(format!("it accepts values of up to {theirs}, but the cluster's limit is {ours}"));
     }
     let policy = info.field("maxmemory_policy").filter(|_| info.number("maxmemory") != Some(0));
     match (policy.unwrap_or("noeviction"), &*parameter(to, "maxmemory-policy").await?) {
@@ -192,16 +194,18 @@ pub(super) async fn compare_settings(
     if let Some((clients, most)) = info.number("connected_clients").zip(most).filter(|(a, b)| a > b)
     {
         problems.push(format!(
-            "it has {clients} clients, and a node takes {most}: raise --max-connections"
+            "it has {clients} clients, but a node accepts only {most}: raise \
+                 --max-connections"
         ));
     }
     let has_users = matches!(link.ask_line("ACL USERS").await?, Reply::Array(all) if all.len() > 1);
     if has_users || link.has_logged_in {
         notes.push(
-            "its users and passwords are not copied: `store user add NAME` makes them, or ACL SETUSER".to_owned(),
+            "its users and passwords are not copied: create them with `store user add \
+                 NAME` or ACL SETUSER".to_owned(),
         );
     } else if setting("auth_enabled_ascii") == Some("yes") {
-        notes.push("it demands no login, but the cluster does: give the programs one".to_owned());
+        notes.push("it requires no login, but the cluster does: give your applications a login".to_owned());
     }
     if let Some(count @ 1..) = info.number("connected_slaves") {
         forecast.problems.push(format!(

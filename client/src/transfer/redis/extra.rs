@@ -62,8 +62,8 @@ impl Sweeper {
         let copied = in_use.map(|db| (db, Known::default())).collect();
         let journal = Journal::begin(to, source, only).await?;
         if wish == ExtraKeys::RemoveStale && !journal.is_kept() {
-            let why = "to know its stale keys, the cluster needs this release on all servers, and a \
-                       user who may write any key";
+            let why = "identifying stale keys requires this release on all servers, and a user who \
+                 may write any key";
             return Err(CopyError::Unfit(why.to_owned()));
         }
         Ok(Sweeper { wish, journal, copied, shared: Vec::new() })

@@ -146,7 +146,7 @@ impl Link {
         // Do not include the server's error message, which may quote the password.
         Err(SourceError::Refused(match greeting {
             Reply::Error(_) => "the name or the password is wrong".into(),
-            _ => "it refuses the login, and demands none".into(),
+            _ => "it refuses the login, and does not require one".into(),
         }))
     }
 

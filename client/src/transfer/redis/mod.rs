@@ -178,14 +178,15 @@ impl Source {
             let deleted = (items < least).then(|| "keys were deleted".to_owned());
             if let Some(what) = examples.into_iter().next().or(deleted) {
                 return Ok(Some(format!(
-                    "clients have written meanwhile, so the copy is not current: {what}. Stop them, \
-                     or use --follow"
+                    "clients have written during the copy, so the copy is not current: \
+                         {what}. Stop them, or use --follow"
                 )));
             }
         }
         let is_steady = is_unchanged || !keep && counted == reader.counted_lasting();
         Ok((is_steady && read < counted).then(|| {
-            format!("the Redis lists only {read} of {counted} keys without a TTL: use a user who sees all")
+            format!("the Redis lists only {read} of {counted} keys without a TTL: log in as a user \
+                 who can see all keys")
         }))
     }
 }

@@ -43,8 +43,8 @@ impl RdbFile {
         let mut keys = 0;
         while let Some(section) = sections.next()? {
             if section == Section::Auxiliary(b"aof-base".into(), b"1".into()) {
-                let why = "it is the base of an append-only file, and lacks the later writes: let \
-                           the Redis write a snapshot with BGSAVE";
+                let why = "it is the base of an append-only file, and lacks the later writes: have \
+                     the Redis write a snapshot with BGSAVE";
                 return Err(CopyError::Unfit(why.to_owned()));
             }
             keys += u64::from(matches!(section, Section::Key(_)));

@@ -144,7 +144,7 @@ impl Lock {
             queue: Queue::new(cluster.clone(), name, id),
             lookout: Lookout::new(cluster.clone(), item.key.clone(), item.value.clone()),
             item: Arc::new(item),
-            holder: "a client that waited before".to_owned(),
+            holder: "a client that is ahead in the queue".to_owned(),
             added_at: None,
             is_early: false,
         };
@@ -375,7 +375,7 @@ impl Contender {
 /// with an arbitrary value.
 fn holder_of(held: &Value) -> String {
     let Some(holder) = lock_holder(&held.value) else {
-        return format!("the item `{}`, which is no lock", held.key.escape_ascii());
+        return format!("the item `{}`, which is not a lock", held.key.escape_ascii());
     };
     let printable = |letter: char| if letter.is_control() { '?' } else { letter };
     String::from_utf8_lossy(holder).chars().map(printable).collect()

@@ -142,7 +142,7 @@ async fn acquire_reports_conflicting_item_without_changing_it() {
     let cluster = cluster(&store);
     let options = LockOptions { wait: Some(Duration::ZERO), ..named("a") };
     for (found, holder) in [
-        ("# yarn lockfile v1", "the item `repo/yarn.lock`, which is no lock"),
+        ("# yarn lockfile v1", "the item `repo/yarn.lock`, which is not a lock"),
         ("web\x1b[2J #0123456789abcdef", "web?[2J"),
     ] {
         cluster.set("repo/yarn.lock", found).await.unwrap();

@@ -28,8 +28,8 @@ pub enum WatchError {
     /// The reply came from a different cluster, such as one restored from a backup. That cluster's
     /// revisions are unrelated to the ones that the watch has seen.
     #[error(
-        "another cluster answers than the one that was watched, as after a restore; list the items \
-         again"
+        "the reply came from another cluster than the one being watched, which can happen \
+             after a restore; list the items again"
     )]
     OtherCluster,
 
@@ -38,7 +38,7 @@ pub enum WatchError {
     NoHistory,
 
     /// The server is a memcached server, or runs a release that does not support watches.
-    #[error("the server has no watches: it is a memcached, or needs an upgrade")]
+    #[error("the server does not support watches: it is a memcached, or needs an upgrade")]
     Unsupported,
 
     /// Another server in the cluster runs an earlier release.
@@ -89,7 +89,7 @@ impl WatchError {
 
     /// Returns the error for a reply that violates the protocol.
     pub(super) fn misfit() -> Self {
-        Error::ServerError("a reply that does not fit the watch".into()).into()
+        Error::ServerError("the reply does not match the watch".into()).into()
     }
 
     /// Returns the underlying error if it is temporary, so that the same request may succeed later.

@@ -147,7 +147,7 @@ pub(super) async fn release(
     of_fields: bool,
 ) -> Result<(), Error> {
     let Reply::Bytes(info) = cluster.command(["info", "keyspace"]).await? else {
-        return Err(Error::ListingBroken { cause: "the reply to INFO is no text".into() });
+        return Err(Error::ListingBroken { cause: "the reply to INFO is not text".into() });
     };
     let info = String::from_utf8_lossy(&info);
     for db in databases {

@@ -131,7 +131,7 @@ impl Follower {
         );
         if link.parameter("lua-replicate-commands").await?.as_deref() == Some("no") {
             found.push(
-                "it sends scripts in place of their writes: set lua-replicate-commands".to_owned(),
+                "it replicates scripts instead of their writes: set lua-replicate-commands".to_owned(),
             );
         }
         found.retain(|problem| !forecast.problems.contains(problem));
@@ -237,7 +237,7 @@ impl Follower {
             // Keys may have expired between the two readings, so accept any count in that range.
             let keys = keys_in(&second.info, db);
             if !(keys..=keys_in(&first.info, db)).contains(&items) {
-                comparison.note(format!("database {db} has {items} keys in place of {keys}"));
+                comparison.note(format!("database {db} has {items} keys instead of {keys}"));
             }
         }
         if comparison.differences == 0 {

@@ -42,8 +42,8 @@ const MAX_SNAPSHOTS: u32 = 4;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-pub(super) const NEEDED_RIGHTS: &str = "to be followed, it must allow the user +psync +replconf \
-    +info +@read +@connection ~*. Otherwise stop the writers, and leave out --follow";
+pub(super) const NEEDED_RIGHTS: &str = "following it requires a user with the permissions +psync +replconf +info +@read \
+     +@connection ~*. Otherwise stop the writers, and leave out --follow";
 
 struct Replica<'a> {
     shared: &'a Shared,
@@ -233,7 +233,7 @@ pub(super) struct Wire<R> {
 }
 
 pub(super) fn garbage() -> SourceError {
-    SourceError::Refused("what it sends to a replica is malformed".to_owned())
+    SourceError::Refused("its replication stream is malformed".to_owned())
 }
 
 impl<R: AsyncBufRead + Unpin> Wire<R> {
