@@ -61,8 +61,8 @@ impl Starter {
     /// Returns the clap arguments for the node options that this command accepts.
     pub fn flags(self) -> Vec<Arg> {
         let heading = match self {
-            Starter::Up => Some("Servers that are started"),
-            Starter::Start => Some("Options that change; the others stay as they were"),
+            Starter::Up => Some("Options for the servers that are started"),
+            Starter::Start => Some("Options to change (all others keep their values)"),
             Starter::Add(_) | Starter::Run => None,
         };
         let mut flags = Vec::from_iter(self.options().map(|option| match option.scope {
@@ -71,8 +71,9 @@ impl Starter {
         }));
         // `store run` defines its own `--config`, which can also name the cluster's config.json.
         if self != Starter::Run {
-            let help = "Read options from this TOML file, also at later starts. Each option is a variable, \
-                        too: STORE_MAX_CONNECTIONS for --max-connections [variable: STORE_CONFIG]";
+            let help = "Read options from this TOML file, also at later starts. Each option can also \
+                 be set by an environment variable: STORE_MAX_CONNECTIONS for \
+                 --max-connections [variable: STORE_CONFIG]";
             let config = Arg::new("config").long("config").value_name("FILE").help(help);
             flags
                 .push(config.value_hint(ValueHint::FilePath).value_parser(value_parser!(OsString)));

@@ -58,14 +58,14 @@ impl ConfigFile {
         }
         let mut file = ConfigFile { path: path.to_owned(), values: BTreeMap::new() };
         if bytes.len() > MAX_BYTES {
-            return Err(file.error(1, "it has more than 1 MiB, so it is no configuration file"));
+            return Err(file.error(1, "it is larger than 1 MiB, so it cannot be a configuration file"));
         }
         // Comments may use any encoding, so decode lossily. Values that are not UTF-8 are rejected
         // later, when they are converted to command-line form.
         let text = String::from_utf8_lossy(&text_file::decode(&bytes)).into_owned();
         let top = DeTable::parse(&text).map_err(|error| {
             let line = line_at(&text, error.span().map_or(0, |span| span.start));
-            let advice = "write each option like heartbeat = \"50ms\", with texts in quotes";
+            let advice = "write each option like heartbeat = \"50ms\", with strings in quotes";
             file.error(line, &format!("this is not TOML ({}): {advice}", error.message()))
         })?;
         file.add(None, top.get_ref(), &text)?;
@@ -98,7 +98,7 @@ impl ConfigFile {
                     .map_err(|why| self.error(line, &format!("`{key}` {why}")))?;
             let name = (table, option.name);
             if let Some((_, first)) = self.values.insert(name, (value, line)) {
-                return Err(self.error(line, &format!("`{key}` is set in line {first} already")));
+                return Err(self.error(line, &format!("`{key}` is already set in line {first}")));
             }
         }
         Ok(())
@@ -133,7 +133,7 @@ impl ConfigFile {
             return Ok(Some(value));
         }
         if text.starts_with('~') {
-            return Err(self.error(*line, "only a shell knows `~`: write the whole path"));
+            return Err(self.error(*line, "`~` is expanded only by a shell: write the whole path"));
         }
         // Resolve a relative path against the file's directory, not the working directory.
         parse(&self.path.with_file_name("").join(text)).map(Some)
@@ -174,15 +174,15 @@ fn word(
             .as_str()
             .parse()
             .map(|number: f64| number.to_string())
-            .map_err(|_| "is no number"),
+            .map_err(|_| "is not a number"),
         (DeValue::Boolean(is), _) => Ok(is.to_string()),
         (DeValue::Array(list), Some(delimiter)) => {
             let words: std::result::Result<Vec<_>, _> =
                 list.iter().map(|it| word(it.get_ref(), option, None)).collect();
             Ok(words?.join(&delimiter.to_string()))
         }
-        (DeValue::Array(_), None) => Err("takes one value, and no list"),
-        _ => Err("takes a text in quotes, a number, true or false"),
+        (DeValue::Array(_), None) => Err("takes one value, not a list"),
+        _ => Err("takes a quoted string, a number, true or false"),
     }
 }
 

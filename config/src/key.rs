@@ -214,7 +214,7 @@ impl Definition {
                 && text.contains(char::is_control) =>
             {
                 return Err(format!(
-                    "the value of --{} has a line end or another control character",
+                    "the value of --{} contains a line break or another control character",
                     self.name
                 ));
             }

@@ -150,7 +150,7 @@ fn what_does_not_end_is_named_and_keeps_nothing_else_from_ending() {
     std::fs::create_dir(home.home().join("mine")).unwrap();
     home.store("stop mine").expect(2).complains("there is no node mine");
     home.store("stop srv-2").expect(0).says("stopped");
-    home.store("stop srv-2").expect(0).says("srv-2 does not run");
+    home.store("stop srv-2").expect(0).says("srv-2 is not running");
     let server = pid(&home, "srv-1");
     signal(server, Signal::SIGSTOP);
     for line in ["stop srv-1", "down"] {

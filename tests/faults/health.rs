@@ -185,7 +185,7 @@ fn an_expired_certificate_is_a_problem_until_it_is_replaced() {
     fs::remove_file(it.cluster.home().join("cluster.key")).unwrap();
     eventually("the doctor says so", PATIENCE, || {
         let said = it.cluster.store("doctor").expect(1).out;
-        has(&said, "does not get in")?;
+        has(&said, "denies access")?;
         if said.contains("firewall") || said.contains("restart") { Err(said) } else { Ok(()) }
     });
 }

@@ -128,7 +128,7 @@ fn what_changes_a_cluster_that_runs() {
         home.store("transfer srv-1").expect(0).says("srv-1 leads");
     });
     at_each_step(&home, 2, "stop srv-4", |_, _| {
-        says(&home.store("stop srv-4").expect(0), &["srv-4 (pid", "srv-4 does not run"]);
+        says(&home.store("stop srv-4").expect(0), &["srv-4 (pid", "srv-4 is not running"]);
         home.store("addsrv --name srv-4").expect(0);
     });
     let balancer = "addlb --name lb-2 --cport 5004 --sport 5003";

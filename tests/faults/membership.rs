@@ -175,7 +175,7 @@ fn one_that_hangs_at_its_removal_stops_when_it_goes_on() {
     cluster
         .store(&line(&cluster, &format!("removesrv {leaves}")))
         .expect(0)
-        .says("has not ended yet");
+        .says("has not exited yet");
     cluster.wait_for_voters(&stay);
     cluster.store(&line(&cluster, "transfer")).expect(0);
     cluster.stop_lb();

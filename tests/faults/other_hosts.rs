@@ -73,7 +73,7 @@ fn advice_names_the_host_and_changes_nothing_on_another() {
     hosts.store(3, "down").expect(0);
     hosts
         .add(1, "addsrv --name srv-3")
-        .complains("another one of that name")
+        .complains("a different server with the same name")
         .complains("two votes");
 }
 

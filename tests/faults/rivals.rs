@@ -151,7 +151,7 @@ fn a_copy_with_a_write_stays_and_reports_the_writes_that_it_lacks() {
     let host = await_finding(&regions, 3, 109);
     regions.store(3, "doctor").expect(1).says("has 109 writes");
     regions.store(host, &format!("log {}", folder(&regions, host))).expect(0).says("n 545");
-    regions.recover(host).expect(1).complains("was recovered already");
+    regions.recover(host).expect(1).complains("has already been recovered");
     assert_eq!(rehearse(&regions, host), "546\n");
 }
 
@@ -169,7 +169,7 @@ fn of_two_standbys_the_longer_log_is_recovered_and_only_one_copy_stays() {
     stop(&mut regions, 4);
     regions.recover(4).expect(0);
     restart(&mut regions, 4);
-    regions.recover(3).expect(1).complains("was recovered already");
+    regions.recover(3).expect(1).complains("has already been recovered");
 
     firewall(&regions, 3, "meta l4proto udp drop;");
     regions.recover(3).expect(0).says("not reached");

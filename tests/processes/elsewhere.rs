@@ -53,7 +53,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         ("migrate --from 127.0.0.1:1 --dir nowhere", 2, "is not a directory"),
         ("log nowhere", 2, "is not a directory"),
         ("keystore nowhere", 2, "is not a directory"),
-        ("verify nowhere", 2, "is not there"),
+        ("verify nowhere", 2, "does not exist"),
         ("recover nowhere", 2, "is not a directory"),
         ("restore nowhere", 2, "nowhere"),
         ("rebalance nowhere", 2, "nowhere"),

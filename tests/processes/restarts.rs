@@ -86,8 +86,8 @@ fn nodes_take_options_from_variables_and_read_their_file_again() {
     save("[lb]\nmax-connections = 88");
     home.store("restart --all").expect(1).complains("it is the only voter");
     home.store("restart lb-1 --heartbeat 20ms").expect(2).complains("an option of servers");
-    home.store("start srv-1").expect(0).says("runs already");
-    home.store("start srv-1 -c 5").expect(1).complains("runs already");
+    home.store("start srv-1").expect(0).says("is already running");
+    home.store("start srv-1 -c 5").expect(1).complains("is already running");
     home.store("start srv-9").expect(2).complains("it holds lb-1, srv-1");
     assert_eq!(home.pids(), before);
 

@@ -75,7 +75,7 @@ fn nodes_without_options_inherit_users_and_follow_their_changes() {
 
     write("password", "\u{feff}correct horse\r\n");
     home.store("user add shop --prefix shop/ --password-file password").expect(0);
-    home.store("user add shop --password-file password").expect(1).complains("exists already");
+    home.store("user add shop --password-file password").expect(1).complains("already exists");
     let mut shops = all.map(|node| log_in(node, "shop correct horse").1);
     let mut bobs = all.map(|node| log_in(node, "bob builder").1);
     write("password", "battery staple");

@@ -59,7 +59,7 @@ fn two_passwords_work_during_a_rotation() {
     home.store("user passwd app --password-file three").expect(0);
     assert_eq!(accepted(), [false, false]);
     rotate("one").expect(0);
-    home.store("user remove app").expect(0).says("No user is left");
+    home.store("user remove app").expect(0).says("No users are left");
     assert!(log_in(&home, "three").is_none());
 }
 

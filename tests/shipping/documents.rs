@@ -86,7 +86,7 @@ const EXAMPLES: &[&str] = &["store status"];
 const NOT_INSTALLED: i32 = 127;
 
 /// What `up` says about nodes that run already.
-const OTHER_OPTIONS: &str = "`store down`, then this command again, changes them";
+const OTHER_OPTIONS: &str = "to change them, run `store down` and then this command again";
 
 fn is_elsewhere(step: &Step) -> bool {
     step.line.contains("# on A")

@@ -26,7 +26,7 @@ fn up_serves_and_down_leaves_no_process() {
     assert_eq!(home.pids(), pids);
     home.store("stop srv-2").expect(0).says("stopped");
     assert_eq!(home.pids().len(), 3);
-    home.store("stop srv-2").expect(0).says("does not run");
+    home.store("stop srv-2").expect(0).says("is not running");
     home.store("up").expect(0).says("restarted").says("runs already");
     home.store("status").expect(0).says("srv-3").says("leader");
 

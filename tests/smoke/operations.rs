@@ -137,7 +137,7 @@ fn verify_says_what_is_well_and_what_is_not() {
     cluster.store(&format!("verify {name}")).expect(0);
 
     // What is no server's.
-    cluster.store("verify nowhere").expect(2).complains("nowhere is not there");
+    cluster.store("verify nowhere").expect(2).complains("nowhere does not exist");
     fs::create_dir(cluster.cwd().join("empty")).unwrap();
     cluster.store("verify empty").expect(2).complains("holds no server");
     fs::write(cluster.cwd().join("foreign"), "not a backup").unwrap();
@@ -176,7 +176,7 @@ fn a_backup_becomes_a_new_cluster() {
     home.store("restore one.backup").expect(1).complains("not empty").complains("lb-1");
     let old = cluster_id(&home);
     home.store("down").expect(0);
-    home.store("backup stopped.backup --from store-data/srv-1").expect(0).complains("does not run");
+    home.store("backup stopped.backup --from store-data/srv-1").expect(0).complains("is not running");
     home.store("backup five.backup").expect(3).complains("no load balancer answers");
     fs::rename(home.home(), home.cwd().join("old")).unwrap();
 

@@ -99,9 +99,9 @@ impl Directives {
                 own.is_some_and(|it| is_command(it) && !it.contains('|'))
             };
             if !exists(old) {
-                return Err(line.error("there is no such command, or it is renamed already"));
+                return Err(line.error("there is no such command, or it has already been renamed"));
             } else if LOGIN_COMMANDS.contains(&&**old) {
-                return Err(line.error("AUTH and HELLO keep their names here: remove the line"));
+                return Err(line.error("AUTH and HELLO cannot be renamed: remove the line"));
             } else if (exists(new) && new != old) || new.contains(char::is_control) {
                 return Err(
                     line.error("choose a name that no command has, without control characters")

@@ -97,7 +97,8 @@ impl Line {
                 .any(is_directive)
         {
             return Err(
-                self.error("its value has another directive in it: give each its own word or line")
+                self.error("its value contains another directive: give each directive its own \
+                     argument or line")
             );
         }
         match &checked {

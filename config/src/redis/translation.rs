@@ -249,10 +249,10 @@ impl Translation<'_> {
         }
         if password.len() + "default".len() >= MAX_LOGIN_BYTES || password.trim_ascii() != password
         {
-            return Err(line.error("choose up to 1000 bytes, without spaces at their ends"));
+            return Err(line.error("choose up to 1000 bytes, without leading or trailing spaces"));
         }
         if password.contains(char::is_control) {
-            return Err(line.error("it has a line end or another control character"));
+            return Err(line.error("it contains a line break or another control character"));
         }
         self.redis.password = (!self.options.has(AUTH_FILE)).then(|| password.to_owned());
         Ok(())
@@ -310,7 +310,8 @@ impl Translation<'_> {
             && (given.is_none() || self.has_explicit_address())
         {
             self.notes.push(format!(
-                "port {port} is not served, as anybody would get in there: --plain-port {port} opens it"
+                "port {port} is not served, because anyone could connect to it: \
+                     --plain-port {port} opens it"
             ));
             return Ok(());
         }
@@ -389,7 +390,8 @@ impl Translation<'_> {
         let exceeds = |it: &&Line| it.value().parse().is_ok_and(|it: u32| it > DATABASES.into());
         if let Some(line) = self.all.get("databases").filter(exceeds) {
             let why = format!(
-                "there are only {DATABASES}, and SELECT of a further one closes the connection"
+                "there are only {DATABASES}, and SELECT of any other database closes the \
+                     connection"
             );
             self.notes.push(format!("warning: {}", line.error(&why)));
         }

@@ -33,7 +33,7 @@ enum Handling {
 use Handling::{Address, Background, Is, Needless, NoEviction, Only, Refused};
 
 const NO_SLABS: Handling = Needless("there are no slabs");
-const BY_USERS: Handling = Refused("give users fewer permissions, by their lines in --auth-file");
+const BY_USERS: Handling = Refused("restrict the permissions of users in --auth-file");
 
 /// memcached's flags: the short name, the long name, whether the flag takes a value, and its
 /// handling.
@@ -43,7 +43,7 @@ const FLAGS: [(char, &str, bool, Handling); 26] = [
     ('l', "listen", true, Address),
     ('d', "daemon", false, Background),
     ('M', "disable-evictions", false, NoEviction),
-    ('U', "udp-port", true, Only("0", "clients use TCP or --unix-socket, and no UDP")),
+    ('U', "udp-port", true, Only("0", "clients use TCP or --unix-socket, not UDP")),
     ('B', "protocol", true, Only("auto", "every port speaks both protocols")),
     ('f', "slab-growth-factor", true, NO_SLABS),
     ('n', "slab-min-size", true, NO_SLABS),
@@ -53,7 +53,7 @@ const FLAGS: [(char, &str, bool, Handling); 26] = [
     ('C', "disable-cas", false, Needless("every item has a token for cas")),
     ('W', "disable-watch", false, Needless("there is no command `watch`")),
     ('D', "", true, Needless("there are no statistics by prefix")),
-    ('r', "enable-coredumps", false, Needless("`ulimit -c` decides about core files")),
+    ('r', "enable-coredumps", false, Needless("`ulimit -c` controls core files")),
     (
         'v',
         "verbose",
@@ -166,7 +166,7 @@ fn address(
     has_ip: bool,
 ) -> std::result::Result<Vec<(&'static str, String)>, &'static str> {
     if text.contains(',') {
-        return Err("a node listens at one address, or with --listen 0.0.0.0 or :: at all");
+        return Err("a node listens on one address, or on all addresses with --listen 0.0.0.0 or ::");
     }
     let (host, port) = match (text.parse::<SocketAddr>(), text.split_once(':')) {
         (Ok(address), _) => (address.ip().to_string(), Some(address.port().to_string())),

@@ -57,7 +57,7 @@ fn main() -> ExitCode {
     let makes_nodes = sources::is_up(&words)
         || words.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
     if let Err(error) = process::image_user::drop_privileges(makes_nodes) {
-        complain!("store: cannot leave root behind: {error}; give the container a user");
+        complain!("store: cannot drop root privileges: {error}; give the container a user");
         return ExitCode::FAILURE;
     }
     let variables = sources::Variables::new(std::env::vars_os());

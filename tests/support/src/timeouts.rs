@@ -27,7 +27,7 @@ const SILENCES: [&str; 5] = [
     "no connection within",
     "could not be sent in time",
     "does UDP reach it?",
-    "did not answer which are committed",
+    "did not report which entries are committed",
 ];
 
 /// The environment variables of a node on a new folder.

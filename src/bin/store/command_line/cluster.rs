@@ -46,9 +46,10 @@ impl StatusArgs {
 
 /// Arguments of `store doctor`.
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  store doctor\n  \
+#[command(after_help = "Examples:\n  \
+    store doctor\n  \
     store doctor --lb 192.168.1.10     before you add a server here\n\n\
-    It changes nothing. For a second, it writes a small file to measure the disk.\n\
+    The command changes nothing. It writes a small file for one second to measure the disk.\n\
     Exit codes: 0 no problem, 1 a problem. Hints do not count.")]
 pub(crate) struct DoctorArgs {
     /// The cluster to check.
@@ -64,7 +65,7 @@ pub(crate) struct DoctorArgs {
 #[command(after_help = "Examples:\n  \
     store removesrv srv-3\n  \
     store removesrv '#3' --force\n\n\
-    The server stops; its data stays. `store addsrv --name srv-3` brings it back.\n\
+    The server stops and keeps its data. `store addsrv --name srv-3` brings it back.\n\
     The command refuses if fewer than two voters, or no majority of them, would remain.")]
 pub(crate) struct RemoveArgs {
     /// Name of the server, or its id, e.g. `#3`
@@ -81,7 +82,7 @@ pub(crate) struct RemoveArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     store removelb lb-2\n\n\
-    This ends the finding `lb-away`. A load balancer that was stopped needs no removal.")]
+    This clears the finding `lb-away`. You do not need to remove a load balancer that was stopped.")]
 pub(crate) struct RemoveLbArgs {
     /// Name of the load balancer
     pub(crate) name: String,
@@ -103,9 +104,11 @@ pub(crate) struct TransferArgs {
 
 /// Arguments of `store switchover`.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  store switchover srv-4 srv-5 srv-6\n\n\
-    The named servers become the voters, and all others standbys. Clients go on, and no write is\n\
-    lost. Once it has begun, the leader finishes it. To go back, name the former voters.")]
+#[command(after_help = "Example:\n  \
+    store switchover srv-4 srv-5 srv-6\n\n\
+    The named servers become the voters, and all others become standbys. Clients keep working, and\n\
+    no write is lost. Once a switchover has begun, the leader completes it. To switch back, run the\n\
+    command again with the former voters.")]
 pub(crate) struct SwitchoverArgs {
     /// Names or ids of all servers that should be voters
     pub(crate) servers: Vec<String>,
@@ -124,7 +127,7 @@ pub(crate) struct SwitchoverArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  \
     store migrate --from 10.0.0.5\n\n\
-    This copies all items with their flags and remaining times, while clients continue to use the\n\
+    This copies all items with their flags and remaining TTLs, while clients continue to use the\n\
     memcached. You can run it again: it replaces items that the cluster has under the same keys,\n\
     unless --keep is given. Use --keep if clients already store items in the cluster.\n\n\
     The memcached must be 1.6.9 or later. With --keys-from, any 1.6 will do.\n\n\
@@ -132,11 +135,11 @@ pub(crate) struct SwitchoverArgs {
     This also moves the clients, without losing a write. Give them the address 10.0.0.9:11211.\n\
     They use the memcached until you press Enter, and the cluster from then on.\n\n\
     store migrate --from redis://10.0.0.5\n\n\
-    This copies the keys of a Redis with their TTLs, and counts what it\n\
-    leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
-    databases. For TLS, write rediss://. --from-tls-ca names a private authority.\n\n\
+    This copies the keys of a Redis with their TTLs, and counts the keys that it skips.\n\
+    The full form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
+    databases. For TLS, write rediss://. --from-tls-ca names a private certificate authority.\n\n\
     store migrate --from redis://10.0.0.5 --follow\n\n\
-    This copies a Redis that is in use, follows its writes, and says when to switch.\n\n\
+    This copies a Redis that is in use, follows its writes, and reports when to switch.\n\n\
     store migrate --from dump.rdb\n\n\
     This loads a snapshot of Redis or Valkey. An AOF or an appendonlydir works as well.")]
 pub(crate) struct MigrateArgs {
@@ -265,14 +268,14 @@ impl TypedValueParser for SourceParser {
 #[command(after_help = "Examples:\n  \
     store config                          every setting, and where its value comes from\n  \
     store config get memory-limit\n  \
-    store config set memory-limit 2g      in force at all nodes at once, and at later ones\n  \
+    store config set memory-limit 2g      applies at once to all nodes, and to future ones\n  \
     store config set backup-to none\n  \
     store config unset memory-limit       back to the options of the servers, or the default\n\n\
-    Settings are named and written as the options of `store addsrv`. Three have no option:\n  \
-    require-tls   false, true or client-cert. A node without the files for it serves no clients\n  \
-    voters        how many the cluster should have; fewer are reported as a problem\n  \
-    users         see `store user`; `store config unset users` forgets all of them\n\n\
-    A value that is set here comes before the options of nodes. Otherwise, the cluster adopts an\n\
+    Settings have the same names and syntax as the options of `store addsrv`. Three have no option:\n  \
+    require-tls   false, true or client-cert. A node without the TLS files serves no clients\n  \
+    voters        the intended number of voters; having fewer is reported as a problem\n  \
+    users         see `store user`; `store config unset users` removes all users\n\n\
+    A value that is set here overrides the options of the nodes. Otherwise, the cluster adopts an\n\
     option once a majority of its voters run with it.")]
 pub(crate) struct SettingsArgs {
     /// Action to perform
@@ -305,14 +308,14 @@ pub(crate) enum ConfigAction {
 #[command(after_help = "Examples:\n  \
     store user add alice                     asks for the password\n  \
     store user add shop --prefix shop/ --password-file shop.password\n  \
-    store user passwd alice                  its connections stay\n  \
+    store user passwd alice                  existing connections stay open\n  \
     store user passwd alice --keep-old       both passwords work, until:\n  \
     store user passwd alice --drop-old\n  \
-    store user set shop --read-only          also for its open connections\n  \
-    store user remove alice                  its connections close\n  \
+    store user set shop --read-only          also applies to open connections\n  \
+    store user remove alice                  closes the user's connections\n  \
     store user list\n\n\
-    From the first user on, all clients must log in. The cluster stores salted hashes of the\n\
-    passwords. A user of this command takes the place of one with that name in an --auth-file.")]
+    Once a user exists, all clients must log in. The cluster stores salted hashes of the\n\
+    passwords. A user added here overrides a user with the same name in an --auth-file.")]
 pub(crate) struct UserArgs {
     /// Action to perform
     #[arg(value_enum, default_value = "list", ignore_case = true)]

@@ -68,11 +68,13 @@ pub(crate) struct KeystoreArgs {
 
 /// Arguments of `store verify`.
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  store verify store-data            every server in it\n  \
-    store verify store-data/srv-1\n  store verify monday.backup\n  \
+#[command(after_help = "Examples:\n  \
+    store verify store-data            every server in it\n  \
+    store verify store-data/srv-1\n  \
+    store verify monday.backup\n  \
     store verify s3://bucket/prefix    every backup there\n\n\
-    Exit codes: 0 all is intact, 1 something is damaged, missing or unreadable.\n\
-    It also works while the servers run.")]
+    Exit codes: 0 everything is intact, 1 something is damaged, missing or unreadable.\n\
+    The command also works while the servers are running.")]
 pub(crate) struct VerifyArgs {
     /// What to verify: server names or directories, data directories, backup files, or locations of
     /// scheduled backups
@@ -88,14 +90,15 @@ pub(crate) struct VerifyArgs {
 
 /// Arguments of `store backup`.
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  store backup monday.backup\n  \
+#[command(after_help = "Examples:\n  \
+    store backup monday.backup\n  \
     store backup monday.backup --name srv-2 --lb 192.168.1.10\n  \
     store backup - | zstd > monday.backup.zst\n  \
     store backup monday.backup --from store-data/srv-1                     works if it is stopped\n  \
     store backup monday.backup --from 127.0.0.1:6001 --key cluster.key     without a load balancer\n  \
     store backup dump.rdb --rdb valkey --from monday.backup                converts a backup\n\n\
-    The backup is a consistent snapshot. It has all writes that were acknowledged before the command\n\
-    started. Check it with `store verify FILE`, use it with `store restore FILE`.")]
+    The backup is a consistent snapshot. It contains all writes acknowledged before the command\n\
+    started. Check it with `store verify FILE`, and restore it with `store restore FILE`.")]
 pub(crate) struct BackupArgs {
     /// File to write, or `-` for standard output
     pub(crate) file: PathBuf,
@@ -127,7 +130,8 @@ pub(crate) struct BackupArgs {
 /// Arguments of `store restore`.
 #[derive(Args, Debug)]
 #[command(mut_arg("dir", |argument| argument.help(
-    "Data directory to make; it may exist if it is empty or has only a cluster.key [default: store-data]"
+    "Data directory to create; it may already exist if it is empty or contains only a \
+         cluster.key [default: store-data]"
 )))]
 #[command(after_help = "Examples:\n  \
     store restore monday.backup --dir new-data && store up --dir new-data\n  \
@@ -136,13 +140,14 @@ pub(crate) struct BackupArgs {
     zstd -dc monday.backup.zst | store restore - --dir new-data\n  \
     store restore monday.backup --dir new-data --log old-data/srv-1 --until 2026-03-01T12:00:00Z\n  \
     store restore --log old-data/srv-1 --until 123456 --dir new-data\n\n\
-    This makes a data directory with the first server of a new cluster, which has all data. Start it\n\
+    This creates a data directory for a new cluster, whose first server holds all the data. Start it\n\
     with `store up --dir DIR`, or with `store addlb --dir DIR` and `store addsrv --dir DIR --name\n\
-    srv-1`. Further servers fetch everything from it.\n\n\
-    --from also applies the log beside the backups, and --log the one in a server's directory, as far as\n\
-    they were kept (see `store addsrv --keep-log`). Both end at --until: an index, a time like\n\
-    2026-03-01T12:00:00Z, or seconds since 1970 like @1772366400.\n\n\
-    Exit code 0 means that the new cluster has the state that was asked for.")]
+    srv-1`. Servers that you add later copy the data from the first one.\n\n\
+    --from also replays the log stored with the backups, and --log replays the log in a server's\n\
+    directory. Only retained entries can be replayed (see `store addsrv --keep-log`). Replay stops at\n\
+    --until, which is a log index, a time like 2026-03-01T12:00:00Z, or seconds since 1970 like\n\
+    @1772366400.\n\n\
+    Exit code 0 means that the new cluster has the requested state.")]
 #[command(group = ArgGroup::new("entries").args(["log", "from"]).multiple(true))]
 pub(crate) struct RestoreArgs {
     /// Backup file, or `-` for standard input. Without a backup, --log must reach back to the first
@@ -199,12 +204,15 @@ pub(crate) struct RestoreArgs {
 
 /// Arguments of `store recover`.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  store recover store-data/srv-2\n\n\
-    Use this only if a majority of the servers is lost for ever. The surviving server becomes a new\n\
+#[command(after_help = "Example:\n  \
+    store recover store-data/srv-2\n\n\
+    Use this only if a majority of the servers is permanently lost. The surviving server becomes a new\n\
     cluster with its data. Writes that it had not received are lost, even acknowledged ones. Once\n\
-    it has taken a write, old members stop when they meet it: add new servers with `store addsrv`.\n\n\
-    It refuses a server that has never caught up, and while a leader, a longer log or another\n\
-    recovered server answers. To practise, use --rehearse.")]
+    the new cluster has accepted a write, old members stop when they contact it. Add new servers with\n\
+    `store addsrv`.\n\n\
+    The command refuses to recover a server that has never caught up. It also refuses while it can\n\
+    reach a leader, a server with a longer log, or another recovered server. To practise, use\n\
+    --rehearse.")]
 pub(crate) struct RecoverArgs {
     /// The surviving server's directory, e.g. store-data/srv-2
     pub(crate) dir: PathBuf,

@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Start and stop", &["redis-server", "up", "start", "restart", "stop", "down"]),
-    ("Look and configure", &["status", "doctor", "config", "user"]),
+    ("Inspect and configure", &["status", "doctor", "config", "user"]),
     (
         "Change the cluster",
         &[
@@ -26,16 +26,16 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Read files", &["log", "keystore", "verify"]),
 ];
 
-const REDIS_SERVER: &str = "Run in Redis's place, with its redis.conf, its flags and its files";
+const REDIS_SERVER: &str = "Run in place of Redis, with the same redis.conf, flags and files";
 
 /// The options of `store up` that the `store redis-server` page lists, with the help text to show
 /// there.
 const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
     ("redis_conf", "A configuration file of Redis or Valkey, or - for standard input"),
-    ("memory-only", "Write no file, and lose all data at a stop: for caches, CI and secrets"),
+    ("memory-only", "Write no files; all data is lost on stop. For caches, CI and secrets"),
     ("join", "All hosts of a new cluster, e.g. `a,b,c`, or any of a running one"),
-    ("ip", "Address by which the other hosts know this one"),
-    ("sentinel-port", "Answer Redis Sentinel's clients at this port, usually 26379"),
+    ("ip", "Address at which the other hosts reach this one"),
+    ("sentinel-port", "Serve Redis Sentinel clients on this port, usually 26379"),
 ];
 
 const DIRECTIVES: &str = "\

@@ -31,20 +31,20 @@ pub(crate) use nodes::*;
     arg_required_else_help = true,
     max_term_width = 100,
     after_help = "Examples:\n  \
-        store up                      a load balancer and three servers on this machine\n  \
-        store redis-server            one server in the foreground, with the flags of redis-server\n  \
-        store status --watch          what they do\n  \
-        store doctor                  what is wrong, and what to do about it\n  \
-        store addsrv                  one more server\n  \
-        store stop srv-2              stop one; `store start srv-2` brings it back\n  \
-        store restart --all           one node after the other, while the cluster serves\n  \
-        store down                    stop everything; the data stays\n\n\
-        Which cluster? Commands ask the load balancers of the first source that names any:\n  \
-        1. --lb, with their addresses for clients: HOST:PORT, or HOST if the port is 5002\n  \
+        store up                      start a load balancer and three servers on this machine\n  \
+        store redis-server            run one server in the foreground, with the flags of redis-server\n  \
+        store status --watch          show what the nodes are doing\n  \
+        store doctor                  find problems and suggest fixes\n  \
+        store addsrv                  add a server\n  \
+        store stop srv-2              stop a server; `store start srv-2` brings it back\n  \
+        store restart --all           restart one node at a time, while the cluster keeps serving\n  \
+        store down                    stop everything and keep the data\n\n\
+        Which cluster? Commands use the load balancers from the first of these sources that names any:\n  \
+        1. --lb, with their client addresses: HOST:PORT, or HOST if the port is 5002\n  \
         2. the data directory (--dir): its own load balancers, or those its servers register with\n  \
         3. the variable STORE_LB, in the form of --lb\n  \
-        4. 127.0.0.1:5002, or the one host that runs on this machine; the command then says so\n\
-        `client` does the same without 2. Only `addsrv --join` takes addresses for servers.\n\n\
+        4. 127.0.0.1:5002, or the one host that runs on this machine; the command reports this\n\
+        `client` does the same, but skips step 2. Only `addsrv --join` takes addresses for servers.\n\n\
         The cluster key is `cluster.key` in the data directory, or the file that STORE_KEY_FILE names.\n\n\
         Exit codes: 0 done, 1 refused, 2 wrong command line, 3 cluster unreachable or outcome unknown.\n\
         A server that an operator has removed exits with 4: do not restart it automatically (systemd:\n\

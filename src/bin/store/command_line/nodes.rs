@@ -18,7 +18,8 @@ use super::DataDirArgs;
     mut_arg("cport", |it| it.help("The load balancer's port for clients (TCP) [default: 5002]")),
     mut_arg("sport", |it| it.help("The load balancer's port for servers (UDP) [default: 5001]")),
     mut_arg("foreground", |it| it.help(
-        "Stay in the foreground: show the logs, start dead nodes again, and stop all on SIGTERM"
+        "Stay in the foreground: show the logs, restart nodes that die, and stop all nodes \
+             on SIGTERM"
     )),
     mut_arg("join", |it| it.help(
         "With --foreground: all hosts of a new cluster, e.g. `a,b,c`, or any of a running one"
@@ -34,7 +35,7 @@ use super::DataDirArgs;
     store up --servers 5 --dir /tmp/try --cport 5012 --sport 5011\n  \
     store up --foreground --join a,b,c   on each of the hosts a, b and c\n\n\
     It also takes the flags of redis-server, such as --port, --bind and --maxmemory.\n\
-    Run again, it lists the running nodes and restarts those that are down.")]
+    If you run it again, it lists the running nodes and restarts those that are down.")]
 pub(crate) struct UpArgs {
     /// Require clients to log in with this password as the user `default`; empty: remove the
     /// password. Use the variable STORE_REQUIREPASS to keep it out of the process list
@@ -85,8 +86,9 @@ impl AddressArgs {
     mut_arg("cport", |it| it.help("Port for clients (TCP) [default: 5002]")),
     mut_arg("sport", |it| it.help("Port for servers (UDP) [default: 5001]")),
     mut_arg("join", |it| it.help(
-        "Load balancers of a running cluster, by their addresses for servers, e.g. `a:5001`. Its \
-         servers then register here, too [default: the other ones of the data directory]"
+        "Load balancers of a running cluster, by their addresses for servers, e.g. \
+             `a:5001`. The cluster's servers then also register with this one [default: the \
+             other load balancers in the data directory]"
     )),
     mut_arg("http", |it| it.hide_default_value(true).help(
         "Serve the dashboard and metrics over HTTP at IP:PORT, or at PORT of the address for \
@@ -97,13 +99,13 @@ impl AddressArgs {
     store addlb\n  \
     store addlb --cip 192.168.1.10 --sip 192.168.1.10 --expect 3\n  \
     store addlb --policy round-robin   all servers answer reads\n  \
-    store addlb --name lb-2 --join 192.168.1.10   another one for a running cluster\n\n\
+    store addlb --name lb-2 --join 192.168.1.10   add one to a running cluster\n\n\
     --policy decides which server answers a read, and which one `get-servers` lists first:\n  \
     leader        the leader\n  \
     round-robin   each server in turn\n  \
     least-loaded  the server with the fewest pending reads; `get-servers`: the fewest connections\n\
     All reads are linearizable, whichever server answers. Writes go to the leader.\n\n\
-    For a stopped load balancer, the command uses its earlier options, except those given now.")]
+    A stopped load balancer restarts with its previous options, unless you override them.")]
 pub(crate) struct AddLbArgs {}
 
 /// Arguments of `store addsrv`.
@@ -114,8 +116,8 @@ pub(crate) struct AddLbArgs {}
     store addsrv --cport 7010 --sport 6010 --join 192.168.1.10\n  \
     store addsrv --name srv-2     restart a stopped server from its directory\n\n\
     Without --name, a new server gets the next free name. If its default ports are taken, it gets\n\
-    the next free ones. With --name, a stopped server starts with its earlier options, except those\n\
-    given now.")]
+    the next free ones. With --name, a stopped server restarts with its previous options, unless\n\
+    you override them.")]
 pub(crate) struct AddSrvArgs {
     /// Fail instead of adding a server if the data directory has none with the given --name
     #[arg(long)]
@@ -145,7 +147,7 @@ pub(crate) struct AddSrvArgs {
         store run --config <CONFIG.JSON> <PID> <LOG-FILE> <KEYSTORE-FILE>",
     after_help = "Example:\n  \
         store run 1 config.json log-1 keystore-1\n\n\
-        All servers of the cluster need the same configuration and the same key. The first start makes\n\
+        All servers of the cluster need the same configuration and the same key. The first start creates\n\
         `cluster.key` next to the configuration: copy it to the other hosts. Options override the\n\
         heartbeat and election timeouts in the configuration."
 )]
@@ -190,7 +192,7 @@ pub(crate) struct StartOrRestartArgs {
 #[command(after_help = "Examples:\n  \
     store start srv-2\n  \
     store start lb-1 srv-1 srv-2\n\n\
-    A node starts at its addresses and with its options, and reads its configuration file again.")]
+    A node starts with its previous addresses and options, and rereads its configuration file.")]
 pub(crate) struct StartArgs {
     /// Nodes to start, e.g. srv-2 or lb-1
     #[arg(required = true, value_parser = values::node_name, value_name = "NAME")]
@@ -206,10 +208,11 @@ pub(crate) struct StartArgs {
     store restart srv-2\n  \
     store restart --all                 after an upgrade, or an edit of the configuration file\n  \
     store restart --all --log-slow 1s   changes an option\n\n\
-    The followers come first, then the leader, which hands over, then the load balancers. A server is\n\
-    stopped only while a majority is ready without it, and the next one only once it has caught up.\n\
-    Clients of a load balancer see no error while servers restart. A load balancer passes its ports\n\
-    and connections on; only subscribers, watchers and clients with TLS must connect again.")]
+    The followers restart first, then the leader (after transferring leadership), then the load\n\
+    balancers. A server is stopped only if a majority is ready without it, and it must catch up before\n\
+    the next one is stopped.\n\n\
+    Clients of a load balancer see no error while servers restart. A load balancer hands its ports\n\
+    and connections to its new process; only subscribers, watchers and TLS clients must reconnect.")]
 pub(crate) struct RestartArgs {
     /// Nodes to restart, e.g. srv-2 or lb-1
     #[arg(group = "nodes", value_parser = values::node_name, value_name = "NAME")]

@@ -53,13 +53,13 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         true => advise(&data_dir, server, &plan)?,
         false => match orders::introduce(&data_dir, server, &others) {
             Ok(names) if !names.is_empty() => {
-                say!("It is introduced to the cluster's servers: {names}.");
+                say!("It was introduced to the cluster's servers: {names}.");
             }
             // There are no servers yet. The other load balancers will introduce this one to servers
             // that register later.
             Ok(_) => say!("Add a server with `store addsrv`, see the cluster with `store status`."),
             Err(failure) => {
-                complain!("store: no server was told of it: {failure}");
+                complain!("store: no server was notified of the new load balancer: {failure}");
                 advise(&data_dir, server, &plan)?;
             }
         },
@@ -75,7 +75,8 @@ fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
     let mut unaware =
         unaware.filter(|(node, settings)| !knows(settings) && node.running().is_some()).peekable();
     if unaware.peek().is_some() {
-        say!("The servers that run do not know it yet: restart them, one after the other:");
+        say!("The running servers do not know this load balancer yet. Restart them one at a \
+             time:");
         for (Node { name, .. }, _) in unaware {
             let stop = suggestions::line(&format!("store stop {name}"));
             say!("  {stop} && {}", suggestions::line(&format!("store start {name}")));

@@ -113,13 +113,14 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
                  server here, choose another --name, or add --sip {own}"
             )));
         }
-        complain!("store: warning: {fact}; this is another one of that name");
+        complain!("store: warning: {fact}; this is a different server with the same name");
     }
     let mut live = status.servers.iter().filter(|(_, server)| server.state.is_live());
     if let Some((other, _)) = live.find(|(_, server)| server.peer.ip() == own)
         && status.servers.values().any(|server| server.peer.ip() != own)
     {
-        complain!("store: warning: {other} is on this host, too: if it fails, two votes are lost");
+        complain!("store: warning: {other} is on this host, too: if the host fails, two votes are \
+             lost");
     }
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     let file = super::server_files::local(&args.file, "servers write to one with --backup-to")?;
     if !to_stdout && !args.force && file.exists() {
         return Err(Failure::refused(format!(
-            "{} exists already: choose another file, or overwrite it with --force",
+            "{} already exists: choose another file, or overwrite it with --force",
             file.display()
         )));
     }
@@ -115,8 +115,8 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
                 Ok(Source::Running { peers: vec![settings.peer()], key })
             }
             (Some(pid), None) => Err(Failure::refused(format!(
-                "{from} runs (pid {pid}), but its settings.json does not say where: give its address \
-                 with --from",
+                "{from} is running (pid {pid}), but its settings.json has no address: give \
+                     its address with --from",
             ))),
         };
     }
@@ -246,7 +246,8 @@ fn of_files(
             .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
     }
     complain!(
-        "{} does not run: the backup has the entries of its own log; other servers may have more.",
+        "{} is not running: the backup has the entries of its own log; other servers may \
+             have more.",
         about.server
     );
     Ok((about, rdb))

@@ -20,7 +20,7 @@ pub(crate) fn run(args: &ClusterArgs) -> CommandResult {
     config::change(args, BTreeMap::from([(STOPPED_RIVALS.to_owned(), None)]))?;
     for StoppedRival { cluster, server, peer, .. } in stopped {
         say!(
-            "Cleared the rival {cluster}. The directory of {server} on {} stays as it is.",
+            "Cleared the rival {cluster}. The directory of {server} on {} is unchanged.",
             peer.ip()
         );
     }

@@ -157,7 +157,8 @@ fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     let status = status(&cluster)?;
     if status.settings.is_empty() {
         return Err(Failure::unreachable(
-            "no server reports settings: none runs, or all have an older program; see `store status`",
+            "no server reports settings: none is running, or all run an older version; see \
+                 `store status`",
         ));
     }
     match (name, args.json) {
@@ -275,8 +276,9 @@ fn expect_format(cluster: &ClusterArgs, least: u32) -> CommandResult {
     match json["format"].as_u64() >= Some(least.into()) {
         true => Ok(()),
         false => Err(Failure::refused(format!(
-            "this needs format {least}, but a server has an older program, or has not been heard \
-             since its upgrade: start all servers with the new one first"
+            "this needs format {least}, but a server runs an older program, or has not \
+                 been heard from since its upgrade: start all servers with the new one \
+                 first"
         ))),
     }
 }
@@ -313,7 +315,8 @@ pub(super) fn change(
                     |(late, _)| format!("{} did not confirm it yet", late.join(", ")),
                 );
                 return Err(Failure::unreachable(format!(
-                    "the change is committed, and each node obeys it once it hears of it, but {why}"
+                    "the change is committed, and each node applies it as soon as it \
+                         receives it, but {why}"
                 )));
             }
         }

@@ -132,8 +132,8 @@ async fn wait_for_exit(
         if is_last {
             let who = here.map_or(String::new(), |pid| format!(" {pid}"));
             return format!(
-                "{name} is removed. Its process{who} has not ended yet: it stops as soon as \
-                     it responds again."
+                "{name} is removed. Its process{who} has not exited yet: it stops as soon \
+                     as it responds again."
             );
         }
         sleep(RETRY_AFTER).await;

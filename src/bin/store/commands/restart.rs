@@ -126,8 +126,8 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     }
     let (name, unit) = (&node.name, if has(b"addlb") { "store-lb" } else { "store-server" });
     Err(Failure::refused(format!(
-        "{name} runs in the foreground (pid {pid}), so whatever has started it must restart it, e.g. \
-         systemctl restart {unit}@{name}. Nothing was changed."
+        "{name} runs in the foreground (pid {pid}), so whatever started it must restart \
+             it, e.g. systemctl restart {unit}@{name}. Nothing was changed."
     )))
 }
 
@@ -174,7 +174,8 @@ impl Restart<'_> {
             let name = &checked.node.name;
             self.wait(|| self.can_spare(checked)).map_err(|why| {
                 Failure::refused(format!(
-                    "{name} is not restarted: {why}. With --force it is, and clients wait meanwhile."
+                    "{name} is not restarted: {why}. Add --force to restart it anyway; \
+                         clients then wait until it is back."
                 ))
             })?;
         }
@@ -263,7 +264,7 @@ fn ready(client: SocketAddr) -> Result<(), String> {
 /// file may have changed it.
 fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
     if checked.node.running().is_none() {
-        return Err(Blocked::ForGood("it has ended".to_owned()));
+        return Err(Blocked::ForGood("it has exited".to_owned()));
     }
     let client = checked.node.readable_settings().as_ref().unwrap_or(&checked.settings).client();
     if !checked.is_lb() {

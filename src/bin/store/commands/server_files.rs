@@ -133,8 +133,8 @@ impl Files {
             Ok(report) => report.commit_index,
             Err(why) => {
                 complain!(
-                    "store: the newest entries may be missing: {} runs, but did not answer which \
-                     are committed ({why})",
+                    "store: the newest entries may be missing: {} is running, but did not \
+                         report which entries are committed ({why})",
                     self.node.name
                 );
                 0
@@ -151,7 +151,8 @@ impl Files {
         if !is_folder(dir)? {
             let meant = Some(Path::new(DEFAULT_DIR).join(dir)).filter(|meant| meant.is_dir());
             return Err(Failure::usage(format!(
-                "{} is not a directory: give a server's, as in `store {command} {}`",
+                "{} is not a directory: give a server's directory, as in `store {command} \
+                     {}`",
                 dir.display(),
                 meant.map_or_else(
                     || "store-data/srv-1".to_owned(),

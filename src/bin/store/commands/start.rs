@@ -27,11 +27,11 @@ pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
         match checked.node.running() {
             Some(pid) if typed(changed).next().is_some() => {
                 failures.push(Failure::refused(format!(
-                    "{name} runs already (pid {pid}), with the options that it had: \
-                     `store restart {name}` takes the same ones as this command"
+                    "{name} is already running (pid {pid}) with its previous options: to \
+                         change them, pass the same options to `store restart {name}`"
                 )));
             }
-            Some(pid) => say!("{name} runs already (pid {pid})."),
+            Some(pid) => say!("{name} is already running (pid {pid})."),
             // A node that fails to start must not prevent the others from starting.
             None => failures.extend(checked.start(&supervisor, args.shared.wait).err()),
         }
@@ -165,7 +165,7 @@ fn settings(node: &Node) -> CommandResult<Settings> {
             "{name} was removed from the cluster: `store addsrv --name {name}` brings it back"
         ),
         Some(Settings::Fixed(_)) => {
-            format!("{name} is a server of a fixed cluster: start it by its own command line")
+            format!("{name} is a server of a fixed cluster: start it with its own command line")
         }
         Some(Settings::Server(ServerSettings { registered: false, .. })) | None => {
             format!("{name} has never been part of a cluster: add it with addsrv or addlb")

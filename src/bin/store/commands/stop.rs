@@ -21,7 +21,7 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
     let found = found?;
     lifeline::tell(data_dir.dir(), &Greeting::Stop(args.name.clone()));
     if found.is_none() {
-        say!("{} does not run.", args.name);
+        say!("{} is not running.", args.name);
     }
     stop::end(found)?;
     if let pops @ 1.. = frontend::unsent_acks(&data_dir.find(&args.name)?.dir).len() {

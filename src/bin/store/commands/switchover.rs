@@ -29,7 +29,7 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
                     OrderOutcome::Unknown(why) | OrderOutcome::Refused(why) => {
                         return Err(Failure::refused(why));
                     }
-                    other => return Err(Failure::refused(format!("an odd answer: {other:?}"))),
+                    other => return Err(Failure::refused(format!("unexpected reply: {other:?}"))),
                 };
                 if began.elapsed() >= args.timeout {
                     return Err(Failure::unreachable(format!(

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         UserAction::Add if known.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
         UserAction::Add => {
             let why =
-                format!("{name} exists already: `store user passwd {name}` changes the password");
+                format!("{name} already exists: `store user passwd {name}` changes the password");
             return Err(Failure::refused(why));
         }
         _ if known.is_empty() => {
@@ -46,8 +46,8 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         // working after its line is deleted.
         _ if keeps_a_password(args) && !settings.overrides_user(name.as_bytes()) => {
             return Err(Failure::refused(format!(
-                "{name} comes from --auth-file, so change it there: a line has its permissions, and a \
-                 second line gives it a second password"
+                "{name} comes from --auth-file, so change it there: the user's line sets \
+                     the permissions, and a second line adds a second password"
             )));
         }
         UserAction::Set => with_permissions(args, known),
@@ -63,12 +63,14 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     }
     if !settings.needs_login() && settings.user_names().contains(DEFAULT_USER.as_bytes()) {
         complain!(
-            "store: warning: clients still get in as `default`, which has no password. Remove that user"
+            "store: warning: clients can still connect as `default`, which has no \
+                 password. Remove that user"
         );
     } else if !settings.needs_login() {
         say!("From now on, clients must log in. `client --login FILE` reads a line name:password.");
     } else if logins.is_empty() && settings.user_names().len() == 1 {
-        say!("No user is left, so no client gets in. `store config unset users` lets all in.");
+        say!("No users are left, so no client can log in. `store config unset users` allows all \
+             clients to connect without a login.");
     }
     Ok(())
 }
@@ -146,7 +148,7 @@ fn with_password(
     name: &str,
     mut logins: Vec<StoredUser>,
 ) -> CommandResult<(Vec<StoredUser>, String)> {
-    let ending = format!("`store user passwd {name} --drop-old` ends the old one");
+    let ending = format!("`store user passwd {name} --drop-old` removes the old one");
     if args.keep_old && logins.len() > 1 {
         return Err(Failure::refused(format!("{name} has two passwords already: {ending}")));
     }
@@ -196,8 +198,9 @@ fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
     let password = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
     if password.is_empty() || name.len() + password.len() >= MAX_LOGIN_BYTES {
         return Err(Failure::usage(format!(
-            "the password is empty, or with the name longer than the {MAX_LOGIN_BYTES} bytes of a \
-             login: give another one in the first line of --password-file or of standard input"
+            "the password is empty, or the name and password together exceed the \
+                 {MAX_LOGIN_BYTES} bytes of a login: give another one in the first line of \
+                 --password-file or of standard input"
         )));
     }
     Ok(PasswordHash::new(password, &rand::random::<[u8; 16]>()))

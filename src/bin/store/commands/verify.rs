@@ -20,7 +20,7 @@ tells what each finding means. Of a backup, use another copy, or take a new one 
 
 /// Advice about files that could not be read.
 const UNREADABLE_ADVICE: &str =
-    "What is UNREADABLE may be intact: check it again when it can be read.";
+    "Files marked UNREADABLE may be intact: check them again when they can be read.";
 
 /// The findings about one server or backup.
 struct Report {
@@ -83,7 +83,8 @@ fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     }
     if !is_folder(path)? {
         return Err(Failure::usage(format!(
-            "{shown} is not there: give a server's directory, a data directory or a backup"
+            "{shown} does not exist: give a server's directory, a data directory or a \
+                 backup"
         )));
     }
     if let Some(files) = Files::of(path)? {
@@ -144,7 +145,8 @@ impl Report {
         let mut text = match self.running {
             None => format!("{}\n", self.path),
             Some(pid) => format!(
-                "{} is in use by process {pid}: what it writes at this moment is left out.\n",
+                "{} is in use by process {pid}: data that it is writing right now is not \
+                     checked.\n",
                 self.path
             ),
         };

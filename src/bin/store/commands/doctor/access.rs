@@ -16,7 +16,8 @@ pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
         Err(error) => vec![Finding::problem(
             ABOUT,
             error.to_string(),
-            "mend the file: running nodes keep what they had read, but none starts with it",
+            "fix the file: running nodes keep using the version that they last read, but \
+                 no node can start with this one",
         )],
     });
     for finding in each {

@@ -68,10 +68,10 @@ pub(super) fn check(
 fn nothing_runs(nodes: &[LocalNode]) -> Finding {
     let is_fixed = |known: &LocalNode| matches!(known.settings, Some(Settings::Fixed(_)));
     let advice = match nodes.iter().any(is_fixed) {
-        true => "start each of them with the command that has started it before",
+        true => "start each node with the command that started it before",
         false => "`store up` starts them",
     };
-    Finding::hint(ABOUT, "the nodes of this directory do not run, and no other answers", advice)
+    Finding::hint(ABOUT, "the nodes of this directory are not running, and no other node replies", advice)
 }
 
 /// Collects the findings about all load balancers other than `asked`. Each must be queried, because
@@ -116,7 +116,7 @@ fn version(status: &Status) -> Option<Finding> {
         own => Finding {
             state: Grade::Hint,
             what: format!("{}, but this command has {own}", same.what),
-            advice: Some("use the newer program for both: restart one node after the other".into()),
+            advice: Some("use the newer version for both: restart the nodes one at a time".into()),
             ..same
         },
     })
@@ -173,7 +173,8 @@ pub(super) fn compare_clocks(clocks: &[(&str, Clock)]) -> Option<Finding> {
         false => Finding::problem(
             ABOUT,
             format!("the clocks differ from this machine's: {}", wrong.join(", ")),
-            "let chrony or systemd-timesyncd set the clocks of all hosts: keys expire by them",
+            "synchronize the clocks of all hosts with chrony or systemd-timesyncd: key \
+                 expiry depends on them",
         ),
     })
 }

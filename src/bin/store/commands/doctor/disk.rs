@@ -101,10 +101,10 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
         shown(p99),
         shown(longest)
     );
-    let find = "find out who else uses the disk, or choose a faster one";
+    let find = "find out what else uses the disk, or choose a faster one";
     if median >= SLOW {
         let slow = shown(SLOW);
-        let what = format!("{what}: a leader hands over if its disk takes {slow}");
+        let what = format!("{what}: a leader transfers leadership if its disk takes {slow}");
         return Finding::problem(ABOUT, what, find);
     }
     // An election needs two syncs in sequence, because the candidate and the voter each persist the
@@ -113,12 +113,12 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
         let timeout = shown(election_timeout);
         return Finding::problem(
             ABOUT,
-            format!("{what}: an election needs two, one after the other, within {timeout}"),
+            format!("{what}: an election needs two consecutive syncs within {timeout}"),
             format!("{find}; or set a longer --election-timeout"),
         );
     }
     if median >= MODERATE {
-        let what = format!("{what}: each write waits for that");
+        let what = format!("{what}: each write waits for a sync");
         return Finding::hint(ABOUT, what, find);
     }
     Finding::ok(ABOUT, what)
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(uneven.state, Grade::Problem);
         assert!(uneven.what.contains("200ms"), "{uneven:?}");
         let slow = judged(&[50, 60, 60]);
-        assert!(slow.state == Grade::Problem && slow.what.contains("hands over"), "{slow:?}");
+        assert!(slow.state == Grade::Problem && slow.what.contains("transfers leadership"), "{slow:?}");
     }
 
     #[test]

@@ -51,12 +51,12 @@ fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         );
     }
     if place != dir {
-        return Finding::ok(ABOUT, format!("{shown} does not exist yet, and can be made"));
+        return Finding::ok(ABOUT, format!("{shown} does not exist yet, and can be created"));
     }
     let inner = nodes.iter().map(|known| known.node.dir.clone());
     match open_to_others(dir, inner) {
         None => {
-            Finding::ok(ABOUT, format!("{shown} can be written, and others cannot look into it"))
+            Finding::ok(ABOUT, format!("{shown} is writable, and other users cannot read it"))
         }
         Some(open) => Finding::problem(
             ABOUT,
@@ -86,13 +86,13 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         return match nodes {
             [] => Finding::ok(
                 ABOUT,
-                "there is no cluster key yet: a new cluster makes one; to add this host to another \
-                 cluster, copy its cluster.key here",
+                "there is no cluster key yet: a new cluster creates one; to add this host \
+                     to another cluster, copy its cluster.key here",
             ),
             _ => Finding::problem(
                 ABOUT,
                 format!("{} is missing", path.display()),
-                "copy it from another host of the cluster: without it, no node gets in",
+                "copy it from another host of the cluster: without it, no node can join",
             ),
         };
     }
@@ -101,7 +101,7 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         Ok(key) if key.expires_soon() => Finding::problem(
             ABOUT,
             format!("the certificate that {} names expires within two weeks", path.display()),
-            "replace it: nodes read it again by themselves",
+            "replace it: nodes reload it automatically",
         ),
         Ok(key) if key.is_certificate() => {
             Finding::ok(ABOUT, "this host's certificate is valid for more than two weeks")
@@ -135,7 +135,7 @@ fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         Err(errno) => Finding::hint(
             "space",
             format!("free space is unknown: {}", errno.desc()),
-            "look with df: a full disk stops all writes",
+            "check with df: a full disk stops all writes",
         ),
     }
 }
@@ -152,7 +152,8 @@ fn enough(free: u64, needed: u64) -> Finding {
         false => Finding::problem(
             "space",
             format!("only {what}, and the next checkpoint with its log may need {}", size(needed)),
-            "make room, or move the directory to a larger disk: a full disk stops all writes",
+            "free some space, or move the directory to a larger disk: a full disk stops \
+                 all writes",
         ),
     }
 }

@@ -278,20 +278,20 @@ fn missed(name: &str, peer: SocketAddr, way: &str, miss: &Miss) -> Finding {
     match miss {
         Miss::Silence(why) => Finding::problem(
             name,
-            format!("it is not reached by {way}: {why}"),
-            format!("look whether a firewall is in the way; its UDP address is {peer}"),
+            format!("it is not reachable by {way}: {why}"),
+            format!("check whether a firewall blocks it; its UDP address is {peer}"),
         ),
         Miss::Closed(why) => Finding::problem(
             name,
             format!("nothing listens at its {way} port: {why}"),
-            "look at the end of its server.log, and at the address that it was given",
+            "check the end of its server.log, and the address that it was given",
         ),
         Miss::Access(why) => Finding::problem(
             name,
-            format!("it answers by {way}, but this command does not get in: {why}"),
+            format!("it replies by {way}, but denies access to this command: {why}"),
             diagnosis::LET_IN,
         ),
-        Miss::Refusal(why) => Finding::failed(name, format!("it is of no use by {way}: {why}")),
+        Miss::Refusal(why) => Finding::failed(name, format!("it is unusable by {way}: {why}")),
     }
 }
 

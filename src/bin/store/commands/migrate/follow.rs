@@ -67,15 +67,17 @@ pub(super) async fn run(
         ", and its keys do not expire until `store migrate --repair`"
     };
     let advice =
-        format!("do not switch: the cluster has no true copy{copy}. A new attempt needs it empty");
+        format!("do not switch: the cluster has no accurate copy{copy}. Empty the cluster before \
+             you try again");
     Err(failure(url, error, &advice))
 }
 
 /// Runs `store migrate --repair`, which re-enables expiry after a killed `--follow` run.
 pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
     let repaired = redis::repair(cluster).await;
-    repaired.map_err(|error| failure(&"", error, "not all keys may expire yet"))?;
-    say!("All keys expire at their times. A move that had no switch may lack writes.");
+    repaired.map_err(|error| failure(&"", error, "some keys may not be able to expire yet"))?;
+    say!("All keys expire at their times. A migration that ended before the switch may be \
+         missing writes.");
     Ok(())
 }
 
@@ -89,8 +91,8 @@ async fn show_events(events: &mut UnboundedReceiver<Event>, progress: &Progress)
             Event::LinkLost(why) => say!("The link to the Redis is broken: {why}. Trying again."),
             Event::Resumed => say!("The link is back, and no write is missing."),
             Event::Restarted => say!(
-                "The Redis no longer has the missed writes, so all is copied again. A larger \
-                 repl-backlog-size avoids that."
+                "The Redis no longer has the missed writes, so everything is copied again. \
+                     A larger repl-backlog-size avoids that."
             ),
             _ => {}
         }
@@ -168,7 +170,7 @@ fn conclude(comparison: &Comparison) -> Result<(), CopyError> {
         )));
     }
     match comparison.is_sample {
-        true => say!("Both sides have as many keys, and the {items} compared items are equal."),
+        true => say!("Both sides have the same number of keys, and the {items} compared items are equal."),
         false => say!("Both sides have the same {items} items."),
     }
     say!("Switch now: start the programs with the address of a load balancer.");

@@ -32,7 +32,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// keys. Shorter lines that are invalid keys are rejected individually.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 
-const ADVICE_SOURCE: &str = "--from-login names a file with its user, --from-tls-ca one with the authority of its certificate";
+const ADVICE_SOURCE: &str = "--from-login names a file with its login, and --from-tls-ca a file with the CA of its \
+     certificate";
 
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {

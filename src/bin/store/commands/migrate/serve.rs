@@ -96,7 +96,7 @@ async fn until_switched(migration: &Migration) -> CommandResult {
             }
             Ok(None) => {
                 return Err(Failure::usage(
-                    "nobody can press Enter here: start this at a terminal",
+                    "nobody can press Enter here: run this command in a terminal",
                 ));
             }
             Ok(Some(())) => {
@@ -107,8 +107,8 @@ async fn until_switched(migration: &Migration) -> CommandResult {
                 if !others.is_subset(&known) {
                     let hosts: Vec<_> = others.iter().map(ToString::to_string).collect();
                     say!(
-                        "Some clients still use the memcached itself, and what they write would be \
-                         lost: {}. Press Enter again to switch all the same.",
+                        "Some clients still use the memcached itself, and what they write \
+                             would be lost: {}. Press Enter again to switch anyway.",
                         hosts.join(", ")
                     );
                     known = others;
@@ -116,8 +116,8 @@ async fn until_switched(migration: &Migration) -> CommandResult {
                 }
                 if !knows_of_evictions && let evicted @ 1.. = evicted(migration).await {
                     say!(
-                        "The cluster has evicted {evicted} items, which would be lost: its memory \
-                         limit (-m) is too low. Press Enter again to switch all the same."
+                        "The cluster has evicted {evicted} items, which would be lost: its \
+                             memory limit (-m) is too low. Press Enter again to switch anyway."
                     );
                     knows_of_evictions = true;
                     continue;
@@ -128,8 +128,9 @@ async fn until_switched(migration: &Migration) -> CommandResult {
                         return Ok(());
                     }
                     Ok(None) => complain!(
-                        "store: clients still use the memcached: they write faster than their \
-                         items can be copied. Press Enter again when there is less to do."
+                        "store: clients still use the memcached: they write faster than \
+                             their items can be copied. Press Enter again when the load is \
+                             lower."
                     ),
                     Err(error) => complain!("store: clients still use the memcached: {error}"),
                 }

@@ -20,21 +20,20 @@ use super::restore::{FURTHER_HOSTS, elsewhere};
 use super::server_files::Files;
 use crate::command_line::RecoverArgs;
 
-const WARNING: &str = "This makes a new cluster of what this server holds. Do it only if the majority of the \
-    servers is lost for ever:\n\
-    - What was acknowledged, but had not reached this server, is lost.\n\
-    - If other members still run, or start again, there are two clusters with different data, \
-    until they meet this one. Keep clients away from them.\n\
-    - There is no way back: copy the directory first, or practise with --rehearse.";
+const WARNING: &str = "This creates a new cluster from this server's data. Do it only if the majority of the \
+     servers is permanently lost:\n- Acknowledged writes that had not reached this server are \
+     lost.\n- If other members still run, or start again, there are two clusters with \
+     different data, until they contact this server. Keep clients away from them.\n- This \
+     cannot be undone: copy the directory first, or practise with --rehearse.";
 
 /// Runs `store recover`.
 pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     let files = Files::find(&args.dir, "recover")?;
     if let Some(Settings::Fixed(_)) = files.node.settings()? {
         return Err(Failure::refused(format!(
-            "{} belongs to a fixed cluster, whose members are those of its configuration: take a \
-             backup with `store backup FILE --from {}` and make a new cluster of it with \
-             `store restore FILE --dir NEW`",
+            "{} belongs to a fixed cluster, whose members are those of its configuration: \
+                 take a backup with `store backup FILE --from {}` and create a new cluster \
+                 from it with `store restore FILE --dir NEW`",
             args.dir.display(),
             suggestions::path(&args.dir)
         )));
@@ -100,8 +99,9 @@ fn refuse_incomplete(survivor: &Survivor) -> CommandResult {
     match survivor.has_caught_up() {
         true => Ok(()),
         false => Err(Failure::refused(format!(
-            "nothing was changed: {} has never caught up with its cluster, so it lacks even old \
-             writes. Recover another server, or make a new cluster of a backup with `store restore`",
+            "nothing was changed: {} has never caught up with its cluster, so it lacks \
+                 even old writes. Recover another server, or create a new cluster from a \
+                 backup with `store restore`",
             survivor.identity().name
         ))),
     }
@@ -155,8 +155,8 @@ fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {
         None => Ok(lbs),
         Some((lb, pid)) => Err(Failure::refused(format!(
-            "{} runs (pid {pid}) and remembers the lost cluster: stop everything first with \
-             `store down`",
+            "{} is running (pid {pid}) and still remembers the lost cluster: stop \
+                 everything first with `store down`",
             lb.name
         ))),
     }

@@ -52,7 +52,7 @@ impl fmt::Display for Obstacle {
                 write!(f, "{name} has a longer log, up to entry {index}")
             }
             Obstacle::Leader(name) => write!(f, "the leader {name} still answers"),
-            Obstacle::Recovered(name) => write!(f, "{name} was recovered already"),
+            Obstacle::Recovered(name) => write!(f, "{name} has already been recovered"),
         }
     }
 }
@@ -62,8 +62,8 @@ impl Obstacle {
         let advice = match self {
             Obstacle::LongerLog(..) => "Stop that server, and recover it instead",
             Obstacle::Leader(_) => {
-                "To move the voters here without a loss, see `store switchover --help`. For a copy \
-                 that affects nobody, add --rehearse"
+                "To move the voters here without losing data, see `store switchover \
+                     --help`. For a copy that affects nobody, add --rehearse"
             }
             Obstacle::Recovered(_) => "Join its cluster with an empty directory",
         };

@@ -34,8 +34,9 @@ use crate::command_line::RestoreArgs;
 pub(super) const LB_NAME: &str = "lb-1";
 
 /// Advice on how the other hosts join a restored or recovered cluster.
-pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On each \
-    other one, move the data directory away, and copy this host's cluster.key into a new one before its start.";
+pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On every other host, move \
+     the data directory away, and copy this host's cluster.key into a new data directory \
+     before you start that host.";
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
@@ -101,7 +102,7 @@ fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     if let Some(launcher) = Launcher::expected(data_dir) {
         if launcher != Launcher::Container && Uid::effective().is_root() {
             say!(
-                "Its files are root's: `chown -R store: {}` lets the unit read them.",
+                "Its files are owned by root: `chown -R store: {}` lets the unit read them.",
                 suggestions::path(data_dir.dir())
             );
         }
@@ -204,8 +205,8 @@ pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
     });
     if let Some(path) = foreign.iter().min() {
         return Err(Failure::refused(format!(
-            "{} is not empty, it holds {}: a restore makes a new cluster and touches no other; \
-             choose another directory with --dir",
+            "{} is not empty, it holds {}: a restore creates a new cluster and never \
+                 changes an existing one; choose another directory with --dir",
             data_dir.dir().display(),
             path.file_name().unwrap_or_default().display()
         )));
@@ -237,8 +238,8 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Opt
     };
     if file.is_dir() {
         return Err(Failure::usage(format!(
-            "{} is a directory: write --from before a directory with scheduled backups, or --log before a \
-             server's",
+            "{} is a directory: write --from before a directory with scheduled backups, or \
+                 --log before a server's directory",
             file.display()
         )));
     }
@@ -291,7 +292,8 @@ pub(super) fn addresses(
 pub(super) fn elsewhere(server: &str) -> String {
     let file = saved_state::FILE_NAME;
     format!(
-        "A load balancer on another host that served the old cluster remembers that one. Stop it, \
-         remove {file} and {file}.copy in its directory, and start it before {server}."
+        "A load balancer on another host that served the old cluster still remembers that \
+             cluster. Stop it, remove {file} and {file}.copy in its directory, and start it \
+             before {server}."
     )
 }

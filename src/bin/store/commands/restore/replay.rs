@@ -58,9 +58,10 @@ impl Outcome {
         if self.lacks.is_empty() {
             self.lacks.push(match args.until {
                 Some(Until::Index(asked)) => format!(
-                    "there is no log behind entry {index} (write @{asked} if this was meant as a time)"
+                    "there is no log after entry {index} (write @{asked} if this was meant \
+                         as a time)"
                 ),
-                _ => format!("there is no log behind entry {index}, so later writes are unknown"),
+                _ => format!("there is no log after entry {index}, so later writes are unknown"),
             });
         }
         let (lacks, at) = (self.lacks.join("; "), time::shown(state.keystore.stamp().unix_ms()));
@@ -178,8 +179,9 @@ fn reject_foreign_log(
         return Ok(());
     }
     Err(Failure::refused(format!(
-        "{} is the log of another cluster: it belongs to {of_log}, the backup to {of_backup}. Give a \
-         server of that cluster, or --allow-other-log if this one was recovered from it",
+        "{} is the log of another cluster: it belongs to {of_log}, but the backup belongs \
+             to {of_backup}. Give a server of that cluster, or --allow-other-log if this one \
+             was recovered from it",
         files.log.display()
     )))
 }

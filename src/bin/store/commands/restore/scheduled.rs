@@ -36,7 +36,7 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
         None if generation.backups.is_empty()
             && repository.log_behind(&generation, 0).last() > 0 =>
         {
-            say!("{location} has no backup, but the log from the first entry on.");
+            say!("{location} has no backup, but it has the log from the first entry on.");
             (ReplayedState::empty(), 0)
         }
         None => return Err(none_is_intact(location, &generation, args, &damaged)),

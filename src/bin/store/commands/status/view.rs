@@ -104,7 +104,7 @@ impl View {
                     lag.ms as f64 / 1000.0,
                     size(lag.bytes)
                 ),
-                None => format!("Standby {name}: no leader tells its lag.\n"),
+                None => format!("Standby {name}: no leader reports its lag.\n"),
             });
         }
         if let Some(backups) = backup_schedule::describe(&self.status) {

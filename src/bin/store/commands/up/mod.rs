@@ -51,7 +51,7 @@ pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     query::wait_for(demonstrate(lb, began))?.map_err(|error| {
         let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);
         let why = closed.unwrap_or_else(|| error.to_string());
-        Failure::unreachable(format!("the cluster has a leader but does not store: {why}"))
+        Failure::unreachable(format!("the cluster has a leader but cannot store a key: {why}"))
     })?;
     if let Ok(status) = query::status(&[lb]) {
         super::config::warn_of_conflicts(&status);
@@ -121,8 +121,9 @@ fn wait_for_leader(
         std::thread::sleep(POLL);
     }
     Err(Failure::unreachable(format!(
-        "no leader after {} s: the load balancer at {lb} was asked, {trouble}; \
-         `store status` shows what the servers do, server.log in each directory why",
+        "no leader after {} s: the load balancer at {lb} was asked, {trouble}; `store \
+             status` shows what the servers are doing, and server.log in each server's \
+             directory shows why",
         within.as_secs()
     )))
 }

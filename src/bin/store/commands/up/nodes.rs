@@ -140,7 +140,7 @@ impl Nodes {
     pub(super) fn finish(self) -> CommandResult {
         if let Some(first) = self.failures.first() {
             let each = Failure::messages(&self.failures);
-            let message = format!("{each}\nThe others go on: `store status` shows them.");
+            let message = format!("{each}\nThe other nodes keep running: `store status` shows them.");
             return Err(Failure { message, ..*first });
         }
         let which = match self.differing.as_slice() {
@@ -149,8 +149,9 @@ impl Nodes {
             several => format!("{} run", several.join(", ")),
         };
         Err(Failure::refused(format!(
-            "{which} with other options than these: `store down`, then this command again, changes \
-             them. While the cluster runs, `store config set NAME VALUE` changes its settings"
+            "{which} with other options than these: to change them, run `store down` and \
+                 then this command again. While the cluster runs, `store config set NAME \
+                 VALUE` changes its settings"
         )))
     }
 }

@@ -225,7 +225,7 @@ mod tests {
             ("{cluster: ring}", "{cluster: ring, read_command_policy: {}}", "is not supported"),
             ("settings: *settings", "settings: {}", "differ in `cluster` or `enable_hashtagging`"),
             (".RedisProxy", ".Other", "no listener has a Redis proxy"),
-            ("PROXY_PASSWORD", "'secret", "this is no YAML"),
+            ("PROXY_PASSWORD", "'secret", "this is not valid YAML"),
         ] {
             let error = sharding(&SHIPPED.replace(ours, other), None).err().expect(other);
             assert!(error.contains(why) && !error.contains("secret"), "{other}: {error}");

@@ -17,7 +17,7 @@ pub(super) fn load(text: &str) -> Result<Yaml, String> {
 }
 
 fn no_yaml(error: &ScanError) -> String {
-    format!("line {}: this is no YAML: {}", error.marker().line(), error.info())
+    format!("line {}: this is not valid YAML: {}", error.marker().line(), error.info())
 }
 
 /// Rejects a text whose tree would exhaust memory or the stack.

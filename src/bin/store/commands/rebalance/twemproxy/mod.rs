@@ -93,7 +93,7 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
         let wrong = |why: &str| format!("line {line}: `{}` {why}", name.escape_debug());
         let values: Vec<_> = values.iter().map(String::as_str).collect();
         match (name.as_str(), &values[..]) {
-            (name, _) if !seen.insert(name) => return Err(wrong("is there twice")),
+            (name, _) if !seen.insert(name) => return Err(wrong("appears twice")),
             ("servers", all) => placement.servers = servers(all).map_err(|why| wrong(&why))?,
             ("hash", value) => {
                 let known = HASHES.iter().find(|(name, _)| value == [*name]);
@@ -114,7 +114,7 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
             }
             ("redis_auth", _) => has_password = true,
             (name, _) if IGNORED.contains(&name) => {}
-            _ => return Err(wrong("is no setting of twemproxy 0.5")),
+            _ => return Err(wrong("is not a setting of twemproxy 0.5")),
         }
     }
     if placement.servers.is_empty() {
@@ -203,7 +203,7 @@ impl Events<'_> {
     fn next(&mut self) -> Result<Event, String> {
         loop {
             let (event, at) = self.parser.next_token().map_err(|error| {
-                format!("line {}: this is no YAML: {}", error.marker().line(), error.info())
+                format!("line {}: this is not valid YAML: {}", error.marker().line(), error.info())
             })?;
             self.line = at.line();
             if !matches!(event, Event::StreamStart | Event::DocumentStart | Event::DocumentEnd) {
@@ -232,7 +232,7 @@ impl Events<'_> {
         match self.next()? {
             Event::Scalar(value, ..) => return Ok(vec![value]),
             Event::SequenceStart(..) => {}
-            _ => return Err(self.expected("a text or a list; write braces in quotes, as \"{}\"")),
+            _ => return Err(self.expected("a string or a list; write braces in quotes, as \"{}\"")),
         }
         let mut values = Vec::new();
         loop {
@@ -303,15 +303,15 @@ mod tests {
             ("auto_eject_hosts: true", "must be false"),
             ("hash_tag: {}", "in quotes"),
             ("hash_tag: '{'", "two characters"),
-            ("hashtag: '{}'", "is no setting"),
+            ("hashtag: '{}'", "is not a setting"),
             ("redis_db: 256", "0 to 255"),
             ("redis_db: 1\n  redis_auth: secret", "SELECT before AUTH"),
-            ("servers: [h:1:1]", "is there twice"),
+            ("servers: [h:1:1]", "appears twice"),
             ("servers: [h:1]", "write HOST:PORT:WEIGHT"),
             ("servers: [h:1:0]", "write HOST:PORT:WEIGHT"),
             ("servers: [h:1:1 a, h:2:1 a]", "the name `a` twice"),
             ("listen: &a x\n  timeout: *a", "line 3: expected a text"),
-            ("redis_auth: 'secret", "no YAML"),
+            ("redis_auth: 'secret", "not valid YAML"),
         ] {
             let error = choose(&format!("p:\n  {setting}\n{SERVERS}"), None).unwrap_err();
             assert!(error.contains(why) && !error.contains("secret"), "{setting}: {error}");
