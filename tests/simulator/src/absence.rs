@@ -1,5 +1,8 @@
-//! Runs in which one server is away for long while clients write, and nobody removes it. It soon
-//! needs a snapshot. The others must not keep that and their logs for ever: see `bounds`.
+//! Simulates runs in which one server is absent for a long time, without being removed, while
+//! clients keep writing.
+//!
+//! The absent server soon needs a snapshot. The other servers must not retain that snapshot or
+//! their logs forever, which `bounds` checks.
 
 use raft::{Index, NodeId};
 

@@ -1,5 +1,6 @@
-//! Changes of the membership from outside: hosts join the cluster, start over, leave and return.
-//! Also decides which faults are allowed, so that the cluster is certain to recover.
+//! Simulates external membership changes, in which hosts join the cluster, start over with an empty
+//! directory, leave and return. Also restricts the faults to those from which the cluster is
+//! guaranteed to recover.
 
 use cluster::ids::{ClusterId, ServerId};
 use raft::{Membership, NodeId};

@@ -1,4 +1,4 @@
-//! Parses the answers to the clients.
+//! Parses the replies that the simulated clients receive.
 
 use bytes::Bytes;
 use model::response::Refusal;

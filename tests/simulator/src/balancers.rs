@@ -1,10 +1,12 @@
-//! The load balancers: the product's own state machine, with a simulated disk, links and clock.
+//! Runs the production load balancer state machine with a simulated disk, links and clock.
 //!
-//! They also form the cluster (`lb-loss`). They die, often while they do so, and may lose their
-//! files. A load balancer that has lost them starts only while a member can report to it within a
-//! second: otherwise it could found a second cluster. Servers may die while they join, before they
-//! have recorded it. Even so, a folder never has two ids at a time, an id never two folders, and a
-//! host never two clusters.
+//! The load balancers also form the cluster in runs with the `lb-loss` fault. They crash, often
+//! during cluster formation, and may lose their files. A load balancer that has lost its files is
+//! restarted only when a member can report to it within a second, because it could otherwise found
+//! a second cluster. Servers may also crash while joining, before they have recorded the join.
+//!
+//! Despite these faults, a data directory must never have two ids at once, an id must never belong
+//! to two directories, and a host must never belong to two clusters.
 
 use std::net::SocketAddr;
 use std::time::Duration;

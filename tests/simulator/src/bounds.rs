@@ -1,14 +1,16 @@
-//! A server's log and folder stay bounded, however long other servers are away.
+//! Checks that a server's log and data directory stay bounded, however long other servers are
+//! absent.
 //!
-//! The check counts *strides*. In each one, the server writes and applies enough for a checkpoint,
-//! and has the time to write it. Three strides after an entry was applied, it must have left the
-//! log. So must every snapshot that was sent or received have left the folder.
+//! The check measures progress in *strides*. A stride is a period in which the server writes and
+//! applies enough entries to need a checkpoint, and has time to write it. An entry must be gone
+//! from the log three strides after it was applied. Likewise, every snapshot that was sent or
+//! received must be gone from the directory.
 //!
-//! | the strides do not count | until |
+//! | strides are not counted | until |
 //! | --- | --- |
-//! | while the server stands still, or its disk is slow or full | that is over |
+//! | while the server is paused, or its disk is slow or full | the condition ends |
 //! | after a checkpoint has failed | the next attempt |
-//! | while it receives a snapshot, or sends one to a server that is there | the transfer is forgotten, or at most until it is given up |
+//! | while the server receives a snapshot, or sends one to a server that is present | the transfer is forgotten or, at the latest, abandoned |
 
 use raft::{Index, SnapshotTask, Term};
 

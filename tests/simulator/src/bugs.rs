@@ -1,5 +1,6 @@
-//! Bugs in the simulated parts: the disks, and the start of a process. Bugs in the product are
-//! patches; see [`mutants`](crate::mutants).
+//! Deliberate bugs that can be enabled in the simulated components, such as the disks and process
+//! startup. Bugs in the production code are injected as patches instead; see
+//! [`mutants`](crate::mutants).
 
 /// A bug that can be switched on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,10 +1,12 @@
-//! Leaders that are busy: they commit more often than eight times per heartbeat.
+//! Simulates runs with busy leaders, which commit more than eight times per heartbeat.
 //!
-//! Only such a leader spares the voters that its commits do not need (`raft/src/replication/replicate.rs`). Other
-//! runs rarely get there, because their clients pause for long. These runs keep their faults, but
-//! are short, because every simulated second has so many events.
+//! Only a busy leader defers appends to the voters that it does not need for a quorum (see
+//! `raft/src/replication/replicate.rs`). Other runs rarely reach that state because their clients
+//! pause too long between requests. Busy runs keep their faults but are short, because each
+//! simulated second contains so many events.
 //!
-//! In all runs, no leader may hold entries back for long from a peer that is ready for them.
+//! In every run, this module also checks that no leader withholds entries for long from a peer that
+//! is ready to receive them.
 
 use raft::{Index, NodeId, PeerState, Term};
 

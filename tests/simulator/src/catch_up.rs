@@ -1,4 +1,5 @@
-//! A server that reports to be in sync has all that was committed before its start.
+//! Checks that a server which reports being in sync has every entry that was committed before it
+//! started.
 
 use raft::Index;
 use replica::control::progress::Progress;

@@ -1,5 +1,7 @@
-//! A checkpoint takes time and room. So each needs a reason: the log has grown, the last attempt
-//! failed, or something on the disk is damaged or missing.
+//! Checks that servers write no unnecessary checkpoints, since each costs time and disk space.
+//!
+//! A checkpoint is justified if the log has grown enough, the previous attempt failed, or something
+//! on the disk is damaged or missing.
 
 use raft::Persist;
 use replica::control::Found;

@@ -1,5 +1,5 @@
-//! The client port of a load balancer: the product's own router, with simulated links and
-//! connections.
+//! Simulates the client port of a load balancer, using the production router with simulated links
+//! and connections.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};

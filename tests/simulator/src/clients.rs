@@ -1,4 +1,4 @@
-//! The clients: they invent requests, and record the answers.
+//! The simulated clients, which generate requests and record the replies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The clocks of a host, which may differ from all others.
+//! A host's monotonic and wall clocks, which may disagree with those of every other host.
 
 use replica::requests::Now;
 

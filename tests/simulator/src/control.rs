@@ -1,6 +1,8 @@
-//! Links between hosts and load balancers, with the behaviour of QUIC and of a server's
-//! registration. A link delivers its messages in order, perhaps late, as long as both ends keep it.
-//! After a second without contact, each end gives it up, and everything on its way is lost.
+//! Simulates the links between hosts and load balancers, including QUIC's behavior and server
+//! registration.
+//!
+//! A link delivers messages in order, possibly late, as long as both ends keep it open. Each end
+//! closes the link after one second without contact, and all messages in flight are then lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! The devices of a running server, as its loop sees them. They record messages and tasks in
-//! [`Outgoing`], and the simulation executes these.
+//! The simulated devices through which a server's loop performs I/O. They record messages and tasks
+//! in [`Outgoing`] for the simulation to execute.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

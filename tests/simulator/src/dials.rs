@@ -1,8 +1,8 @@
-//! The TCP connections by which followers watch their leader. The product's [`Watch`] decides when to
-//! dial, and what follows from the result.
+//! Simulates the TCP connections that followers use to detect the exit of their leader's process.
+//! The production [`Watch`] decides when to connect and how to interpret the result.
 //!
-//! A watch that reports the end of a process that lives breaks a rule. Servers must also survive such
-//! false reports, so broken links cause some (`life.rs`).
+//! A watch that reports the exit of a running process is a violation. Servers must nevertheless
+//! tolerate such false reports, so `life.rs` injects some when links break.
 
 use std::time::Duration;
 

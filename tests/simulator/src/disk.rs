@@ -1,14 +1,15 @@
-//! A host's disk as recovery sees it: the write-ahead stream in batches, and the newest checkpoint.
+//! Models a host's disk as recovery sees it: a write-ahead stream of batches and the latest
+//! checkpoint.
 //!
 //! # Crashes
 //!
-//! A disk may write the sectors of unsynced records in any order. So after a crash, any subset of
-//! them may be there, and some may be torn. Recovery reads from the front, and cuts the log at the
-//! first missing or torn record. So the result is always a prefix of the unsynced records, and
-//! [`Disk::crash`] chooses one. With overlapping syncs, it may end in any of several
-//! batches. Synced records are never lost, except by `bit-rot`.
+//! A disk may write the sectors of unsynced records in any order, so any subset of those records
+//! may survive a crash, and some may be torn. Recovery reads the log from the start and truncates
+//! it at the first missing or torn record. What remains is therefore always a prefix of the
+//! unsynced records, and [`Disk::crash`] chooses such a prefix. When syncs overlap, the prefix may
+//! end in any of several batches. Synced records are lost only through the `bit-rot` fault.
 //!
-//! The tests of the log-file show with real bytes that recovery cuts the log there.
+//! The tests of the log file verify with real bytes that recovery truncates the log in this way.
 
 use std::collections::VecDeque;
 use std::path::Path;

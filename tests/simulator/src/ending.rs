@@ -1,7 +1,8 @@
-//! The end of a run: all faults stop, and the cluster must recover.
+//! The final phase of a run, in which all faults stop and the cluster must recover.
 //!
-//! The leader refuses new sessions while the table is full of sessions in use. So once all clients
-//! have been silent for a while, a new session must be granted.
+//! This phase also checks that the session table does not stay full. The leader refuses new
+//! sessions while the table is full of active ones, but it must grant one after all clients have
+//! been idle for a while.
 
 use model::operation::{ItemView, StoreVerb};
 use model::request::Request;

@@ -1,4 +1,4 @@
-//! What can happen in a run.
+//! The events that can be scheduled in a simulation.
 
 use bytes::Bytes;
 use cluster::control::Incarnation;

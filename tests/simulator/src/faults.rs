@@ -1,4 +1,4 @@
-//! The kinds of faults, which can be switched off one by one.
+//! The kinds of faults that the simulator injects. Each can be disabled individually.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,6 @@
-//! Greedy clients: crowds that send large requests to every server and load balancer at once, and do
-//! not wait for the answers. What is held for clients must stay within its bounds, whatever fails
-//! meanwhile.
+//! Simulates crowds of greedy clients, which send large requests to every server and load balancer
+//! at once without waiting for replies. The memory held for clients must stay within its limits
+//! during any fault.
 //!
 //! | held | bound | checked |
 //! | --- | --- | --- |
@@ -9,11 +9,11 @@
 //! | entries that a leader has not committed | `Config::max_uncommitted_bytes` | `raft::invariants` |
 //! | sessions and their replies | the limits of the table | by the model in `oracle/sessions.rs` |
 //!
-//! The requests of a crowd are short, and only claim to be long. So hundreds of megabytes take no
-//! time.
+//! A crowd's requests are actually short and only report a large size, so simulating hundreds of
+//! megabytes is cheap.
 //!
-//! The port of a node bounds what it reads from sockets and has not written to them yet. It
-//! needs real sockets, so `tests/faults/greedy.rs` and `soak.rs` check that.
+//! A node's port also limits the data that it has read from sockets or has yet to write to them.
+//! Testing that limit requires real sockets, so `tests/faults/greedy.rs` and `soak.rs` cover it.
 
 use std::time::Duration;
 

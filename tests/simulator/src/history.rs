@@ -1,4 +1,4 @@
-//! The requests of the clients, and their answers.
+//! The recorded history of the clients' requests and their outcomes.
 
 use bytes::{Bytes, BytesMut};
 use model::operation::{

@@ -1,5 +1,7 @@
-//! A host: its disk, its clocks and, while it runs, its server process. It takes the place of the
-//! shell: it passes inputs to the product's own loop, and waits for the disk when the loop does.
+//! A simulated host with its disk, its clocks and, while it is running, its server process.
+//!
+//! The host replaces the server's I/O layer. It passes inputs to the production server loop, and
+//! waits for the disk whenever that loop would.
 
 use std::sync::Arc;
 use std::time::Duration;

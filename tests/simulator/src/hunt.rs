@@ -1,4 +1,4 @@
-//! Plays many runs on several threads, and finds the shortest form of failures.
+//! Runs many seeds on several threads and shrinks the failures that it finds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;

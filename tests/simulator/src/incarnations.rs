@@ -1,12 +1,15 @@
-//! Incarnations of folders, and disks that are reset to an earlier state.
+//! Simulates disks that are rolled back to an earlier state, and checks that the cluster detects
+//! them.
 //!
-//! A server with a reset disk does not know that. The others must recognise it by the incarnation
-//! that they have noted. If the first server that it reaches accepts it, it starts, which breaks
-//! the rules of the disk at once. Otherwise it is turned away, and its folder is removed.
+//! A server cannot tell that its own disk was rolled back. The other servers must recognize this
+//! from the *incarnation* of its data directory, which they have recorded. If the first server that
+//! it contacts accepts it, the server starts, which immediately violates the disk invariants.
+//! Otherwise it is rejected and its directory is removed.
 //!
-//! A disk is reset only if the note can protect the cluster: all others run, agree on the
-//! membership, and have the note on their disks, in a committed entry. Otherwise, data that only the
-//! lost state and one other server had could be lost.
+//! The simulator rolls back a disk only when the recorded incarnation can protect the cluster. All
+//! other servers must be running, agree on the membership and have the record on disk in a
+//! committed entry. Without these conditions, data held only by the lost state and one other server
+//! could be lost.
 
 use cluster::control::Reached;
 use raft::{Body, NodeId};

@@ -1,5 +1,5 @@
-//! Servers notice data that are wrong, and mend them. That would hide a bug, so it may only happen
-//! in runs in which bits of the memory flip.
+//! Checks that servers detect corrupt data only in runs that flip bits in memory. Servers repair
+//! such data automatically, which would hide a bug in any other run.
 
 use storage::keystore_file::WriteError;
 

@@ -1,8 +1,8 @@
-//! The end of some runs: at first only a majority of the voters recovers, and must serve without
-//! the others. These return afterwards.
+//! An alternative ending for some runs. At first only a majority of the voters recovers, and it
+//! must serve requests before the remaining servers return.
 //!
-//! Every server of that majority must have all its data, and agree on the members. Otherwise the
-//! cluster may need one of those that are still away.
+//! Every server in that majority must have all its data and agree on the membership. Otherwise the
+//! cluster might legitimately need one of the absent servers.
 
 use crate::ending::Stage;
 use crate::faults::Fault;

@@ -1,111 +1,116 @@
-//! A whole cluster on virtual time: `cargo simulate`.
+//! A deterministic simulator that runs an entire cluster on virtual time. Run it with `cargo
+//! simulate`.
 //!
-//! One number, the seed, determines everything: the servers, their timings, the requests and the
-//! faults. The same seed gives the same run, event by event, on every machine, so it reproduces any
-//! failure. A run uses one thread, and neither sleeps nor uses clocks, sockets or files.
+//! A single seed determines the servers, their timing, the requests and the faults. The same seed
+//! produces the same sequence of events on every machine, so any failure can be reproduced. A run
+//! uses one thread, never sleeps, and uses no real clocks, sockets or files.
 //!
 //! # What is real
 //!
-//! The server's own loop (`replica::control`) runs here, with the Raft core, the driver, the codecs,
-//! the keystore and the format of the keystore-file. So do all decisions about checkpoints,
-//! snapshots, full disks, members, stops, and starts from a damaged disk. The load balancer and its
-//! router are also the real ones, without their sockets. A simulated host provides the devices of
-//! the loop. The modules simulate the rest:
+//! The simulator runs the production server loop (`replica::control`), including the Raft core, the
+//! driver, the codecs, the keystore and the format of the keystore-file. All decisions about
+//! checkpoints, snapshots, full disks, membership, shutdown and starting from a damaged disk are
+//! made by production code. The load balancer and its router are also real, apart from their
+//! sockets. A simulated host provides the devices through which the loop performs I/O. These
+//! modules simulate everything else:
 //!
-//! | module | stands for |
+//! | module | simulates |
 //! | --- | --- |
 //! | `queue`, `clock`, `time` | virtual time; clocks that drift and jump; the cluster's time |
-//! | `links` | the links between hosts, by the server's own decision who dials whom |
-//! | `dials` | the connections by which followers watch their leader |
-//! | `network` | latency, loss, duplicates, delay, reordering, cuts |
-//! | `paths` | slow and lossy paths, and what links measure on them |
-//! | `disk` | the log-file and keystore-file as recovery finds them; a crash keeps all synced data, and perhaps a part of the rest |
-//! | `rot` | unreadable data: records of entries and votes, the log's end, bits of a checkpoint |
-//! | `lost_writes` | batches that the disk has reported as synced, but not stored |
+//! | `links` | the links between hosts, with production code deciding who connects to whom |
+//! | `dials` | the connections that followers use to detect their leader's exit |
+//! | `network` | latency, loss, duplication, delay, reordering and partitions |
+//! | `paths` | slow and lossy paths, and the measurements that links take on them |
+//! | `disk` | the log-file and keystore-file as recovery finds them; a crash keeps all synced data and possibly some unsynced data |
+//! | `rot` | unreadable data: entry and vote records, the end of the log, bits of a checkpoint |
+//! | `lost_writes` | batches that the disk reported as synced but did not store |
 //! | `host`, `process`, `life`, `storage` | a server process and its machine |
-//! | `logs` | the readers of the servers' logs |
-//! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
-//! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |
-//! | `watchers` | clients that list items and follow changes, at any server or load balancer |
-//! | `jobs` | producers, workers, subscribers and clients with caches, and the sockets of their real connections |
+//! | `logs` | the readers of the servers' diagnostic logs |
+//! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens and noreply |
+//! | `transactions` | those clients' transactions, `WATCH` and scripts, in both client library and Redis form |
+//! | `watchers` | clients that list items and follow changes at any server or load balancer |
+//! | `jobs` | producers, workers, subscribers and caching clients, and the sockets of their real connections |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
-//! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
-//! | `one_process`, `logins` | the hosts of `store redis-server`: two nodes in one process, with a password |
-//! | `connection` | the socket, client and service around one real connection, apart from the cluster |
+//! | `client_port`, `routing` | the load balancers' client connections, and the path of requests to the servers and back |
+//! | `one_process`, `logins` | hosts that run `store redis-server`: two nodes in one process, with a password |
+//! | `connection` | the socket, client and service around one real connection, separately from the cluster |
 //! | `operator` | operators who remove servers and transfer leadership |
-//! | `versions` | servers that return with an earlier or later release |
-//! | `admin` | how fresh servers react to load balancers; which changes and faults are allowed |
-//! | `nemesis` | the faults, by [`Fault`] |
-//! | `restarts`, `greed` | servers that return soon after a crash; greedy clients |
-//! | `transfers` | leaders that restart while they send a snapshot |
-//! | `absence` | a server that stays away for minutes |
+//! | `versions` | servers that restart with an older or newer release |
+//! | `admin` | how new servers respond to load balancers; which changes and faults are allowed |
+//! | `nemesis` | the faults listed in [`Fault`] |
+//! | `restarts`, `greed` | servers that restart soon after a crash; greedy clients |
+//! | `transfers` | leaders that restart while sending a snapshot |
+//! | `absence` | a server that is absent for minutes |
 //! | `regions` | standbys in a distant region, and switchovers |
-//! | `rivals` | which cluster gives way after a recovery, and what the survivor reports |
-//! | `busy` | clients that hardly pause |
+//! | `rivals` | which cluster yields after a recovery, and what the survivor reports |
+//! | `busy` | clients that rarely pause |
 //! | `ending` | the end of all faults, and the recovery |
-//! | `late_minority` | a recovery in which some servers return only when the others serve |
+//! | `late_minority` | a recovery in which some servers return only after the others are serving |
 //!
 //! # What is checked
 //!
-//! - After every turn of every core: the invariants of Raft (`raft::invariants`), and that all
-//!   replicas apply the same entries.
-//! - Which servers campaign and vote (see `votes`), and why they write checkpoints.
+//! - After every turn (loop iteration) of every Raft core, the invariants in `raft::invariants`
+//!   hold, and all replicas have applied the same entries.
+//! - Only eligible servers campaign and vote (see `votes`), and every checkpoint has a reason.
 //! - No repair lowers fault tolerance (see `repairs`).
-//! - Logs and folders stay bounded (see `bounds`).
-//! - Digests and checkpoints are wrong only after a flipped bit (see `integrity`).
-//! - The cluster's settings are equal everywhere (see `settings`).
-//! - No load balancer passes on what a deposed leader has read (see `mandates`).
-//! - Sentinels agree on one master, and keep it while it is sound (see `master`).
-//! - The number of messages (see `silence`): they must lead to something, and nothing is repeated
-//!   without a pause. No leader holds entries back (see `busy`).
-//! - At the end: within 30 virtual seconds after the last fault, all replicas have applied the same
-//!   entries, every server and load balancer writes and reads, and no request is unanswered. Then
-//!   the leader must stay for two seconds.
-//! - In some runs one server is slow, or all are at times. Then the delays for clients are checked
-//!   (see `slow`).
-//! - The clients' history, by two independent checkers (see `oracle`). One order of all operations
-//!   must explain every answer and respect real time. No acknowledged write is lost, no refused one
-//!   takes effect, none is applied twice, and a get of several keys is one snapshot.
-//! - Each transaction has the effects and the reply that a naive model gives at its place in that
-//!   order, and a `WATCH` misses no change.
-//! - Watchers get exactly the events that the naive model gives, and catch up at the end.
-//! - An element reaches one waiter, and a message each subscriber, once (see `oracle/jobs`).
-//! - A client's cache loses no invalidation (see `jobs/cacher.rs`).
-//! - A write finds the database that the swaps before it have left (see `oracle/swaps.rs`).
-//! - All keystores equal a naive model, including cas tokens and flags. Locks outlast eviction,
-//!   flushes and deletes of a prefix.
+//! - Logs and data directories stay bounded (see `bounds`).
+//! - Digests and checkpoints are wrong only after a bit flip (see `integrity`).
+//! - The cluster settings are the same on every node (see `settings`).
+//! - No load balancer returns data that was read by a deposed leader (see `mandates`).
+//! - The sentinels agree on one master and keep it while it is healthy (see `master`).
+//! - Messages lead to progress, and none is repeated without a pause (see `silence`). No leader
+//!   withholds entries (see `busy`).
+//! - Within 30 virtual seconds of the last fault, all replicas have applied the same entries, every
+//!   server and load balancer serves writes and reads, and every request has been answered. The
+//!   leader must then stay the same for two seconds.
+//! - In runs in which one server is slow, or all are slow at times, client latency stays within
+//!   limits (see `slow`).
+//! - The clients' history is linearizable according to two independent checkers (see `oracle`). A
+//!   single order of all operations must explain every reply and respect real time. No acknowledged
+//!   write is lost, no refused write takes effect, no write is applied twice, and a get of several
+//!   keys reads one snapshot.
+//! - Each transaction has the effects and the reply that a naive model produces at its position in
+//!   that order, and `WATCH` misses no change.
+//! - Watchers receive exactly the events that the naive model produces, and catch up at the end.
+//! - A queue element reaches one blocked client, and a message reaches each subscriber, once (see
+//!   `oracle/jobs`).
+//! - No client-side cache misses an invalidation (see `jobs/cacher.rs`).
+//! - A write goes to the database that results from the preceding swaps (see `oracle/swaps.rs`).
+//! - All keystores match a naive model, including cas tokens and flags. Locks survive eviction,
+//!   flushes and prefix deletes.
 //!
 //! # Planted bugs
 //!
-//! Famous bugs can be planted: in the product by a patch (see [`mutants`]), in the simulated parts
-//! by a switch ([`BUGS`]). Each must be found within [`CATCH_WITHIN`] seeds: `cargo simulate --bug
-//! all`.
+//! To test the simulator itself, well-known bugs can be planted in the production code with a patch
+//! (see [`mutants`]) or in the simulated components with a switch ([`BUGS`]). `cargo simulate --bug
+//! all` checks that each is found within [`CATCH_WITHIN`] seeds.
 //!
 //! # What is not simulated
 //!
-//! - the bytes of the log-file: its own tests damage those
-//! - QUIC
-//! - answers that a load balancer gives by itself: its port, `get-servers`, `stats`
-//! - the loop around the decisions of a server that is in no cluster yet: a simple one stands in
+//! - The bytes of the log-file, whose corruption is covered by its own tests.
+//! - QUIC.
+//! - Replies that a load balancer produces itself: its port, `get-servers` and `stats`.
+//! - The loop that drives the decisions of a server that has not joined a cluster yet. A simplified
+//!   loop replaces it.
 //!
 //! # Kinds of runs
 //!
-//! Clients send reads and writes of all kinds, also of several keys, in pipelines and without
-//! reply. They talk to the leader, to any server, or to a load balancer. In two runs of five, they
-//! also send transactions, in half of those also for collections. Nearly half of the runs have
-//! watchers, and one in five has queues and channels.
+//! Clients send all kinds of reads and writes, including multi-key, pipelined and noreply requests.
+//! They connect to the leader, to an arbitrary server or to a load balancer. Two runs in five also
+//! have transactions, and half of those use collections. Nearly half of all runs have watchers, and
+//! one in five has queues and channels.
 //!
-//! Some bugs need a special kind of run, so some seeds play one:
+//! Some bugs appear only under special conditions, so some seeds select a special kind of run:
 //!
 //! | one run in | has |
 //! | ---: | --- |
 //! | 5 | hosts whose two nodes share a process |
-//! | 10 | many transactions at once, and little room for sessions. A leader then runs most of them on entries that it has not applied |
-//! | 13 | followers that crash again and again, leaders that fail step by step, or damaged logs after a power cut |
+//! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
+//! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
 //! | 16 | standbys in another region |
-//! | 20 | clients that hardly pause. Only then does a leader batch its appends to some followers |
-//! | 40 | a server that stays away until it needs a snapshot |
-//! | 40 | no fault, but a slow disk, processor, network or reader of logs. Clients must hardly notice |
+//! | 20 | clients that rarely pause, which is the only case in which a leader batches its appends to some followers |
+//! | 40 | a server that is absent until it needs a snapshot |
+//! | 40 | no fault except a slow disk, CPU, network or log reader, which clients must barely notice |
 
 mod absence;
 mod admin;

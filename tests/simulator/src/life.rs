@@ -1,4 +1,4 @@
-//! Starts, stops, crashes, pauses and wipes hosts.
+//! Starts, stops, crashes, pauses and wipes the simulated hosts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,14 @@
-//! Links between hosts. Messages are only delivered over links that one side has dialled.
+//! Simulates the links between hosts. A message is delivered only over a link that one side has
+//! opened.
 //!
-//! The server's own `dialling` decides who dials whom, from the membership that each server knows,
-//! which may be an old one. A host has a fixed address, so a server that dials a former member
-//! reaches the current one there. Then both ends decide by the server's own `gate` whether they
-//! accept each other. A link exists from the first message that could use it. It ends with either
-//! process, or when it breaks. A cut of the network delays the messages on a link, and
-//! prevents new links, but breaks none.
+//! The production `dialling` module decides who connects to whom, based on the possibly outdated
+//! membership that each server knows. A host's address is fixed, so a server that dials a former
+//! member reaches whichever server now runs on that host. Both ends then use the production `gate`
+//! to decide whether to accept each other.
+//!
+//! A link is established by the first message that could use it, and lasts until it breaks or
+//! either process exits. A network partition delays the messages on existing links and prevents new
+//! links, but does not break any.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,12 @@
-//! Hosts whose configuration gives `default` a password. Once in a run, a client turns that off.
+//! Checks authentication on hosts whose configuration sets a password for the user `default`. A
+//! client disables the password once during the run.
 //!
-//! Each node has the product's access rules. A client connects as soon as the node starts, and more come
-//! whenever its settings change.
+//! Each node uses the production access rules. One client connects as soon as the node starts, and
+//! more connect whenever the node's settings change.
 //!
-//! - Nobody is served without a login, except at a node that was running when the password was turned off.
-//! - The password of the start always works.
+//! - No client is served without logging in, except at a node that was running when the password
+//!   was disabled.
+//! - The initial password always works.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! The logs of the servers. The product's own queue takes their lines, and a reader takes these from
-//! the queue. The reader is as fast as the server, or it stands still, like one that leaves a pipe
-//! full: see [`Slow::Logs`](crate::slow::Slow::Logs).
+//! Simulates the readers of the servers' diagnostic logs.
 //!
-//! A server's loop logs through `tracing`, here as in the product. What it has logged in a turn goes
-//! into the queue of its host. Each line must reach the reader, or be counted as missing.
+//! As in production, a server's loop logs through `tracing`. The lines from each turn go into the
+//! host's production log queue, from which a reader takes them. The reader either keeps up with the
+//! server or stalls, like a process that stops draining a pipe (see
+//! [`Slow::Logs`](crate::slow::Slow::Logs)). Every line must reach the reader or be counted as
+//! dropped.
 
 use std::cell::RefCell;
 use std::io::{self, Write};

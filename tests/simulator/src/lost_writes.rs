@@ -1,14 +1,14 @@
-//! Lost writes: a disk reports a batch as synced, but has not stored it, or has stored it in the
-//! place of something else.
+//! Simulates lost writes, in which a disk reports a batch as synced but has not stored it, or has
+//! stored it over other data.
 //!
-//! **If the log goes on,** its next records show that something is missing before them. So the next
-//! reader finds damage, as after `bit-rot`.
+//! **If the log continues after the batch,** the later records reveal the gap. The next reader
+//! detects damage, as it does after `bit-rot`.
 //!
-//! **If it does not,** the batch looks like a torn write, which no start reports. Only the leader
-//! that has received the acknowledgement can notice the loss, and must turn the server away. While
-//! that leader is gone, nobody can. Therefore, what the disk has lost is decided when the server
-//! starts: nothing shows the loss only if that leader leads and is the first that the server
-//! reaches.
+//! **If the batch is the last one,** the loss looks like a torn write, which startup does not
+//! report. Only the leader that received the acknowledgement can detect the loss, and it must
+//! reject the server. Nobody can detect the loss while that leader is down. The simulator therefore
+//! decides what was lost when the server starts: it hides all traces of the batch only if that
+//! leader still leads and is the first server that the starting server contacts.
 
 use raft::{Entry, HardState, Index, Persist, Position};
 use replica::control::membership::reached;

@@ -1,4 +1,4 @@
-//! `cargo simulate`.
+//! The command-line interface of the simulator, run with `cargo simulate`.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;

@@ -1,10 +1,13 @@
-//! Reads for which a load balancer confirms the leader.
+//! Checks reads that are sent under a *mandate*, for which the load balancer itself confirms that
+//! the leader is current.
 //!
-//! The rule: if a later leader had committed an entry when such a read left, no client gets its
-//! reply. The history would show that only if the read's keys had changed. So the simulator marks
-//! these replies on their way, and looks for the mark in what clients get.
+//! If a later leader had already committed an entry when such a read was sent, no client may
+//! receive the reply. The history would reveal a violation only if the keys being read had changed.
+//! The simulator therefore marks these replies in transit and checks that no client receives the
+//! mark.
 //!
-//! A leader must also know all commits of earlier terms before it offers an index for such reads.
+//! A leader must also know about all commits of earlier terms before it offers an index for such
+//! reads.
 
 use std::collections::BTreeSet;
 

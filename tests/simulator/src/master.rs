@@ -1,7 +1,7 @@
-//! All load balancers are sentinels, and must name one master.
+//! Checks that the load balancers, which all act as Redis sentinels, agree on one master.
 //!
-//! - The leader replaces no master that it could hear for the last four seconds.
-//! - After the recovery, all name the same one, and none is missed.
+//! - The leader does not replace a master that it could hear from throughout the last four seconds.
+//! - After recovery, all sentinels name the same master, and no load balancer is reported missing.
 
 use cluster::control::LbState;
 use lb::balancer::Master;

@@ -1,7 +1,7 @@
-//! Writes without a number: deletes of a prefix, and later flushes.
+//! Tracks the writes that cannot carry an operation number: prefix deletes and delayed flushes.
 //!
-//! The checks must know which log entry belongs to a write, and these have no place for its number.
-//! So only one of each form is under way at a time.
+//! The checkers need to match each write to its log entry, which they normally do by that number.
+//! To keep the match unambiguous, only one such write of each form may be in flight at a time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Clients that give ids to their own writes, and send them again to any server until the outcome
-//! is known. Some repeats arrive late, after the client has given up.
+//! Simulates clients that assign ids to their own writes and retry them at any server until the
+//! outcome is known. Some retries arrive late, after the client has given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

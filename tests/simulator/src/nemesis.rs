@@ -1,4 +1,4 @@
-//! Starts and ends the faults.
+//! Injects faults into the simulation and ends them again.
 
 use raft::NodeId;
 

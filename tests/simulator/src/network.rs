@@ -1,4 +1,5 @@
-//! The network between the hosts: who can reach whom, and when messages arrive.
+//! Simulates the network between hosts, deciding which hosts can reach each other and when messages
+//! arrive.
 
 use crate::faults::{Fault, FaultSet};
 use crate::plan::{MAX_HOSTS, MAX_LBS, NetworkPlan};

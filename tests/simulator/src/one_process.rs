@@ -1,11 +1,14 @@
-//! Hosts as `store redis-server` runs them: the load balancer N shares a process with the server N.
+//! Simulates hosts that run `store redis-server`, where load balancer N shares a process with
+//! server N.
 //!
-//! - Its router hands batches to that server without a frame. A lone server gets them without the router.
-//! - A crash ends both nodes. The load balancer returns first, so clients wait while the server loads.
-//! - A server that stops or fails by itself leaves its load balancer running.
+//! - The router passes batches to the local server without encoding a frame. If that server is the
+//!   only one, batches bypass the router.
+//! - A crash takes down both nodes. The load balancer restarts first, so clients wait while the
+//!   server loads its data.
+//! - If the server stops or fails by itself, its load balancer keeps running.
 //!
-//! A direct batch must follow the router's rules: its client hears nothing of the server's end, unless a
-//! write may have been executed.
+//! A batch that bypasses the router must still follow the router's rules. Its client must not
+//! notice the server's exit unless a write may have been executed.
 
 use cluster::forward::{BatchAnswer, ForwardReply, Rejection, WriteIds};
 use frontend::Batch;

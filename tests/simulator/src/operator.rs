@@ -1,15 +1,19 @@
-//! Operators. They send orders for the leader through a load balancer, and repeat them until they
-//! are carried out or refused. Some must be refused, such as the removal of one of two voters.
+//! Simulates operators, who send orders to the leader through a load balancer and retry until each
+//! order is executed or refused. Some orders must be refused, such as the removal of one of only
+//! two voters.
 //!
-//! A removed server may be crashed, cut off or stopped at that moment. What becomes of it:
+//! A server may be crashed, partitioned or stopped at the moment it is removed. Removed servers
+//! then behave as follows:
 //!
-//! - A third hang, and continue after the removal and another change of the members.
-//! - Half of the others are told to stop, and return later with their data or an empty folder.
-//! - The rest no longer reach any load balancer, and run until the end. They must still answer their
-//!   clients, if only with a refusal. They must not disturb the leader, and never be elected.
+//! - A third hang, and resume after the removal and one further membership change.
+//! - Half of the others are told to stop, and later return with their data or with an empty
+//!   directory.
+//! - The rest can no longer reach any load balancer and keep running until the end. They must still
+//!   reply to their clients, if only with a refusal. They must not disrupt the leader or be
+//!   elected.
 //!
-//! A removed server must not become a member again in that incarnation or an earlier one, whichever
-//! server leads, and whatever load balancers have forgotten.
+//! A removed server must never rejoin with the same or an earlier incarnation, regardless of which
+//! server leads and what the load balancers have forgotten.
 
 use cluster::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
 use lb::balancer::Input;

@@ -1,5 +1,5 @@
-//! How long clients cannot write when the leader fails, with default settings and no other fault.
-//! `benches/pauses` measures the same on real processes.
+//! Tests how long clients are unable to write after the leader fails, with default settings and no
+//! other fault. `benches/pauses` measures the same outages with real processes.
 
 use crate::faults::FaultSet;
 use crate::history::Outcome;

@@ -1,6 +1,8 @@
-//! Slow paths between hosts, and what a link measures on them. QUIC repeats what a path loses, so
-//! it only arrives later, and all behind it on its lane. It measures a round trip by a packet that was
-//! answered. So an idle link knows only an old one.
+//! Simulates slow and lossy paths between hosts, and the statistics that a link measures on them.
+//!
+//! QUIC retransmits lost packets, so a loss only delays the packet and everything after it on the
+//! same lane. QUIC measures the round-trip time from acknowledged packets, so an idle link has only
+//! an outdated measurement.
 
 use std::time::Duration;
 

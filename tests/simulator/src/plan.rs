@@ -1,4 +1,4 @@
-//! The plan of a run, derived from its seed: the cluster, its timings, the clients' work and the
+//! Derives the plan of a run from its seed: the cluster, its timing, the client workload and the
 //! faults.
 
 use lb::config::Policy;

@@ -1,4 +1,4 @@
-//! A running server: the product's own loop on a simulated machine.
+//! A running server, which executes the production server loop on a simulated machine.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};

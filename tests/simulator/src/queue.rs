@@ -1,4 +1,4 @@
-//! Future events in order of virtual time.
+//! A priority queue of future events, ordered by virtual time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,10 +1,13 @@
-//! Runs with standbys in a second region, mostly at a round trip of 100 ms with 1% loss.
+//! Simulates runs with standbys in a second region, usually with a 100 ms round trip and 1% loss.
+//! These runs check that:
 //!
-//! - A standby does not vote, and is never removed. Only a switchover changes who is one.
-//! - When a switchover is done, just the chosen servers vote. One that has begun ends, even if its
-//!   operator is interrupted.
-//! - A standby's disk has every entry that was committed before the lag that the leader reports. So
-//!   that lag bounds what the loss of the first region would cost at any moment.
+//! - A standby does not vote and is never removed. Only a switchover changes which servers are
+//!   standbys.
+//! - After a switchover, exactly the chosen servers vote. A switchover that has started finishes
+//!   even if its operator is interrupted.
+//! - A standby's disk holds every entry that was committed longer ago than the lag reported by the
+//!   leader. The reported lag therefore always bounds the data that would be lost with the first
+//!   region.
 
 use std::ops::Range;
 

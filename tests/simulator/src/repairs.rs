@@ -1,7 +1,9 @@
-//! No repair lowers fault tolerance.
+//! Checks that no repair of the membership lowers fault tolerance.
 //!
-//! - Unless `dead-after` is given, a leader removes one of three voters only for its successor.
-//! - A server that has lost its disk gets no vote beside that of its former self, even at a new address.
+//! - Unless `dead-after` is set, a leader removes one of three voters only to replace it with its
+//!   successor.
+//! - A server that has lost its disk does not become a voter alongside its former identity, even if
+//!   it returns at a new address.
 
 use std::collections::BTreeSet;
 

@@ -1,18 +1,20 @@
-//! Servers that return soon after a crash, while answers to their earlier lives are still on the way.
+//! Simulates servers that restart soon after a crash, while replies to the previous process are
+//! still in flight.
 //!
-//! A follower numbers its questions to the leader. If the numbers began anew in each life, an old
-//! answer would count for a new question:
+//! A follower numbers its read requests to the leader. If the numbering restarted with each
+//! process, a late reply could be mistaken for the reply to a new request:
 //!
 //! ```text
 //! life 1   question 1 -------- the leader's answer is late ------.
 //! life 2                    question 1 .......................... believes that answer
 //! ```
 //!
-//! A read would then miss the writes in between. In etcd, late answers also confirmed later rounds
-//! of heartbeats, because those had the same numbers (issue 20418).
+//! The read would then miss the writes made in between. etcd had a similar bug (issue 20418), in
+//! which late replies confirmed later heartbeat rounds that reused the same numbers.
 //!
-//! **The leader's disk matters, too.** A batch that waits for it may hold entries that the next
-//! leader replaces. Nothing about these may be written with that batch.
+//! These runs also exercise the leader's disk. A batch that is waiting for the disk may contain
+//! entries that the next leader replaces. No information about the replacement entries may be
+//! written with that batch.
 
 use crate::event::Event;
 use crate::faults::{Fault, FaultSet};

@@ -1,11 +1,17 @@
-//! A split by `store recover`, as the last fault of each run with standbys. The simulated cluster plays
-//! the lost one or the recovered one, and one of its servers gets the claims of a scripted rival.
+//! Simulates a cluster split caused by `store recover`, as the last fault of each run with
+//! standbys.
 //!
-//! - All replicas count the same writes, whatever restarts and snapshots they have been through.
-//! - No server stops for a stranger, or for a copy that has taken no write.
-//! - A recovered cluster gives way to an earlier one only if that has a leader, and only without a write.
-//! - When one server gives way, all do. So rivals that can talk do not both serve.
-//! - The survivor records how many writes it lacks.
+//! The simulated cluster acts as either the cluster that was presumed lost or the recovered one.
+//! One of its servers receives the claims of a scripted *rival*, the other side of the split. These
+//! runs check that:
+//!
+//! - All replicas count the same number of writes, regardless of restarts and snapshots.
+//! - No server stops because of an unrelated cluster, or because of a copy that has accepted no
+//!   writes.
+//! - A recovered cluster yields to an earlier one only if the earlier cluster has a leader and the
+//!   recovered cluster has accepted no writes.
+//! - When one server yields, all do, so two rivals that can communicate do not both keep serving.
+//! - The surviving cluster records how many writes it is missing.
 
 use cluster::control::ToServer;
 use cluster::ids::ClusterId;

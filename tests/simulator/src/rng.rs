@@ -1,5 +1,5 @@
-//! The random generator. It is written here so that a seed gives the same run with every version of
-//! every library.
+//! The simulator's random number generator. It is implemented here so that a seed produces the same
+//! run regardless of library versions.
 
 /// xoshiro256** (Blackman and Vigna), seeded by splitmix64.
 #[derive(Clone, Debug)]

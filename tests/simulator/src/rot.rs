@@ -1,10 +1,12 @@
-//! Bit rot: durable data become unreadable. The next reader notices it.
+//! Simulates bit rot, in which durable data becomes unreadable. The damage is detected when the
+//! data is next read.
 //!
-//! - A server that starts decides what is left of its data. If it has lost entries, but knows where
-//!   its log ended and how it voted, the others supply the rest. Below that *floor*, it does not
-//!   campaign, and votes as if undamaged. If it does not know, it becomes a new server.
-//! - A leader that reads old entries or its checkpoint for a slow peer writes a new checkpoint from
-//!   memory.
+//! - At startup, a server determines how much of its data is left. If it has lost entries but still
+//!   knows how it voted and where its log ended, the other servers resend the entries. Until its
+//!   log reaches that position, called the *floor*, the server does not campaign and votes as if
+//!   its log were intact. A server that no longer has this information becomes a new server.
+//! - A leader that finds damage while reading old entries or its checkpoint for a slow peer writes
+//!   a new checkpoint from memory.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,7 +1,9 @@
-//! Clients of load balancers. Their requests go through the product's own router, over the
-//! simulated links. The order of events is that of the product's shell and client port: the router
-//! learns of a lost link before the balancer does, and of new routes before the balancer's outputs
-//! are carried out. Answers go directly to the router.
+//! Simulates the clients of load balancers, whose requests pass through the production router and
+//! over simulated links.
+//!
+//! Events are delivered in the same order as in production. The router learns of a lost link before
+//! the balancer does, and learns of new routes before the balancer's outputs are executed. Replies
+//! go directly to the router.
 
 use std::rc::Rc;
 use std::time::Duration;

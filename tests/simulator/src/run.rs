@@ -1,4 +1,4 @@
-//! One run, from a seed to a report.
+//! Executes one simulation run for a seed and produces its report.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,10 @@
-//! Operators change the cluster's settings, and servers return with other options.
+//! Simulates operators who change the cluster settings, and servers that restart with different
+//! options. The checks are:
 //!
-//! - A version of the settings is the same at every server and load balancer that ever has it.
-//! - A server that joins after a change was acknowledged never serves without it.
-//! - After the recovery, all have the same version, with every acknowledged change.
+//! - A given version of the settings is identical on every server and load balancer that ever holds
+//!   it.
+//! - A server that joins after a change was acknowledged never serves without that change.
+//! - After recovery, all nodes have the same version, which includes every acknowledged change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Limits the number of messages without progress. Messages may lead to others, but sooner or later
-//! something must be written, committed, read or elected, or there must be silence until a timer
-//! fires. Otherwise the servers would answer each other without end, and use up the network.
+//! Checks that servers send a bounded number of messages without making progress.
+//!
+//! One message may trigger another, but every chain must eventually lead to a write, commit, read
+//! or election, or stop until a timer fires. Otherwise the servers could reply to each other
+//! forever and saturate the network.
 
 use std::collections::BTreeMap;
 

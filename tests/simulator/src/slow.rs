@@ -1,18 +1,18 @@
-//! Servers that are slow, but alive. Clients must hardly notice it, and there must be no needless
-//! elections.
+//! Simulates servers that are slow but alive. Clients must barely notice, and there must be no
+//! unnecessary elections.
 //!
-//! Such a run has no other faults. After 25 s, something becomes slow, and stays so until the end.
-//! The delays are checked in virtual time. No client may still wait at the end.
+//! These runs have no other faults. One component becomes slow after 25 s and stays slow until the
+//! end. Latency is measured in virtual time, and no client may still be waiting when the run ends.
 //!
-//! | slow | what must hold |
+//! | slow component | requirement |
 //! | --- | --- |
-//! | one server | from 1 s later on, the slowest hundredth of the requests takes at most twice as long as before |
+//! | one server | starting 1 s after the onset, the slowest 1% of requests take at most twice as long as before |
 //! | the leader | leadership moves once |
 //! | a follower | leadership does not move |
-//! | all disks, which stall for 3.5 s | no request fails, at servers or through a load balancer |
-//! | the whole network, again and again | leadership does not move |
-//! | nobody: the logs have no reader, and leadership is handed over | as for one server, and leadership moves once |
-//! | all servers, now and then | nobody is elected once the servers know how long their pauses are |
+//! | all disks, which stall for 3.5 s | no request fails, either at a server or through a load balancer |
+//! | the entire network, repeatedly | leadership does not move |
+//! | the log readers, which stall while leadership is transferred | the same as for one server, and leadership moves once |
+//! | all servers, intermittently | no leader is elected once the servers have learned the length of their pauses |
 
 use std::str::FromStr;
 

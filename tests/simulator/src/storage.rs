@@ -1,6 +1,6 @@
-//! The tasks of a machine besides its server: it syncs batches, reads old entries, writes
-//! checkpoints, and transfers snapshots in chunks. The loop gets the results as inputs, as from the
-//! threads of the real server.
+//! Simulates a server's background disk work: syncing batches, reading old entries, writing
+//! checkpoints and transferring snapshots in chunks. The server loop receives the results as
+//! inputs, just as it does from the real server's threads.
 
 use std::io::{Error, ErrorKind};
 use std::sync::mpsc;

@@ -1,8 +1,9 @@
-//! Wrong clocks, and the rule that those of one machine cannot move the cluster's time ahead.
+//! Injects wall clock errors, and checks that the clocks of a single machine cannot move the
+//! cluster's time forward.
 //!
-//! In every second run with jumping clocks, only one host's clock is ever wrong: by up to a day, and
-//! now and then right again. In the others any clock jumps, and an operator resets the time.
-//! `oracle/witness` has the rules for reads at deadlines.
+//! In half of the runs with clock jumps, only one host's clock is ever wrong. It is off by up to a
+//! day and is occasionally corrected. In the other half, any clock may jump, and an operator resets
+//! the time. The rules for reads near expiry deadlines are in `oracle/witness`.
 
 use model::limits::SESSION_TTL;
 use model::version::COLLECTIONS;

@@ -1,4 +1,4 @@
-//! The timeline of a run, for people.
+//! Records a human-readable timeline of a run.
 
 use raft::{Envelope, Message, NodeId};
 use state::command::Payload;

@@ -1,4 +1,4 @@
-//! Sends batches from the clients to the hosts.
+//! Sends the clients' batches of requests to servers and load balancers.
 
 use frontend::Finished;
 use model::request::{Request, WriteIds};

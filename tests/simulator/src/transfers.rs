@@ -1,7 +1,7 @@
-//! Leaders that restart while they send a snapshot.
+//! Simulates leaders that restart while sending a snapshot.
 //!
-//! The next process may have another file at the same index. So a transfer never goes on behind the
-//! bytes that its sender's present process has read.
+//! After the restart, the leader may have a different file for the same index. A transfer must
+//! therefore never resume beyond the bytes that the sender's current process has read.
 
 use raft::{Index, NodeId};
 use replica::control::Chunk;

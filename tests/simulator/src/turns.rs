@@ -1,7 +1,7 @@
-//! The work of a turn stays within its budget.
+//! Checks that the work in each turn, one iteration of the server loop, stays within its budget.
 //!
-//! A run has few items, so some runs have a budget of a few items. Their expiries, evictions, sweeps and
-//! listings take several turns, and faults strike in between.
+//! A run has few items, so some runs lower the budget to just a few. Expiry, eviction, sweeps and
+//! listings then take several turns, and faults can occur between them.
 
 use crate::plan::Plan;
 use crate::rng::Rng;

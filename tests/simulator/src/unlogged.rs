@@ -1,8 +1,9 @@
-//! Writes that get no entry.
+//! Checks writes that produce no log entry.
 //!
-//! The rule: a leader hears from a majority between the arrival of such a write and its reply. So with
-//! other voters, it cannot return data in a turn that has no other input. The history would seldom
-//! show a breach, because a deposed leader soon has uncommitted entries, for which the write waits.
+//! The leader must hear from a majority between receiving such a write and replying to it. If there
+//! are other voters, it therefore cannot return data in a turn whose only input is the write. The
+//! history would rarely reveal a violation, because a deposed leader soon has uncommitted entries
+//! for which the write has to wait.
 
 use frontend::Finished;
 use model::request::Request;

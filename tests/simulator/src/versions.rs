@@ -1,12 +1,14 @@
-//! Two releases in one cluster: servers return with a program that speaks one version more, or one
-//! less again. A leader must never write in a version that a member cannot read.
+//! Simulates clusters that run two releases. Servers restart with a program that supports one more
+//! format version, or go back to the older program. A leader must never write in a version that a
+//! member cannot read.
 //!
-//! Nobody can go back once something was written in the later version. So servers only return to
-//! the older program in runs in which host 0 keeps it, and remains a member. In the others, servers
-//! that join after that get the later program.
+//! A downgrade is impossible once anything has been written in the newer version. Servers therefore
+//! go back only in runs in which host 0 keeps the older program and remains a member. In other
+//! runs, servers that join after such a write get the newer program.
 //!
-//! In runs with transactions, only the later program has them. Until all have it, clients are
-//! refused. The same goes for the commands of lists and the like, in runs with collections or queues.
+//! In runs with transactions, only the newer program supports them, and clients are refused until
+//! all servers have been upgraded. The same applies to the commands for lists and other collections
+//! in runs with collections or queues.
 
 use model::version::{COLLECTIONS, OLDEST, TRANSACTIONS};
 use raft::{Member, NodeId};

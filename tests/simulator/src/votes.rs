@@ -1,4 +1,4 @@
-//! Checks that only voters campaign, and that voters elect the leaders.
+//! Checks that only voters campaign and that leaders are elected by the votes of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

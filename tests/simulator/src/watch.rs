@@ -1,5 +1,5 @@
-//! Observes every turn of every replica: checks the invariants of Raft, and keeps the log that all
-//! replicas must agree on.
+//! Observes every turn of every replica to check the Raft invariants, and records the log on which
+//! all replicas must agree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

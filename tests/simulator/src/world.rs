@@ -1,4 +1,5 @@
-//! The simulation: hosts, network, clients and faults, with one queue of events.
+//! The state of a simulation: the hosts, network, clients and faults, all driven by one event
+//! queue.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Applying the patches of bugs.
+//! Tests the parsing and application of mutant patches.
 
 use std::fs;
 

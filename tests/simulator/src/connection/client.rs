@@ -1,5 +1,5 @@
-//! A client that behaves like go-redis: it writes a whole pipeline, then reads all replies, and sends
-//! the pipeline again if the first one is `TRYAGAIN` or `LOADING`.
+//! A simulated client that behaves like go-redis. It writes an entire pipeline, reads all the
+//! replies, and resends the pipeline if the first reply is `TRYAGAIN` or `LOADING`.
 
 use bytes::{Buf, BytesMut};
 use protocol::Protocol;

@@ -1,5 +1,5 @@
-//! Clients that read large values and pop large jobs, while an operator changes the limits for
-//! their memory. Each client stops reading now and then.
+//! Simulates clients that read large values and pop large jobs while an operator changes the client
+//! memory limits. Each client occasionally stops reading.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};

@@ -1,9 +1,9 @@
-//! The product's client connection, between a simulated socket and a service that fails.
+//! Tests the production client connection between a simulated socket and an unreliable service.
 //!
-//! Each seed plays one connection before its cluster. The socket has small buffers and splits writes
-//! into packets. The client pipelines, and pauses in reading. Meanwhile an operator adds other users,
-//! and makes the client's user read-only or removes it. At a port that pauses in an outage, the client
-//! may give up.
+//! Each seed simulates one connection before it simulates its cluster. The socket has small buffers
+//! and splits writes into packets. The client pipelines its requests and sometimes stops reading.
+//! Meanwhile, an operator adds other users and either makes the client's user read-only or removes
+//! it. If the port holds requests during an outage, the client may give up waiting.
 
 mod client;
 mod limits;

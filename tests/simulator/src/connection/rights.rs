@@ -1,7 +1,9 @@
-//! Clients without a login at a port that learns the cluster's settings late.
+//! Checks the permissions of unauthenticated clients at a port that receives the cluster settings
+//! late.
 //!
-//! The port starts without them. Then a client of this port changes the rules of the user `default`,
-//! and each change takes a while to arrive. Meanwhile others connect, and read and write.
+//! The port starts without any settings. One of its clients then changes the access rules of the
+//! user `default`, and each change reaches the port after a delay. Meanwhile, other clients
+//! connect, read and write.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;

@@ -1,4 +1,4 @@
-//! Stands for the cluster behind a connection. It answers late, in parts, or with refusals.
+//! A stand-in for the cluster behind a connection. It may reply late, in parts or with refusals.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,12 +1,14 @@
-//! A client that counts, and caches the counters by `CLIENT TRACKING`. Its node is sometimes slow to take
-//! its replies, so that changes overtake them. Short histories cause gaps.
+//! A client that increments counters and caches them with `CLIENT TRACKING`. Its node is sometimes
+//! slow to process the client's replies, so that changes overtake them. Short change histories
+//! cause gaps in the stream of changes.
 //!
-//! Once an increment is acknowledged, a lower value is gone from a cache:
+//! Once an increment has been acknowledged, any lower value must be gone from a client's cache:
 //!
-//! - at once, if the increment was that client's own;
+//! - immediately, if the client made the increment itself;
 //! - before the reply to any request that the client sends afterwards;
-//! - when its node polls for later changes, unless the client waits for a write or a fence;
-//! - after [`STALE_FOR`] in which its node has run, whatever is cut off.
+//! - when the client's node polls for later changes, unless the client is waiting for a write or a
+//!   fence;
+//! - after the client's node has run for [`STALE_FOR`], regardless of network partitions.
 
 use std::collections::BTreeMap;
 

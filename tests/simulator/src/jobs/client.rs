@@ -1,5 +1,7 @@
-//! What producers, workers and subscribers have in common. All but a multiplexer have one request
-//! under way at a time, on a connection to any node. While there are faults, it hangs up now and then.
+//! The behavior shared by producers, workers and subscribers.
+//!
+//! Each client connects to an arbitrary node and, unless it is a multiplexer, has one request in
+//! flight at a time. While faults are active, clients occasionally disconnect.
 
 use bytes::Bytes;
 use frontend::MAX_PAUSE;

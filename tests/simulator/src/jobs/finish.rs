@@ -1,5 +1,7 @@
-//! After the last fault, nobody may stay asleep. The clients keep their connections, and go through
-//! the [phases](Phase). Workers then have no timeouts, which would hide a lost wake-up.
+//! Checks that no blocked client misses its wake-up after the last fault.
+//!
+//! The clients keep their connections and go through a sequence of [phases](Phase). Workers block
+//! without a timeout during these phases, because a timeout would hide a lost wake-up.
 
 use model::collections::types::{Hash, Type};
 use model::commands::{UNACKED, UnackedPop};

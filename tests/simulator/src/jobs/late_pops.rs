@@ -1,5 +1,6 @@
-//! Pops that reach the leader after their ports have given them up, as when a deposed leader passes one on.
-//! The requeue may then come first, and no element may stay in doubt.
+//! Simulates pops that reach the leader after their port has abandoned them, for example because a
+//! deposed leader forwarded them. The requeue may then arrive before the pop, and no element may be
+//! left in doubt.
 
 use frontend::Batch;
 use model::request::Request;

@@ -1,26 +1,31 @@
-//! Clients of job queues, channels and caches. They speak RESP to the product's own connections, at
-//! servers and load balancers. `oracle/jobs` compares what they were told with the log.
+//! Simulates clients of job queues, channels and client-side caches. They speak RESP to the
+//! production connection code at servers and load balancers. `oracle/jobs` compares their replies
+//! with the log.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `producer`, `worker`, `subscriber`, `cacher`, `swapper`, `multiplexer` | what each kind of client sends, and makes of the replies |
-//! | `client` | what they have in common: connecting, pausing, hanging up |
-//! | `port` | the connections and the hub of one node |
-//! | `nodes` | where the ports run, and when they end |
-//! | `late_pops` | pops that arrive after their ports have given them up |
-//! | `finish` | the progress that is due after the last fault |
-//! | `record` | what the oracle gets |
+//! | `producer`, `worker`, `subscriber`, `cacher`, `swapper`, `multiplexer` | the requests and reply handling of each kind of client |
+//! | `client` | shared behavior: connecting, pausing and disconnecting |
+//! | `port` | the connections and the channel hub of one node |
+//! | `nodes` | where the ports run and when they stop |
+//! | `late_pops` | pops that arrive after their port has abandoned them |
+//! | `finish` | the progress required after the last fault |
+//! | `record` | the observations passed to the oracle |
 //!
-//! Each element and each message has a number of its own.
+//! Every queue element and every message has a unique number.
 //!
-//! These runs have all kinds of faults, but no other transactions and no watchers. A connection may
-//! end only with its client, its node or an outage, a waiter keeps its ticket and gets no nil before its
-//! time, and no pop that cannot be undone begins after its close. At the end, `PUBLISH` must count
-//! exactly the connected subscribers.
+//! These runs use all kinds of faults, but have no other transactions and no watchers. They check
+//! that:
 //!
-//! A waiter may get a refusal during an upgrade, and an unknown outcome if its node stops or sessions end
-//! early. Its connection may close then, too, or when the longest pause is over. Once its timeout and the
-//! time of a failover have passed, it may also get `LOADING` or `MISCONF`.
+//! - A connection closes only because of its client, the exit of its node or an outage.
+//! - A blocked client keeps its ticket and receives no nil before its timeout.
+//! - No irreversible pop starts after its connection has closed.
+//! - At the end, `PUBLISH` counts exactly the connected subscribers.
+//!
+//! A blocked client may receive a refusal during an upgrade, and an unknown outcome if its node
+//! stops or sessions end early. Its connection may also close in those cases, or when the maximum
+//! pause has elapsed. Once its timeout and the duration of a failover have passed, it may also
+//! receive `LOADING` or `MISCONF`.
 
 mod cacher;
 mod client;

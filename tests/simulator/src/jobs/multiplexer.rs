@@ -1,10 +1,13 @@
-//! A client that counts without waiting for its replies, so that its handler sends follow-ups.
+//! A client that increments a counter without waiting for replies. Its connection handler therefore
+//! sends *follow-ups*: batches sent while an earlier batch is still in flight.
 //!
-//! Its commands take effect in their order, so each reply exceeds the last one by its own step. It may do so
-//! by more, because the commands of an earlier connection can come late.
+//! The commands must take effect in order, so each reply must exceed the previous one by that
+//! command's increment. The difference may be larger, because commands from an earlier connection
+//! can arrive late.
 //!
-//! That is at risk only if a leader loses entries, and keeps its clients. So now and then, the leader's
-//! messages are cut just before a command, and a follow-up waits in its inbox until it is deposed.
+//! The order is at risk only if a leader loses entries but keeps its clients. To provoke this, the
+//! simulator occasionally blocks the leader's messages just before a command, and holds a follow-up
+//! in the leader's inbox until the leader is deposed.
 
 use std::collections::VecDeque;
 

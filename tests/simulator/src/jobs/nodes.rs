@@ -1,4 +1,5 @@
-//! Runs the ports on servers and load balancers. A port stands still, stops and ends with its node.
+//! Runs the client ports on servers and load balancers. A port pauses, stops and exits together
+//! with its node.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! The connections of one node and their hub of channels, all the product's own. This file does the
-//! work of their tasks. Its sockets have no delay, and always have room.
+//! Drives the production connections and channel hub of one node, in place of the tasks that
+//! normally run them. The simulated sockets have no latency and never fill up.
 //!
-//! As in the product, only an event or its own timeout wakes a connection.
+//! As in production, a connection is woken only by an event or by its own timeout.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};

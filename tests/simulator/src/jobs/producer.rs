@@ -1,5 +1,6 @@
-//! A client that pushes and publishes: alone, in `MULTI`, in a script, and in the transactions of the
-//! client library. `WATCH` aborts some of them, and an error undoes others.
+//! A client that pushes elements and publishes messages, using single commands, `MULTI`, scripts
+//! and client library transactions. Some transactions are aborted by `WATCH`, and others are rolled
+//! back by an error.
 
 use super::client::{Sending, Words, name_of, words};
 use super::finish::Phase;

@@ -1,4 +1,5 @@
-//! What producers, workers and subscribers have sent, and what they were told.
+//! Records the requests that producers, workers and subscribers sent and the replies that they
+//! received.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! A client that subscribes to a channel, a pattern or a shard channel, and later to another.
+//! A client that subscribes to a channel, a pattern or a shard channel, and later switches to
+//! another subscription.
 
 use std::ops::Range;
 

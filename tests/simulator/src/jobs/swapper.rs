@@ -1,6 +1,8 @@
-//! A client that swaps two databases, and counts in both: before a swap, after it, and in its `MULTI`.
+//! A client that swaps two databases and increments a counter in each: before a swap, after it, and
+//! in the same `MULTI`.
 //!
-//! It first fills one of them, because small databases keep their numbers in a swap.
+//! The client first fills one of the databases, because small databases keep their numbers in a
+//! swap and would not exercise the renumbering.
 
 use model::operation::Db;
 

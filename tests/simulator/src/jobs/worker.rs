@@ -1,4 +1,4 @@
-//! A client that waits for elements, with each of the blocking commands.
+//! A client that waits for queue elements, using each of the blocking commands.
 
 use bytes::Bytes;
 use raft::Index;

@@ -1,4 +1,5 @@
-//! The libraries that a mutant needs are those of the tree, so they are not built again.
+//! Reuses the main build's compiled dependencies for the mutant build, so that they are not
+//! compiled again.
 
 use std::ffi::OsStr;
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! Builds the simulator with bugs in the product: a copy of the tree, in which each bug is behind a
-//! switch.
+//! Builds the simulator with *mutants*, which are deliberate bugs in the production code. The build
+//! uses a copy of the source tree in which each bug can be enabled by a switch.
 //!
-//! The copy and its build are below `target/mutants/`. Only changed files are written, so Cargo
-//! builds only what has changed since the last time.
+//! The copy and its build output are in `target/mutants/`. Only changed files are written to the
+//! copy, so Cargo can build incrementally.
 
 mod dependencies;
 mod patch;

@@ -1,8 +1,9 @@
-//! Mutants: bugs of the product. Each is an ordinary unified diff, which `git apply` accepts, too.
+//! Parses and applies mutants, which are deliberate bugs in the production code. Each mutant is an
+//! ordinary unified diff that `git apply` also accepts.
 //!
-//! Line numbers do not matter: the old lines of a hunk must occur exactly once in its file. So a
-//! patch survives changes of the code around it, and is never applied to the wrong place.
-//! `tests/tidy.rs` includes this file, and checks that all patches apply.
+//! Line numbers are ignored. Instead, the old lines of each hunk must occur exactly once in the
+//! file, so a patch survives changes to the surrounding code and is never applied in the wrong
+//! place. `tests/tidy.rs` includes this file to check that all patches apply.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! One tree with all mutants. Each function that a patch changes gets a second body, which runs if
-//! that bug is switched on:
+//! Merges all mutants into one source tree. Each function that a patch changes gets a second body,
+//! which runs when that bug is enabled:
 //!
 //! ```text
 //! fn vote_floor(&self) -> Position {
@@ -11,7 +11,8 @@
 //! }
 //! ```
 //!
-//! So one build serves the search for all bugs. It takes minutes, most searches take seconds.
+//! A single build can then be used to search for every bug. This matters because a build takes
+//! minutes, while most searches take seconds.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Operations in words, for the reports of violations.
+//! Formats operations as readable text for violation reports.
 
 use bytes::Bytes;
 use model::operation::StoreVerb;

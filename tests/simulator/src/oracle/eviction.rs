@@ -1,6 +1,7 @@
-//! How much a leader may evict for one store. In one of six runs, the servers have room for a few
-//! items only. The leader must evict no item that was stored since it chose, and not many more than a
-//! new item needs.
+//! Checks how much a leader evicts to make space for one write.
+//!
+//! In one run out of six, the servers have memory for only a few items. The leader must not evict
+//! an item that was stored after it chose its victims, nor evict much more than the new item needs.
 
 use model::collections::Totals;
 use state::keystore::{ITEM_OVERHEAD_BYTES, item_bytes};

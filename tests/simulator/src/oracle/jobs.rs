@@ -1,12 +1,13 @@
-//! Compares what producers, workers and subscribers were told with the log.
+//! Checks the replies that producers, workers and subscribers received against the log.
 //!
-//! - The elements and messages of a request are in one entry, or in none. They are there if it was
-//!   acknowledged, and are not if it was refused or aborted.
-//! - An element leaves its queue only in the reply of a pop, and only a requeue brings it back.
-//! - Each pop is delivered to one worker, or requeued, or kept in doubt. It is never both delivered and
-//!   requeued. Only the reply of a pop without a delivery tag may be lost, with its connection.
-//! - A subscriber gets a part of the log's messages without a gap. It begins between its command and
-//!   the reply, and before all messages that were sent to its node after its command.
+//! - The elements and messages of a request are either all in one entry or absent from the log.
+//!   They are present if the request was acknowledged, and absent if it was refused or aborted.
+//! - An element leaves its queue only in the reply to a pop, and returns only through a requeue.
+//! - Each pop is delivered to one worker, requeued or kept in doubt. It is never both delivered and
+//!   requeued. A reply may be lost with its connection only if the pop has no delivery tag.
+//! - A subscriber receives a contiguous range of the log's messages. The range starts between the
+//!   subscribe command and its reply, and before every message that was sent to the subscriber's
+//!   node after the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 

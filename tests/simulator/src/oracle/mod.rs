@@ -1,16 +1,16 @@
-//! Checks the answers to the clients.
+//! Checks that the replies received by the clients are correct.
 //!
-//! Two checkers examine the same history. They share only the model of one key:
+//! Two checkers examine the same history. They share only the model of a single key:
 //!
-//! - [`witness`] takes the order of the replicated log as given, and compares everything with it,
-//!   including gets of several keys and cas tokens, in O(n log n).
-//! - [`search`] does not use the log. For each key, it searches for any order that explains the
-//!   answers. Linearizability is local (Herlihy and Wing 1990, theorem 1), so each key can be
-//!   checked alone. It leaves out the keys that transactions change. For their accounts, [`audits`]
-//!   checks the sums.
+//! - [`witness`] takes the order of the replicated log as given and checks everything against it in
+//!   O(n log n) time, including multi-key gets and cas tokens.
+//! - [`search`] ignores the log and searches, for each key, for any order that explains the
+//!   replies. Linearizability is local (Herlihy and Wing 1990, theorem 1), so keys can be checked
+//!   independently. The search skips keys that transactions modify. For the accounts among those
+//!   keys, [`audits`] checks the sums instead.
 //!
-//! The witness also has the answers to watchers compared with the log: see `watchers`. For queues
-//! and channels, see `jobs`.
+//! The witness also checks the replies to watchers against the log (see `watchers`). For queues and
+//! channels, see `jobs`.
 
 mod describe;
 mod eviction;

@@ -1,4 +1,5 @@
-//! A naive model of the keystore: memcached's commands in the simplest form.
+//! A naive reference model of the keystore, which implements the memcached commands as simply as
+//! possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Searches for an order of requests that explains the history of each key.
+//! Checks linearizability by searching, for each key, for an order of requests that explains its
+//! history.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;

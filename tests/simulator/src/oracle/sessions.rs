@@ -1,10 +1,10 @@
-//! A naive model of the keystore's table of sessions. It decides which repeated writes take effect,
-//! and remembers every number as long as the session lives.
+//! A naive reference model of the keystore's session table. It decides which retried writes take
+//! effect, and remembers every sequence number for the lifetime of its session.
 //!
-//! Sessions end all the time. In three of four runs, the product's table has room for few replies,
-//! and for hardly more sessions than there are servers and load balancers. Clocks may jump ahead by
-//! up to an hour, which ends all sessions before format 4; the replicated clock then stands still for
-//! the rest of the run.
+//! Sessions end frequently in the simulation. In three runs out of four, the real table has space
+//! for only a few replies, and for barely more sessions than there are servers and load balancers.
+//! Clocks may also jump ahead by up to an hour, which ends all sessions in formats before 4. The
+//! replicated clock then stands still for the rest of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
-//! Collections as the log leaves them: a plain sequence of entries, without a tree. This file knows
-//! from the description of the format what those entries mean.
+//! Models the stored form of a collection as a flat sequence of entries rather than a tree. The
+//! entries are interpreted according to the description of the format.
 //!
-//! The checker has two plain vectors for each collection. It applies the splices of the log to one,
-//! and its own model of the commands to the other. After each entry, both must have the same
-//! elements. At the end, each replica must hold exactly the entries of the first.
+//! The checker keeps two vectors for each collection. It applies the splices from the log to the
+//! first, and its own model of the commands to the second. Both must hold the same elements after
+//! every log entry. At the end of the run, every replica must hold exactly the entries of the first
+//! vector.
 
 use bytes::Bytes;
 use model::collections::{Entries, Entry, Splice, Splices};

@@ -1,6 +1,7 @@
-//! Swaps of databases. The model moves each item, which the product does not.
+//! Checks database swaps. Unlike the production code, the model swaps databases by moving every
+//! item.
 //!
-//! Each change of a counter must add one to what the swaps before it have left under its key.
+//! Each change to a counter must add one to the value that the preceding swaps left under its key.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Tests the oracle with histories that are known to be right or wrong.
+//! Tests the oracle on histories that are known to be valid or invalid.
 
 use bytes::{Bytes, BytesMut};
 use model::operation::{StoreVerb, pack_key};

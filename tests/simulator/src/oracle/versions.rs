@@ -1,8 +1,9 @@
-//! The items that each key has had along the log, and where a read may have seen them.
+//! Tracks the versions of each key's item along the log, and finds the positions at which a read
+//! could have seen them.
 //!
-//! - A read that begins after an item's deadline must not see it.
-//! - A read may miss an item that the log still has only if a leader with a stuck log hides it. Then
-//!   no later read may see it.
+//! - A read that starts after an item's deadline must not see the item.
+//! - A read may miss an item that is still in the log only if a leader whose log is stuck hides it.
+//!   No later read may then see that item.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

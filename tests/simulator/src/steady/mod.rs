@@ -1,8 +1,7 @@
-//! Load balancers must serve if only their own link to the leader is cut.
+//! Checks that a load balancer keeps serving when only its own link to the leader is cut.
 //!
-//! Suppose a load balancer reaches a server that follows a leader, and the leader has had a
-//! majority for a while. Then it must not answer "no leader" or "outcome unknown", even if it
-//! cannot reach the leader itself.
+//! If a load balancer can reach a follower of a leader that has held a majority for a while, it
+//! must not reply "no leader" or "outcome unknown", even if it cannot reach the leader directly.
 
 mod pauses;
 

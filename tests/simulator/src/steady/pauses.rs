@@ -1,8 +1,9 @@
-//! Through a load balancer, a failover is a pause, also for reads that stand before a write.
+//! Checks that clients of a load balancer experience a failover only as a pause, even when reads
+//! precede a write in the batch.
 //!
-//! So "no leader" never comes before the deadline. It may if the session of the batch has ended, or
-//! if a leader cannot know what the reads have seen: it has an older program, or has since
-//! restarted or received a snapshot.
+//! The reply "no leader" must therefore not arrive before the deadline. There are two exceptions:
+//! the batch's session has ended, or the leader cannot know what the reads saw because it runs an
+//! older release, has restarted or has received a snapshot in the meantime.
 
 use std::collections::BTreeMap;
 

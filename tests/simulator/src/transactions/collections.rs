@@ -1,8 +1,8 @@
-//! Which commands the clients send for collections.
+//! Generates the commands that clients send for collections.
 //!
-//! A run has one or two types, each with two keys in both databases. Most commands go to the first
-//! key in database 0, so that it becomes a tree of some leaves before a flush or a `DEL` ends it.
-//! In some runs, one of the types is strings that are long enough to have chunks.
+//! A run uses one or two types, each with two keys in both databases. Most commands target the
+//! first key in database 0, so that it grows into a tree with several leaves before a flush or
+//! `DEL` removes it. In some runs, one of the types is a string long enough to be stored in chunks.
 
 use bytes::Bytes;
 use model::operation::{Db, ItemType};

@@ -1,5 +1,8 @@
-//! Long transactions. Most runs lower the thresholds, so that ordinary transactions get a thread, and
-//! a series with a part for each change. Faults then meet every stage of them.
+//! Exercises the handling of long transactions.
+//!
+//! Most runs lower the thresholds so that ordinary transactions run on a separate thread and are
+//! logged as a *series* of entries, one for each change. Faults can then hit every stage of a long
+//! transaction.
 
 use model::transaction::Budget;
 use raft::{Body, Index};

@@ -1,29 +1,30 @@
-//! The transactions of the simulated clients. `oracle/transactions` has their meaning.
+//! Defines the transactions that the simulated clients send. Their expected behavior is modelled in
+//! `oracle/transactions`.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `workload` | which transactions the clients send |
-//! | `collections` | those for collections, in some of the runs |
-//! | `request`, `verbs`, `scripts` | their words for the product |
-//! | `value` | their replies, and how those are parsed |
+//! | `workload` | the choice of transactions to send |
+//! | `collections` | transactions on collections, used in some runs |
+//! | `request`, `verbs`, `scripts` | the encoding of transactions as requests |
+//! | `value` | the replies and their parser |
 //!
-//! The log holds only the effects and the reply of a transaction. So one that changes anything puts
-//! the number of its operation there: by an `ECHO`, in the reply of its script, or in the value,
-//! the new elements or the increment of its only command.
+//! The log contains only a transaction's effects and reply. To make its entry identifiable, every
+//! transaction that changes data embeds its operation number in one of these: through an `ECHO`, in
+//! its script's reply, or in the value, new elements or increment of its only command.
 //!
-//! The line `transactions` of the output counts the rare cases that the runs have reached:
+//! The `transactions` line of the simulator's output counts the rare cases that the runs reached:
 //!
-//! | count | of |
+//! | counter | meaning |
 //! | --- | --- |
-//! | repeated | entries of transactions that had taken effect before, also under another leader |
-//! | outdated | entries without effect, because an earlier write was skipped that their leader had counted on |
+//! | repeated | entries of transactions that had already taken effect, possibly under another leader |
+//! | outdated | entries that had no effect because their leader relied on an earlier write that was skipped |
 //! | aborted by WATCH | `EXEC`s that did not run |
-//! | partial changes | new values of which the entry holds only a part |
-//! | series, dropped | transactions whose effects took several entries; those whose leader did not finish them |
+//! | partial changes | new values of which the entry contains only a part |
+//! | series, dropped | transactions whose effects spanned several entries; those that their leader did not finish |
 //!
-//! The line `collections` of the output counts changes of collections, those of trees of several
-//! leaves, and series that change a tree. A tree is *moved* if `RENAME` or `COPY` logs only its
-//! name. A change is *continued* if it has too many splices for one effect.
+//! The `collections` line counts changes to collections, changes to trees with several leaves, and
+//! series that change a tree. A tree counts as *moved* if `RENAME` or `COPY` logs only its name. A
+//! change counts as *continued* if it has too many splices for one effect.
 
 mod collections;
 mod long;

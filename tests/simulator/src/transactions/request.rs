@@ -1,4 +1,4 @@
-//! Words a transaction as the request that a port would make of it.
+//! Encodes a transaction as the request that a client port would produce for it.
 
 use bytes::Bytes;
 use model::request::Request;

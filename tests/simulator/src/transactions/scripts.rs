@@ -1,7 +1,7 @@
-//! The Lua scripts of the simulated clients.
+//! The Lua scripts that the simulated clients run.
 //!
-//! Most get two keys of one database. `ARGV` is the tag of the operation, an amount, and the
-//! second key again. A script that can fail does so before it writes.
+//! Most scripts take two keys in the same database. `ARGV` holds the operation's tag, an amount and
+//! the second key again. A script that can fail does so before it writes anything.
 
 use model::operation::SCRIPTS_DB;
 

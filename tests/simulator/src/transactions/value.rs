@@ -1,4 +1,4 @@
-//! The replies to transactions, in one form for all protocols.
+//! A protocol-independent representation of transaction replies.
 
 use std::fmt;
 

@@ -1,11 +1,11 @@
-//! Which transactions the clients send.
+//! Generates the transactions that the clients send.
 //!
-//! | keys | what happens to them |
+//! | keys | operations |
 //! | --- | --- |
-//! | accounts | transfers: on the condition of tokens, by `WATCH` and `EXEC`, by a script. Audits |
-//! | those of memcached's requests, and the same names in another database | any command |
-//! | a hash in database 0, and one in the other | changes of single fields, among many |
-//! | two keys that are mostly missing | they are watched, made, and deleted or left to expire |
+//! | accounts | audits, and transfers that use cas token conditions, `WATCH` and `EXEC`, or a script |
+//! | the keys of memcached requests, and the same names in another database | any command |
+//! | one hash in each of the two databases | changes to individual fields among many |
+//! | two keys that usually do not exist | watching, creating, and deleting or expiring |
 //! | large collections | see `collections` |
 
 use bytes::Bytes;

@@ -1,6 +1,8 @@
-//! The servers' histories: their sizes in a run, and what they hold.
+//! Chooses the size of the servers' change histories for a run, and checks and records their
+//! contents.
 //!
-//! All of them are small. So watchers often reach their edge, and checkpoints stay quick.
+//! All sizes are small, so that watchers often reach the oldest retained event and checkpoints stay
+//! fast.
 
 use model::operation::Events;
 use state::keystore::Keystore;

@@ -1,17 +1,19 @@
-//! Clients that follow changes. Each request goes to any server or load balancer, so a watch resumes
-//! somewhere else all the time. `oracle/watchers` compares the answers with the log.
+//! Simulates *watchers*, the clients that follow changes. Each request goes to an arbitrary server
+//! or load balancer, so a watch constantly resumes on a different node. `oracle/watchers` checks
+//! the replies against the log.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `watcher` | where a watch begins, and how it goes on |
-//! | `histories` | the sizes of the servers' histories, and their bound |
-//! | `record` | what the oracle gets |
+//! | `watcher` | where a watch starts and how it continues |
+//! | `histories` | the sizes and limit of the servers' change histories |
+//! | `record` | the observations passed to the oracle |
 //!
-//! After the last fault, each watcher must catch up. Then, while the leader has to stay, a client
-//! stores an item that nobody reads, and one more watcher waits for its expiry: the *sentinel*.
+//! After the last fault, every watcher must catch up. Then, during the period in which the leader
+//! must not change, a client stores an item that nobody reads, and an additional watcher, the
+//! *sentinel*, waits for it to expire.
 //!
-//! Its event must come within 100 ms. That is checked in runs with right clocks, a latency of up to
-//! 1 ms and syncs of up to 2.5 ms on average.
+//! The expiry event must arrive within 100 ms. This is checked in runs with accurate clocks, a
+//! latency of at most 1 ms and an average sync time of at most 2.5 ms.
 
 mod histories;
 mod record;

@@ -1,4 +1,5 @@
-//! What watchers were told, and what the servers' histories have held. `oracle/watchers` judges it.
+//! Records the replies that watchers received and the contents of the servers' change histories,
+//! for `oracle/watchers` to check.
 
 use bytes::Bytes;
 use model::operation::EventId;

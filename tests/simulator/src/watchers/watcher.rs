@@ -1,4 +1,4 @@
-//! One watcher: what it asks next, and what it makes of the answer.
+//! A single watcher, which chooses its next request and processes the reply.
 
 use std::time::Duration;
 

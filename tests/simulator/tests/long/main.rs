@@ -1,4 +1,4 @@
-//! Simulations that take minutes in a debug build, so they run only when they are named.
+//! Simulations that take minutes in a debug build and therefore run only when requested explicitly:
 //!
 //! ```text
 //! cargo test --profile simulate -p simulator --test long

@@ -1,4 +1,5 @@
-//! Runs reach the rare cases, repeat exactly, and find the bugs of the simulated parts.
+//! Tests that simulation runs reach rare cases, are exactly reproducible and detect the bugs
+//! planted in the simulated components.
 
 use simulator::{Bug, Counts, Hunt, JobCounts, Options, Tally, WatchCounts, catch, on_a_runner};
 

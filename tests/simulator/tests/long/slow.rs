@@ -1,4 +1,4 @@
-//! Servers that are slow, but alive: see `src/slow.rs`.
+//! Tests runs with servers that are slow but alive. See `src/slow.rs`.
 
 use simulator::{Bug, Options, Slow, on_a_runner};
 

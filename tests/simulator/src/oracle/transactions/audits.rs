@@ -1,4 +1,5 @@
-//! Checks the accounts without the log: transfers only move money, so each audit finds the sum 0.
+//! Checks the account balances without using the log. Transfers only move money between accounts,
+//! so the balances in every audit must sum to 0.
 
 use model::transaction::Shape;
 

@@ -1,4 +1,4 @@
-//! The meaning of the commands for lists, sets, sorted sets and streams, on vectors of elements.
+//! A reference implementation of the list, set, sorted set and stream commands on plain vectors.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! The meaning of the simulated clients' transactions, in the simplest form. It shares no rule with
-//! the product, and runs no Lua.
+//! A minimal reference implementation of the transactions that the simulated clients send. It
+//! shares no logic with the production code and does not run Lua.
 
 use std::collections::{BTreeMap, BTreeSet};
 

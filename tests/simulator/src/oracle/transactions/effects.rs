@@ -1,4 +1,4 @@
-//! Compares the entry of a transaction with its meaning.
+//! Compares the effects in a transaction's log entry with those that the reference model computes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Decides which entries of transactions count.
+//! Decides which transaction entries in the log take effect and which are skipped.
 
 use std::collections::BTreeMap;
 

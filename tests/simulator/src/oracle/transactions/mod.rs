@@ -1,15 +1,15 @@
-//! Checks transactions, as a part of the [witness](super::witness).
+//! Checks transactions, as part of the [witness](super::witness).
 //!
-//! | a transaction | its place | what must hold there |
+//! | transaction | position in the order | requirement at that position |
 //! | --- | --- | --- |
-//! | whose number is in an entry | that entry | the model gives the same effects and the same reply |
-//! | any other one with a reply | the earliest that explains the reply | the model changes no item |
+//! | its number appears in a log entry | that entry | the model produces the same effects and the same reply |
+//! | any other transaction with a reply | the earliest that explains the reply | the model changes no item |
 //!
-//! The second row covers writes that get no entry. If another sending of one takes effect, the first
-//! row applies, and its client must have got that reply.
+//! The second row covers writes that produce no log entry. If another attempt of such a write takes
+//! effect, the first row applies, and the client must have received that attempt's reply.
 //!
-//! The witness then compares the places of all operations with real time. So transactions are
-//! strictly serializable, among themselves and with memcached's requests.
+//! The witness then checks the positions of all operations against real time. This shows that
+//! transactions are strictly serializable, both among themselves and with memcached requests.
 
 pub(crate) mod audits;
 mod collections;

@@ -1,4 +1,5 @@
-//! Joins the parts of a series, so that the model sees one entry with all effects.
+//! Joins the parts of a *series*, a transaction whose effects span several log entries, so that the
+//! model sees a single entry with all the effects.
 
 use model::transaction::{Edit, Effects};
 use state::command::{Action, Command};

@@ -1,4 +1,4 @@
-//! Histories with transactions that are known to be right or wrong.
+//! Tests the oracle on transaction histories that are known to be valid or invalid.
 
 use bytes::BytesMut;
 use model::operation::{ItemType, Stamp};

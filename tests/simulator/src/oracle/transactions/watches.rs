@@ -1,11 +1,11 @@
-//! Whether the conditions of a transaction hold, and so the rules of `WATCH`.
+//! Evaluates the conditions of a transaction, which include the rules of `WATCH`.
 //!
-//! An `EXEC` must abort if an item was stored under a watched key, or if the key has lost its item.
-//! It may abort without that in two cases only:
+//! `EXEC` must abort if an item was stored under a watched key or removed from it. Otherwise it may
+//! abort in only two cases:
 //!
 //! - The key had no item, and a server has since loaded a later state from a checkpoint or
-//!   snapshot. That server cannot know what has come and gone.
-//! - The item is a lock. A flush or the delete of a prefix stores locks again.
+//!   snapshot. That server cannot know whether an item was created and deleted in between.
+//! - The item is a lock. Flushes and prefix deletes preserve locks by storing them again.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! The events that the log must lead to. They come from the naive model's items before and after each
-//! entry, so they owe nothing to the product's history.
+//! Computes the change events that the log should produce. The events are derived from the naive
+//! model's items before and after each entry, so they are independent of the production change
+//! history.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,18 @@
-//! Checks watches, as a part of the [witness](super::witness).
+//! Checks the replies to watchers, as part of the [witness](super::witness).
 //!
-//! Each answer is compared with the events that the log must lead to (see `changes`). A watcher goes
-//! on from its last bookmark, so it gets each event once and in order if each answer is right.
+//! Each reply is compared with the events that the log should produce (see `changes`). A watcher
+//! resumes from its last bookmark, so if every reply is correct, it receives each event once and in
+//! order.
 //!
-//! | an answer | what must hold |
+//! | reply | requirement |
 //! | --- | --- |
-//! | with events | it has exactly the wanted ones between the poll's place and the bookmark, and splits no transaction |
-//! | that is current, and a page | it includes what any client had been told before the request |
-//! | too old | the oldest place is after the poll's, and a full history has come since. Or that place is the event of a long hash that has changed since |
-//! | a page | it has the items of its revision |
+//! | events | it has exactly the matching events between the poll's position and the bookmark, and splits no transaction |
+//! | a reply marked as current, or a page | it includes everything that any client had observed before the request |
+//! | too old | the oldest available position is after the poll's, and a full history's worth of events has occurred since. Alternatively, that position is the event of a long hash that has since changed |
+//! | a page | it has the items as of its revision |
 //!
-//! The history that a server has loaded, or has at the end, is held to the same rules.
+//! The same rules apply to the change history that a server has loaded or holds at the end of the
+//! run.
 
 mod changes;
 

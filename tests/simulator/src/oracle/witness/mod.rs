@@ -1,12 +1,12 @@
-//! Compares the history with the replicated log.
+//! Checks the clients' history against the order of the replicated log.
 //!
-//! The entry of a write determines its place. A read gets the earliest place that explains its
-//! answer. The history is linearizable in this order if no operation has a place before one that
-//! ended before it began.
+//! Every operation is assigned a position in the log. A write's position is that of its entry, and
+//! a read gets the earliest position that explains its reply. The history is linearizable in this
+//! order if no operation is positioned before another that finished before it started.
 //!
-//! An entry has two places: first its time comes and items expire, then its write takes effect.
-//! A bundle has a place for each transaction.
-//! `versions.rs` has the rules for what a read may see at a place.
+//! An entry has two positions: first its timestamp takes effect and items expire, and then its
+//! write is applied. A *bundle*, an entry with several transactions, has one position for each.
+//! `versions.rs` defines what a read may see at a given position.
 
 mod transactions;
 

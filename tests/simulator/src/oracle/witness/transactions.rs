@@ -1,4 +1,5 @@
-//! The entries and the places of transactions in the replay.
+//! Checks transaction entries and assigns positions to transactions while the witness replays the
+//! log.
 
 use model::transaction::{Effects, Shape};
 use raft::Index;
