@@ -101,7 +101,7 @@ fn a_member_serves_without_its_load_balancers() {
     let new = home.store("addsrv").expect(3);
     new.complains("is suspended").complains("stopped again");
     signal(lb, Signal::SIGKILL);
-    restart(&["lb-1", "does not run", "`store start lb-1`"]);
+    restart(&["lb-1", "is not running", "`store start lb-1`"]);
     home.store("down").expect(0);
 }
 
@@ -375,7 +375,7 @@ fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
     // Without a terminal, it does not.
     let port = ports[0].rsplit(':').next().unwrap();
     let taken = home.store(&format!("addsrv --name srv2 --cport {port}")).expect(2);
-    taken.complains("belongs to srv-2, which does not run");
+    taken.complains("belongs to srv-2, which is not running");
     let added = home.store("addsrv --name srv2").expect(0).complains("srv2 is a new server");
     added.complains("`store removesrv srv2`, then `store start srv-2`");
     assert!(address("srv2").iter().all(|address| !ports.contains(address)));

@@ -82,7 +82,7 @@ fn a_command_that_starts_a_damaged_server_says_what_becomes_of_it() {
     let mut workload = Workload::start(&[home.lb]);
     home.store("stop srv-2").expect(0);
     std::fs::remove_file(home.home().join("srv-2/keystore-file")).unwrap();
-    home.store("addsrv --name srv-2").expect(0).says("repairs its files").says("keystore-file");
+    home.store("addsrv --name srv-2").expect(0).says("repairing its files").says("keystore-file");
     write_and_check(&mut workload, &home);
 }
 

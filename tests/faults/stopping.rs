@@ -29,7 +29,7 @@ fn ends(mut server: Process, when: &str) {
     assert!(status.success(), "{when}: it ends with {status}\n{}", server.log_text());
     // A node that takes too long is ended by a timer, and says so.
     let log = server.log_text();
-    assert!(!log.contains("ends at once"), "{when}: {log}");
+    assert!(!log.contains("exiting now"), "{when}: {log}");
 }
 
 /// The others have removed a server that hung, and would admit it again when it continues. But it
@@ -53,7 +53,7 @@ fn one_that_is_to_stop_does_not_come_back() {
         signal(cluster.server(hangs).pid(), Signal::SIGCONT);
         cluster.stop(hangs);
         let log = std::fs::read_to_string(cluster.home().join(hangs).join("server.log")).unwrap();
-        assert!(!log.contains("ends at once"), "{log}");
+        assert!(!log.contains("exiting now"), "{log}");
         cluster.start_server(hangs);
         cluster.wait_for_voters(&all);
     }

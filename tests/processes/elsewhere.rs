@@ -317,7 +317,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     let mut stop = stop.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(stop.stderr.take().unwrap()).read_line(&mut line).unwrap();
-    let wanted = format!("store: waiting up to 10 s for the end of srv-1 (pid {})\n", node.id());
+    let wanted = format!("store: waiting up to 10 s for srv-1 (pid {}) to exit\n", node.id());
     assert_eq!(line, wanted);
     node.kill9();
     let stopped = stop.wait_with_output().unwrap();
@@ -330,7 +330,7 @@ fn a_port_for_servers_is_called_what_it_is() {
     let ip = home.lb.ip();
     home.store(&format!("addlb --cip {ip} --sip {ip}")).expect(0);
     let finished = home.store(&format!("status --lb {ip}:5001")).expect(3);
-    finished.complains(&format!("lb-1 for servers: commands ask it at {}", home.lb));
+    finished.complains(&format!("lb-1 for servers: commands must use {}", home.lb));
     home.store("down").expect(0);
 }
 

@@ -117,7 +117,7 @@ fn rediss_flags_imply_it_only_where_nothing_can_be_written_and_no_store_is() {
 
     for count in [":1", ":2"] {
         let (mut up, mut client) = start(&home, "--save= --appendonly no");
-        up.says("--memory-only writes no file");
+        up.says("use --memory-only to write no files");
         client.expect(&[("INCR starts", count)]);
         up.stop(SIGTERM);
     }

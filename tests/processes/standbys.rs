@@ -15,7 +15,7 @@ fn await_status(home: &Background, what: &str, is_wanted: impl Fn(&Value) -> boo
 
 fn with_standby(voters: usize) -> Background {
     let home = Background::new();
-    home.store("up --standby").expect(2).complains("name the hosts of that with --join");
+    home.store("up --standby").expect(2).complains("name that cluster's hosts with --join");
     home.up(voters);
     home.client("set early 1").expect(0);
     home.store("addsrv --name far --standby").expect(0).says("far is a standby");

@@ -51,7 +51,7 @@ fn nodes_whose_folder_was_deleted_are_found_and_stopped() {
     home.up(1);
     std::fs::remove_dir_all(home.home()).unwrap();
     let up = format!("up --servers 1 --ip {}", home.lb.ip());
-    home.store(&up).expect(1).complains("lb-1").complains("were deleted: `kill ");
+    home.store(&up).expect(1).complains("lb-1").complains("were deleted: stop them with `kill ");
     home.store("down").expect(0).says("srv-1").says("Its directory was deleted before.");
     assert!(home.processes().is_empty());
     home.store(&up).expect(0);

@@ -464,6 +464,6 @@ fn refused(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
                 .warn(remote, &format!("it does not prove that it has our key: {error}"));
         }
         // A dialling peer drops its other attempts once one has succeeded.
-        other => tracing::debug!(%remote, reason = describe(other), "a handshake came to nothing"),
+        other => tracing::debug!(%remote, reason = describe(other), "a handshake failed"),
     }
 }

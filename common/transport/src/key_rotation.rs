@@ -42,5 +42,5 @@ pub async fn follow(
         }
         Ok(())
     };
-    reload::regularly(read, "the cluster key stays as it was").await;
+    reload::regularly(read, "cannot reload the cluster key, so the current key stays in use").await;
 }

@@ -381,7 +381,7 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
     let inner = link.inner();
     let checked = |end: Result<(), Fault>| {
         if let Err(Fault::Rules(reason)) = end {
-            tracing::warn!(remote = %inner.remote, reason, "link closed: the peer broke the rules");
+            tracing::warn!(remote = %inner.remote, reason, "link closed: the peer violated the protocol");
             inner.close(CODE_RULES, &reason);
         }
     };

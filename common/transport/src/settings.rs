@@ -178,6 +178,6 @@ pub(crate) fn enlarge_buffers(socket: &UdpSocket) {
         .set_recv_buffer_size(SOCKET_BUFFER_BYTES)
         .and_then(|()| socket.set_send_buffer_size(SOCKET_BUFFER_BYTES))
     {
-        tracing::debug!(%error, "UDP buffers keep their size");
+        tracing::debug!(%error, "cannot resize the UDP buffers");
     }
 }

@@ -113,8 +113,9 @@ fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     let owner = Owner::of(&candidates.find(|candidate| candidate.uid() != 0)?);
     if let Some(file) = nodes.iter().find_map(|node| find_file_of_root(node)) {
         complain!(
-            "store: warning: {} belongs to root, so this command runs as root, too. If user {name} \
-             runs this store, give it all files afterwards: `chown -R {name}:{} {}`",
+            "store: warning: {} belongs to root, so this command runs as root, too. If \
+                 user {name} runs this store, make that user the owner of all files \
+                 afterwards: `chown -R {name}:{} {}`",
             file.display(),
             owner.gid,
             suggestions::path(dir),

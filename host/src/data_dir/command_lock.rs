@@ -161,12 +161,12 @@ impl CommandLock {
         let dir = data_dir.dir().display();
         match Note::read(data_dir) {
             Some(Note { pid, command, .. }) if state::exists(pid) => {
-                format!("waiting for `{command}` (pid {pid}), which changes {dir}")
+                format!("waiting for `{command}` (pid {pid}), which is changing {dir}")
             }
             Some(Note { command, .. }) => {
                 format!("waiting for nodes that `{command}` had started before it was killed")
             }
-            None => format!("waiting for another command, which changes {dir}"),
+            None => format!("waiting for another command, which is changing {dir}"),
         }
     }
 
@@ -231,11 +231,13 @@ impl Note {
             Work::Starts => return Ok(()),
             Work::Restores { node } if data_dir.node(node).dir.exists() => return Ok(()),
             Work::Restores { .. } => format!(
-                "`{command}` did not get to its end, so {dir} does not hold the data: run it again. \
-                 For an empty cluster, choose another directory with --dir, or remove this one"
+                "`{command}` did not finish, so {dir} does not hold the data: run it \
+                     again. For an empty cluster, choose another directory with --dir, or \
+                     remove this one"
             ),
             Work::Recovers { .. } => format!(
-                "`{command}` did not get to its end: run it again, before anything starts on {dir}"
+                "`{command}` did not finish: run it again before you start anything on \
+                     {dir}"
             ),
         }))
     }
@@ -246,7 +248,7 @@ impl Note {
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
         let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();
         let running = if each.is_empty() { "nothing".to_owned() } else { each.join(", ") };
-        complain!("store: `{}` was killed before it was done; what runs: {running}", self.command);
+        complain!("store: `{}` was killed before it was done; still running: {running}", self.command);
         Ok(())
     }
 }

@@ -126,7 +126,8 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
     match command.split(' ').collect::<Vec<_>>()[..] {
         ["store", "up"] => for_all(data_dir),
         ["store", "addsrv", ..] if !command.contains("--name") => host.map(|_| {
-            "a further host, which names this one in --join (see high-availability.md in the manual)".to_owned()
+            "an additional host that names this one in --join (see high-availability.md in \
+                 the manual)".to_owned()
         }),
         ["store", "start", name] => {
             let dir = data_dir.node(name).dir;

@@ -270,8 +270,8 @@ impl Node {
         // Check the lock again, because the process may have exited in the meantime.
         (!is_here && self.running() == Some(pid)).then(|| {
             format!(
-                "{} runs in a container or on another host that shares {}: no process here has the \
-                 directory, though its lock names process {pid}. Stop it there",
+                "{} runs in a container or on another host that shares {}: its lock names \
+                     process {pid}, but no process here holds the directory. Stop it there",
                 self.name,
                 self.dir.display()
             )
@@ -294,7 +294,7 @@ pub fn is_folder(path: &Path) -> CommandResult<bool> {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(false)
         }
-        Err(error) => Err(Failure::usage(format!("cannot look at {}: {error}", path.display()))),
+        Err(error) => Err(Failure::usage(format!("cannot access {}: {error}", path.display()))),
     }
 }
 
@@ -345,7 +345,8 @@ pub(crate) fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
     let names: Vec<_> = orphans.iter().map(|(node, _)| &*node.name).collect();
     let pids: Vec<_> = orphans.iter().map(|(_, pid)| pid.to_string()).collect();
     Err(Failure::refused(format!(
-        "{} still run, although their directories in {} were deleted: `kill {}` ends them",
+        "{} still run, although their directories in {} were deleted: stop them with `kill \
+             {}`",
         names.join(", "),
         data_dir.dir().display(),
         pids.join(" ")

@@ -142,8 +142,8 @@ impl Node {
         match (lost, &server) {
             (None, _) => {}
             (Some(failure), Some(_)) => self.warn_once(&format!(
-                "{failure}, and its copy cannot be used either: {} keeps its addresses; give its \
-                 options again",
+                "{failure}, and its copy cannot be used either: {} keeps its addresses, \
+                     but you must specify its options again",
                 self.name
             )),
             (Some(failure), None) => {
@@ -225,7 +225,7 @@ impl Node {
         text.push(b'\n');
         if Self::read_settings(&path).is_err() {
             let aside = files::beside(&path, ".damaged");
-            warn!(kept = %aside.display(), "{} was damaged and is written again", path.display());
+            warn!(kept = %aside.display(), "{} was damaged and is being rewritten", path.display());
             fs::rename(&path, &aside)
                 .with_context(|| format!("cannot move {} out of the way", path.display()))?;
         }

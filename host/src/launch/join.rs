@@ -27,7 +27,7 @@ pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> Com
         if let Some(before) = known.iter().find(|it| it.to_string() == host.to_string()) {
             *host = before.clone();
         } else {
-            warn!("{host} of --join cannot be looked up yet: a new cluster waits for it");
+            warn!("{host} in --join cannot be looked up yet: a new cluster waits for it");
         }
     }
     while !hosts.iter().all(Remote::is_found) {

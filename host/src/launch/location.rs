@@ -170,7 +170,7 @@ pub(crate) fn count(options: &Config) -> usize {
 pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResult {
     match options.get(STANDBY) && !options.has(JOIN) && data_dir.servers()?.is_empty() {
         true => {
-            Err(Failure::usage("a standby follows a cluster: name the hosts of that with --join"))
+            Err(Failure::usage("a standby follows a cluster: name that cluster's hosts with --join"))
         }
         false => Ok(()),
     }
@@ -256,9 +256,9 @@ pub(crate) fn listed(hosts: &[Remote]) -> Option<String> {
 // therefore bring a cluster. Because the hosts' lists may differ, each host with data also asks the
 // others which cluster they have.
 
-const ADVICE: &str = "Keep the data on one host, and name that first in --join everywhere. On the \
-                      others, move the data directory away, and copy only that host's cluster.key into a \
-                      new one: they fetch the data by themselves";
+const ADVICE: &str = "Keep the data on one host, and list that host first in --join everywhere. On each other \
+     host, move the data directory away, and copy only the first host's cluster.key into a new \
+     one. Those hosts then fetch the data automatically";
 
 /// Returns the cluster to which the servers of this data directory belong, if any.
 pub(crate) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<ClusterId>> {
@@ -286,8 +286,8 @@ pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult
         .filter(|first| Some(first.address()) != own(options) && !was_own(first))
     {
         Some(first) if brings_cluster(data_dir)? => Err(Failure::refused(format!(
-            "{} has a cluster of its own, as it was restored or has run alone, but the first host of \
-             --join is {first}. {ADVICE}",
+            "{} has a cluster of its own, because it was restored or has run alone, but \
+                 the first host of --join is {first}. {ADVICE}",
             data_dir.dir().display()
         ))),
         _ => Ok(()),
@@ -303,13 +303,13 @@ pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResul
     let needs_key = brings_cluster(data_dir)?;
     let difference = |other: SocketAddr| {
         if needs_key && hosts::has_other_key(data_dir, other) {
-            return Some(format!("{other} of --join has another cluster key than this host"));
+            return Some(format!("{other} in --join has another cluster key than this host"));
         }
         // A rival cluster is not an error: after a recovery, the servers decide among themselves
         // which cluster survives.
         let is_foreign = |it: &ClusterId| *it != own && !own.is_rival_of(*it);
         let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_foreign)?;
-        Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))
+        Some(format!("{other} in --join has the cluster {theirs}, but this host has {own}"))
     };
     let others = options
         .join()

@@ -61,7 +61,8 @@ fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir
     let is_in_use = || access::files(data_dir).iter().any(|it| it.users.as_ref() == Some(&file));
     match password {
         None if !options.has(AUTH_FILE) && is_in_use() => {
-            complain!("store: the password of an earlier start stays: --requirepass '' removes it");
+            complain!("store: the password of an earlier start still applies: remove it with \
+                 --requirepass ''");
         }
         Some("") if is_in_use() => options.set_file(AUTH_FILE, None),
         None | Some("") => {}
@@ -94,18 +95,20 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
     if stays_closed && options.origin(UNIX_PLAIN) == Some(Origin::Redis) {
         options.unset(UNIX_PLAIN);
         complain!(
-            "store: the Unix socket still needs TLS, as before the upgrade: --unix-plain ends that"
+            "store: the Unix socket still needs TLS, as before the upgrade: use \
+                 --unix-plain to serve it without TLS"
         );
     }
     match options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.place) {
         Some(port) if stays_closed => {
             options.unset(PLAIN_PORT);
             complain!(
-                "store: port {port} stays closed, as clients have needed certificates so far: --plain-port {port} opens it"
+                "store: port {port} stays closed, because clients have needed certificates \
+                     so far: --plain-port {port} opens it"
             );
         }
         Some(port) => {
-            complain!("store: port {port} is served without TLS, as by Redis: port 0 closes it");
+            complain!("store: port {port} is served without TLS, as in Redis: set port 0 to close it");
         }
         None => {}
     }

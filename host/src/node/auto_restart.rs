@@ -108,7 +108,7 @@ pub(crate) fn guard_node(node: &Node) -> CommandResult {
         None => Ok(()),
         Some(why) => Err(Failure {
             heals: true,
-            ..Failure::refused(format!("{why}: this is a bug of `store`, please report it"))
+            ..Failure::refused(format!("{why}: this is a bug in `store`, please report it"))
         }),
     }
 }

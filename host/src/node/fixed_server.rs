@@ -91,7 +91,7 @@ pub fn serve_member(
         Progress::Member { id, role, .. } => {
             tell(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
         }
-        Progress::Repairing { what } => tell(format!("{} repairs its files: {what}", node.name)),
+        Progress::Repairing { what } => tell(format!("{} is repairing its files: {what}", node.name)),
         Progress::Registered { .. }
         | Progress::Rejoins { .. }
         | Progress::Syncing { .. }
@@ -128,7 +128,7 @@ fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<
             |(of, remote): &(&u64, &Remote)| !remote.is_found() && (needs_all || **of == pid);
         let Some((_, missing)) = remotes.find(needed) else { return Ok(Some(cluster)) };
         if waits_for.as_ref() != Some(missing) {
-            warn!("waits until the address of {missing} can be found");
+            warn!("waiting until the address of {missing} can be found");
             waits_for = Some(missing.clone());
         }
         if signals::is_stopped_within(LOOK_UP_EVERY)? {

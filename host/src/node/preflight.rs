@@ -90,7 +90,8 @@ impl Needs {
         let (known, _) = self.place.peer;
         match new.filter(|ip| *ip != known && UdpSocket::bind((known, 0)).is_ok()) {
             Some(ip) => Err(Failure::usage(format!(
-                "it would listen at {ip}, but the others look for it at {known}: choose --listen 0.0.0.0"
+                "it would listen at {ip}, but the other nodes expect it at {known}: choose \
+                     --listen 0.0.0.0"
             ))),
             None => Ok(()),
         }

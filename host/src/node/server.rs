@@ -277,7 +277,8 @@ impl Recorder {
             }
             Progress::Removed => {
                 if let Err(error) = self.node.record_removed() {
-                    warn!("`store up` will start it again: {error}");
+                    warn!("cannot record that this server was removed, so `store up` will start \
+                         it again: {error}");
                 }
             }
             Progress::NotRegistered { .. }

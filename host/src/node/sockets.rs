@@ -319,8 +319,8 @@ pub(super) fn bind<'a, S>(
         if let Some(Reserved { node, .. }) = owner(address).filter(|_| !is_own) {
             if first == last {
                 return Err(Failure::usage(format!(
-                    "{address} ({purpose}) belongs to {}, which does not run: {advice}; or, if that \
-                     one is gone for good, move {} away",
+                    "{address} ({purpose}) belongs to {}, which is not running: {advice}; \
+                         or, if that node is permanently gone, move {} away",
                     node.name,
                     node.dir.display()
                 )));

@@ -10,8 +10,8 @@ use crate::process::state::ProcessState;
 pub const BY_UDP: &str = "no answer by UDP";
 
 /// Advice for a command that a client port has denied access.
-pub const LET_IN: &str = "commands get in with the cluster's cluster.key in the data directory, \
-                                 or with STORE_LOGIN, STORE_TLS_CA and STORE_TLS_IDENTITY";
+pub const LET_IN: &str = "commands authenticate with the cluster's cluster.key in the data directory, or with \
+     STORE_LOGIN, STORE_TLS_CA and STORE_TLS_IDENTITY";
 
 /// Returns an explanation if one of `addresses` is a local load balancer's address for servers,
 /// which was given by mistake instead of its client address.
@@ -19,7 +19,7 @@ pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Optio
     let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
     let (name, peer, client) = (node.name, lb.server, lb.client);
-    Some(format!("{peer} is the address of {name} for servers: commands ask it at {client}"))
+    Some(format!("{peer} is the address of {name} for servers: commands must use {client}"))
 }
 
 /// Explains why the load balancer at `address` does not reply, and what to do. `error` is the error
@@ -27,7 +27,7 @@ pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Optio
 pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if client::is_about_access(error) {
         return format!(
-            "the load balancer at {address} turns this command away ({error}): {LET_IN}"
+            "the load balancer at {address} rejected this command ({error}): {LET_IN}"
         );
     }
     // The caller is already reporting a problem, so ignore an unreadable directory.
@@ -58,10 +58,11 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     let is_stopped = |node: Node| node.running().is_none();
     match pid {
         None if data_dir.nodes().unwrap_or_default().into_iter().all(is_stopped) => {
-            "none of the directory's nodes runs: `store up` starts them".to_owned()
+            "none of the directory's nodes is running: `store up` starts them".to_owned()
         }
         None => format!(
-            "load balancer {name} at {address} does not run: start it with `store start {name}`"
+            "load balancer {name} at {address} is not running: start it with `store start \
+                 {name}`"
         ),
         Some(pid) if ProcessState::of(pid) == ProcessState::Suspended => format!(
             "load balancer {name} at {address} is suspended (pid {pid}): `kill -CONT {pid}` \
@@ -69,8 +70,9 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
         ),
         // The load balancer may be healthy, but overloaded.
         Some(pid) => format!(
-            "load balancer {name} at {address} runs (pid {pid}), but gave no answer: {error}. If \
-             that lasts, restart it: `store stop {name}`, then `store start {name}`"
+            "load balancer {name} at {address} is running (pid {pid}), but gave no answer: \
+                 {error}. If this persists, restart it: `store stop {name}`, then `store start \
+                 {name}`"
         ),
     }
 }

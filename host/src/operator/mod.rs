@@ -87,7 +87,8 @@ impl Cluster {
             None => {
                 let local = lbs::find(false).map_err(Failure::usage)?;
                 complain!(
-                    "store: {} knows no load balancer, so {} is asked; name others with --lb or {}",
+                    "store: {} knows no load balancer, so this command tries {}; name \
+                         others with --lb or {}",
                     data_dir.dir().display(),
                     local,
                     lbs::VARIABLE
@@ -210,8 +211,8 @@ impl Cluster {
         match &self.lbs {
             Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.others()).collect()),
             Lbs::None => Err(Failure::refused(
-                "the servers of a fixed cluster take no orders: its configuration determines the \
-                 members",
+                "the servers of a fixed cluster do not accept operator commands: the \
+                     cluster's configuration determines its members",
             )),
             Lbs::OfServers(peers) => Ok(peers.clone()),
             Lbs::Named(addresses) => match self.status() {
@@ -273,8 +274,8 @@ pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketA
         status.and_then(|status| peer(&status)).map_err(|why| {
             let shown: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
             Failure::unreachable(format!(
-                "the load balancer at {} was asked for its address for servers: {why}; give that \
-                 address with --join",
+                "cannot get the address for servers from the load balancer at {}: {why}; \
+                     give that address with --join",
                 shown.join(" or ")
             ))
         })
@@ -284,7 +285,7 @@ pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketA
 
 /// Returns the peer address of the load balancer that produced `status`.
 fn peer(status: &Status) -> Result<SocketAddr, String> {
-    let lb = status.lb.as_ref().ok_or("it gives no address for servers")?;
+    let lb = status.lb.as_ref().ok_or("it reports no address for servers")?;
     reached(lb.peer, lb.client)
 }
 

@@ -34,8 +34,8 @@ pub fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
         let all = all.join(", ");
         match errors.iter().any(|error| client::is_about_access(error)) {
             true => format!(
-                "no load balancer lets this command in at {all}: copy the cluster's `cluster.key` to \
-                 the data directory"
+                "no load balancer accepts this command at {all}: copy the cluster's \
+                     `cluster.key` to the data directory"
             ),
             false => format!(
                 "no load balancer answers at {all}: `store up` starts one here, --lb names another by \

@@ -65,8 +65,8 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     groups.retain(|group| group.as_raw() != 0);
     if let Err(error) = setgroups(&groups).and_then(|()| seteuid(Uid::from_raw(user.uid))) {
         complain(&format!(
-            "store: warning: it stays root, as this container may not change its user ({error}): \
-             run the container as the user who owns {VOLUME}"
+            "store: warning: the process keeps running as root, because this container may \
+                 not change its user ({error}): run the container as the user who owns {VOLUME}"
         ));
         return Ok(());
     }

@@ -68,7 +68,8 @@ pub(crate) fn for_clients(wanted: usize) -> usize {
         warn!(
             wanted,
             clients = room,
-            "fewer clients are served at a time: raise the limit of open files (ulimit -n)"
+            "fewer clients are served at a time than configured: raise the open file limit \
+                 (ulimit -n)"
         );
     }
     let clients = wanted.min(room);

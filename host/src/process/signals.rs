@@ -96,7 +96,8 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
         systemd::stopping();
         std::thread::sleep(within);
         warn!(
-            "not done after {} s: ends at once, and loses nothing that was acknowledged",
+            "shutdown did not finish within {} s: exiting now, which loses no acknowledged \
+                 writes",
             within.as_secs()
         );
         writer::flush();

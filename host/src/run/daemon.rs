@@ -58,6 +58,6 @@ pub(super) fn daemonize(lock: Option<CommandLock>) -> CommandResult {
         }
     }
     let code = host.wait().ok().and_then(|status| u8::try_from(status.code()?).ok());
-    let message = "its process has ended before it served";
+    let message = "the background process exited before it began to serve";
     Err(Failure { code: code.unwrap_or(0).max(REFUSED), ..Failure::refused(message) })
 }

@@ -22,7 +22,8 @@ pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResu
     let options = &mut config.options;
     if let Some(option) = needs_disk(options) {
         return Err(Failure::usage(format!(
-            "with --memory-only, one server runs alone and writes no file: leave out either that or --{option}"
+            "with --memory-only, one server runs alone and writes no file: leave out \
+                 either --memory-only or --{option}"
         )));
     }
     if has_nodes(data_dir.dir()) {
@@ -61,7 +62,8 @@ fn is_implied(config: &HostConfig, data_dir: &DataDir) -> CommandResult<bool> {
             "store: {dir} cannot be written, and save and appendonly are off: that implies --memory-only"
         ),
         false => complain!(
-            "store: save and appendonly are off, but every write still goes to {dir}: --memory-only writes no file"
+            "store: save and appendonly are off, but every write still goes to {dir}: use \
+                 --memory-only to write no files"
         ),
     }
     Ok(is_implied)

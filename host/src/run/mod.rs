@@ -69,7 +69,8 @@ fn serve(config: HostConfig, data_dir: &DataDir) -> CommandResult {
         warn!("cannot write the logfile {}: {error}", path.display());
     }
     if let Err(error) = arguments::hide_passwords() {
-        warn!("the list of processes shows a password ({error}): use STORE_REQUIREPASS or a file");
+        warn!("cannot hide a password from the process list ({error}): use STORE_REQUIREPASS or \
+             a file");
     }
     config.redis.config_file.iter().for_each(|path| frontend::set_config_file(path));
     let _pid_file = config.redis.pidfile.as_deref().map(PidFile::at);

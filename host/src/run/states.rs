@@ -102,7 +102,7 @@ impl<'a> Host<'a> {
     fn new(mut config: HostConfig, process: &'a Foreground) -> CommandResult<Self> {
         let data_dir = &process.data_dir;
         match process.memory() {
-            Some(_) => info!("the data are in memory only, and end with this process"),
+            Some(_) => info!("the data are in memory only, and are lost when this process exits"),
             None => config.redis.pidfile.iter().for_each(|path| PidFile::write(path)),
         }
         refuse_superseded(data_dir)?;
@@ -132,7 +132,7 @@ impl<'a> Host<'a> {
         if let Some(own) = location::own(&self.config.options)
             && hosts.iter().all(|host| host.address() != own)
         {
-            info!("this host is not in --join, so it is a further one, at {}", own.ip());
+            info!("this host is not in --join, so it joins as an additional host, at {}", own.ip());
         }
         let has_name = |host: &Remote| !host.host().is_empty();
         self.looked_up_at = self.given.join().iter().any(has_name).then(Instant::now);
@@ -242,7 +242,7 @@ impl<'a> Host<'a> {
     fn check_ended_nodes(&self) -> CommandResult {
         match self.process.memory() {
             Some(_) => {
-                Err(Failure::refused("a node has ended, and the data with it: the log says why"))
+                Err(Failure::refused("a node has exited, and the in-memory data is lost: the log says why"))
             }
             // No command could find this daemon any more, so it would run forever.
             None if daemon::is_daemon()

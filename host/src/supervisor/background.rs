@@ -93,7 +93,7 @@ impl Background {
     /// Checks, without blocking, that the node is still running.
     pub fn check(&mut self) -> CommandResult {
         let runs = match &mut self.child {
-            Some(child) => child.try_wait().context("cannot look at the process")?.is_none(),
+            Some(child) => child.try_wait().context("cannot check the status of the process")?.is_none(),
             None => self.node.running().is_some(),
         };
         if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }
@@ -122,7 +122,7 @@ impl Background {
                 ..Failure::refused(format!("{name} did not start: {why}\nIts log: {log}"))
             },
             _ => Failure::refused(format!(
-                "{name} ended{status} while it started; the end of its log {log}:\n{tail}"
+                "{name} exited{status} during startup; the end of its log {log}:\n{tail}"
             )),
         })
     }

@@ -194,7 +194,7 @@ impl Foreground {
             );
             for node in nodes.iter().filter(|node| lifeline(node).is_some()) {
                 if let Some(pid) = node.running().filter(|pid| node.elsewhere(*pid).is_none()) {
-                    warn!("{} (pid {pid}) does not stop, and is killed", node.name);
+                    warn!("{} (pid {pid}) did not stop, so it is being killed", node.name);
                     let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
                 }
             }
@@ -261,7 +261,7 @@ impl Foreground {
             }
             Some(Greeting::Stop(name)) => drop(locked(&self.stopped).insert(name)),
             Some(Greeting::Down) => {
-                info!("stopping all nodes: an operator asks for it");
+                info!("stopping all nodes: an operator requested it");
                 self.end(Ok(()));
                 // Keep the connection open until this process exits, so that `store down` waits for
                 // that.
@@ -283,7 +283,7 @@ impl Foreground {
             {
                 writer::flush();
                 let error = reexec::empty(program.as_ref(), 0).exec();
-                warn!(%error, "cannot go on as {}", program.display());
+                warn!(%error, "cannot re-execute this process as {}", program.display());
             }
             Some(Greeting::Ping) => drop((&**stream).write_all(b"\n")),
             Some(Greeting::Become(_)) | None => {}

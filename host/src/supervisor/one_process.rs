@@ -139,7 +139,8 @@ pub fn upgrade(data_dir: &DataDir) -> CommandResult {
     while !lifeline::answers(data_dir.dir()) {
         if Instant::now() > until {
             return Err(Failure::unreachable(
-                "the process of redis-server has not come up: its output shows why; start it again",
+                "the redis-server process did not start: check its output for the reason, \
+                     then start it again",
             ));
         }
         std::thread::sleep(POLL);

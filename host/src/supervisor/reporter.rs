@@ -65,7 +65,7 @@ impl Reporter {
                 "{name} was removed from the cluster, as server {before}: it returns as server {id} \
                  with its data."
             ),
-            Progress::Repairing { what } => format!("{name} repairs its files: {what}"),
+            Progress::Repairing { what } => format!("{name} is repairing its files: {what}"),
             Progress::SetAside { why, aside } => format!(
                 "{name} joins as a new server, because its files are damaged: {why}\n\
                  Its old files are in {}.",
@@ -119,10 +119,10 @@ impl Bar {
         };
         if let Some(bar) = &self.bar {
             bar.update(|state| state.set_pos(permille));
-            bar.set_message(format!("{name} fetches {what}"));
+            bar.set_message(format!("{name} is fetching {what}"));
         } else if self.said.is_none_or(|said| said.elapsed() >= LINE_INTERVAL) {
             self.said = Some(Instant::now());
-            self.reporter.tell(&format!("{name} fetches {what}, {} %.", permille / 10));
+            self.reporter.tell(&format!("{name} is fetching {what}, {} %.", permille / 10));
         }
     }
 

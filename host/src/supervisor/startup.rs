@@ -61,7 +61,7 @@ impl Startup {
                     }
                 }
                 None if Instant::now() < until => {
-                    reporter.tell(&format!("{} still reads its files ...", process.node.name));
+                    reporter.tell(&format!("{} is still reading its files ...", process.node.name));
                     notice = Instant::now() + Duration::from_secs(10);
                 }
                 None => return Err(process.too_slow(RECOVERY_TIMEOUT)),
@@ -218,7 +218,7 @@ impl Startup {
         let more = json!({ "pid": pid, "why": suggestions::typeable(&why) });
         self.reporter.own_step(name, "goes-on", more);
         self.reporter.tell(&match is_registered {
-            false => format!("{name} serves (pid {pid}), its peers know it, but {why}."),
+            false => format!("{name} is serving (pid {pid}) and its peers know it, but {why}."),
             true => format!(
                 "{name} continues in the background (pid {pid}): {why}. `store status` shows its \
                  progress."
@@ -375,7 +375,7 @@ impl Registrations {
         }
         process.terminate();
         Failure::unreachable(format!(
-            "{name} is not registered and stopped again: {why}.\nIts log: {log}"
+            "{name} is not registered and was stopped again: {why}.\nIts log: {log}"
         ))
     }
 }

@@ -40,7 +40,7 @@ impl Process {
             return Err(Failure::refused(why));
         }
         terminate(&self.node, self.pid)
-            .map_err(|why| Failure::refused(format!("{} runs on: {why}", self.node.name)))
+            .map_err(|why| Failure::refused(format!("{} is still running: {why}", self.node.name)))
     }
 
     fn runs(&self) -> bool {
@@ -58,7 +58,8 @@ impl Process {
         let (name, pid, log) = (&self.node.name, self.pid, self.node.log_path());
         if self.is_suspended() {
             return format!(
-                "{name} is suspended (pid {pid}): `kill -CONT {pid}` continues it, so that it can end"
+                "{name} is suspended (pid {pid}): `kill -CONT {pid}` continues it, so that \
+                     it can exit"
             );
         }
         let advice = match self.is_orphan {
@@ -138,7 +139,7 @@ fn wait(mut left: Vec<Process>) -> CommandResult {
         if waited > MOMENT && !std::mem::replace(&mut told, true) {
             let each = left.iter().map(|it| format!("{} (pid {})", it.node.name, it.pid));
             let (each, seconds) = (each.collect::<Vec<_>>().join(", "), TIMEOUT.as_secs());
-            complain!("store: waiting up to {seconds} s for the end of {each}");
+            complain!("store: waiting up to {seconds} s for {each} to exit");
         }
         std::thread::sleep(POLL);
     }

@@ -55,7 +55,7 @@ impl<'a> Watchdog<'a> {
             let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
             let failures = last.map_or(0, |(_, failures)| failures + 1);
             self.restarts.insert(node.name.clone(), (Instant::now(), failures));
-            warn!("{} has ended, and starts again", node.name);
+            warn!("{} has exited, and is being restarted", node.name);
             let mut options = Config::default();
             options.set(LOG_FORMAT, format);
             let kind = settings.kind();
@@ -71,7 +71,8 @@ impl<'a> Watchdog<'a> {
                     |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
                 if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
                     self.foreground.end(Err(Failure::refused(format!(
-                        "{} stays down, so all nodes stop: {failure}. Mend that, and run this command again",
+                        "{} stays down, so all nodes stop: {failure}. Fix the problem, and \
+                             run this command again",
                         node.name
                     ))));
                 }

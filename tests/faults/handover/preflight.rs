@@ -41,7 +41,7 @@ fn everything_is_checked_before_anything_stops() {
         ("--all --config udp.toml", "(UDP, for servers) is taken"),
         ("--all --config twice.toml", "is also the port of lb-1"),
         ("--all --listen 192.0.2.1", "does not have the address"),
-        ("srv-1 --listen 127.0.0.9", "the others look for it at"),
+        ("srv-1 --listen 127.0.0.9", "the other nodes expect it at"),
         ("lb-1 --unix-socket taken", "another process listens there"),
         ("srv-1 --unix-socket own", "another process listens there"),
         ("srv-1 --sentinel-port 26379", "an option of load balancers"),

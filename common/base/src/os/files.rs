@@ -243,7 +243,7 @@ pub fn either<T, E: Display>(
     }
     let Ok(Some(found)) = read(&copy_of(path)) else { return first };
     let why = first.err().map_or("it is missing".to_owned(), |error| error.to_string());
-    tracing::warn!(file = %path.display(), why, "its copy is used");
+    tracing::warn!(file = %path.display(), why, "cannot use the file, so its copy is used");
     Ok(Some(found))
 }
 

@@ -98,7 +98,8 @@ pub fn close_unused() {
             let path = || at.as_pathname().map(|path| path.display().to_string());
             tracing::warn!(
                 address = at.as_socket().map(|at| at.to_string()).or_else(path),
-                "nobody serves this socket of systemd: give the socket unit the node's addresses"
+                "the node does not serve this socket from systemd: give the socket unit \
+                     the node's addresses"
             );
         } else if let Some(path) = at.as_pathname().filter(|_| !is_listening_at(&at)) {
             // If removal fails, the next start with this path replaces the file.

@@ -46,7 +46,7 @@ pub fn publish(host: LocalHost) {
     if locked(&OWN).replace(host).is_none()
         && let Err(error) = listen()
     {
-        tracing::warn!(%error, "commands need --dir or --lb to find this host");
+        tracing::warn!(%error, "cannot make this host discoverable, so commands need --dir or --lb to find it");
     }
 }
 

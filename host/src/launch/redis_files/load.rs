@@ -96,7 +96,8 @@ pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState>
     };
     let state = read(&source, layout)?;
     complain!(
-        "store: loaded {} keys. {} gets no new data, and the next start loads it again",
+        "store: loaded {} keys. New data is not written to {}, and the next start loads it \
+             again",
         state.keystore.len(),
         source.path().display()
     );
@@ -120,7 +121,7 @@ pub fn read(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
         let what = format!("{name} ends within a command or a transaction");
         if !layout.aof_load_truncated {
             return Err(Failure::refused(format!(
-                "{what}: aof-load-truncated yes leaves that out"
+                "{what}: set aof-load-truncated yes to skip the incomplete part"
             )));
         }
         complain!("store: warning: {what}, which is left out");

@@ -133,8 +133,9 @@ pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
     };
     let ledger = Ledger::read(data_dir.dir()).ok().flatten();
     let message = format!(
-        "{}\nThe files of {} do not fit together. That happens when some are lost, or when a volume \
-         is copied while the store runs, or unpacked over another. To continue, {}",
+        "{}\nThe files of {} do not fit together. This happens when some are lost, when a \
+             volume is copied while the store is running, or when one volume is unpacked over \
+             another. To continue, {}",
         failure.message,
         server.name,
         remedies(data_dir, &server, ledger.as_ref())

@@ -63,7 +63,8 @@ impl Replacement {
             // A state that came from a server's own files already has its users and settings.
             None if !state.meta.membership.members.is_empty() => {}
             None => complain!(
-                "store: warning: only those users and settings stay that the start's options and files give"
+                "store: warning: users and settings are kept only if the startup options \
+                     and files define them"
             ),
         }
         let backup_to = state.keystore.settings().entry(BACKUP_TO);

@@ -100,7 +100,7 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
     if lifeline::listener(data_dir.dir()).is_some()
         || data_dir.nodes()?.iter().any(|it| it.running().is_some())
     {
-        return Err(Failure::refused(format!("{dir} is in use: `store down` stops its nodes")));
+        return Err(Failure::refused(format!("{dir} is in use: stop its nodes with `store down`")));
     }
     finish(data_dir)?;
     let ledger = Ledger::read(data_dir.dir())?.ok_or_else(unfit)?;

@@ -75,7 +75,8 @@ pub(crate) fn examine(
             (false, false) => "appendonly is not set",
         };
         complain!(
-            "store: warning: {shown} is not loaded, as {why}: `store migrate --from {shown}` copies it in"
+            "store: warning: {shown} is not loaded, as {why}: import it with `store \
+                 migrate --from {shown}`"
         );
     }
     Ok(Action::Serve)
@@ -87,8 +88,9 @@ fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
     }
     let shown = suggestions::path(source.path());
     Err(Failure::refused(format!(
-        "{shown} has no data: a running store has kept them in {}, where they are missing. Put that \
-         directory back. Or start after `rm {shown}`, with the snapshot if there is one",
+        "{shown} has no data: a running store kept the data in {}, but it is missing \
+             there. Put that directory back, or run `rm {shown}` and start again, which loads \
+             the snapshot if there is one",
         data_dir.dir().display()
     )))
 }

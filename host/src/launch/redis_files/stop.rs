@@ -66,7 +66,8 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         source.filter(|it| !has_run && !stays && ledger.foreign(cluster).contains(it))
     {
         complain!(
-            "store: {} stays as it is, as somebody else has written it. It may lack writes of the store",
+            "store: {} stays as it is, because something else has written it. It may lack \
+                 some of the store's writes",
             source.path().display()
         );
         stays = true;

@@ -148,7 +148,7 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
             };
             if !std::mem::replace(&mut is_failing, true) {
                 let url = collector.shown.as_str();
-                tracing::warn!(url, %error, "the collector of traces does not take spans");
+                tracing::warn!(url, %error, "the trace collector does not take spans");
             }
             if attempt == ATTEMPTS || !is_transient(&error) {
                 break;
@@ -353,7 +353,7 @@ impl Variables<'_> {
             true => PkiFile::read(path.as_ref())
                 .map(|file| file.pem().to_vec())
                 .map_err(std::io::Error::other),
-            false => Err(std::io::Error::other("it is no regular file")),
+            false => Err(std::io::Error::other("it is not a regular file")),
         });
         let pem =
             read.map_err(|error| format!("the file of {variable} cannot be read: {error}"))?;

@@ -230,11 +230,11 @@ fn parse(text: &[u8]) -> Result<ClusterKey, &'static str> {
 
 fn secret(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
     if digits.len() != KEY_BYTES * 2 {
-        return Err("a line has another length");
+        return Err("a line has the wrong length");
     }
     let mut key = [0; KEY_BYTES];
     for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-        let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or("it has other characters");
+        let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or("it contains non-hexadecimal characters");
         *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two digits make a byte");
     }
     Ok(key)
