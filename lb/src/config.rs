@@ -46,7 +46,7 @@ impl FromStr for Policy {
             .find_map(|(name, policy)| {
                 name.eq_ignore_ascii_case(&text.trim().replace('_', "-")).then_some(policy)
             })
-            .ok_or_else(|| format!("`{text}` is none of leader, round-robin and least-loaded"))
+            .ok_or_else(|| format!("`{text}` is not one of leader, round-robin or least-loaded"))
     }
 }
 

@@ -64,10 +64,10 @@ async function checkChanges(user, client, ip) {
   await user.value.fill("mine");
   client("set", "user/grüße", "theirs");
   await user.click("Save");
-  await user.says("Somebody has changed this key meanwhile.");
+  await user.says("This key has changed since you opened it.");
   for (const [key, days, why] of [
     ["user/grüße", "", "This key exists already."],
-    ["two words", "", "A key has no spaces"],
+    ["two words", "", "A key must not contain spaces"],
     [`${LONG}!`, "", "A key has at most 250 bytes. This has 251."],
     ["late", "99999", "A key can expire until"],
   ]) {
@@ -108,7 +108,7 @@ async function checkOddItems(opened, user, ip) {
     assert.deepEqual([await user.value.inputValue(), await page.locator("#save").isVisible()], [text, canBeSaved]);
     await checkFit(opened);
   }
-  await user.search("*", "No key begins like this.");
+  await user.search("*", "No key starts with this prefix.");
 }
 
 async function checkHashes(opened, user, ip) {
@@ -135,7 +135,7 @@ async function checkHashes(opened, user, ip) {
 }
 
 async function checkDatabases({ page, faults }, user, ip) {
-  await user.search("*", "No key begins like this.");
+  await user.search("*", "No key starts with this prefix.");
   await page.getByLabel("Database").selectOption("3");
   await user.search("", "Database 3 has no keys yet.");
   await user.create("two words", "first", "2");
@@ -151,7 +151,7 @@ async function checkDatabases({ page, faults }, user, ip) {
   await user.value.fill("mine");
   await redis(ip, "SELECT 3", "SET  theirs");
   await user.click("Delete");
-  await user.says("Somebody has changed this key meanwhile.");
+  await user.says("This key has changed since you opened it.");
   assert.match(faults.pop(), /409/, "the browser notes it");
   await page.getByLabel("Database").selectOption("0");
 }

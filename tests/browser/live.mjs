@@ -69,7 +69,7 @@ async function checkWithoutHistory(opened, user, store, ip) {
   store("config", "set", "history-size", "0");
   await redis(ip, "SET off/a 1");
   await user.search("off/", "1 key");
-  await says(page, "#not-live", /^Changes do not appear by themselves.*history-size/);
+  await says(page, "#not-live", /^Live updates are unavailable.*history-size/);
   await checkLook(opened);
   await redis(ip, "SET off/b 1");
   store("config", "unset", "history-size");
@@ -80,7 +80,7 @@ async function checkWithoutHistory(opened, user, store, ip) {
 export async function checkLiveKeys(opened, store, ip) {
   const { page } = opened;
   const user = userOf(page);
-  await user.search("live/", "No key begins like this.");
+  await user.search("live/", "No key starts with this prefix.");
   const asked = [];
   page.on("request", (request) => {
     const { pathname } = new URL(request.url());

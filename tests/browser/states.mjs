@@ -79,8 +79,8 @@ export const STATES = {
   young: state((update) => {
     Object.assign(update, { samples: samples(20), backups: null });
     update.findings.push(finding("hint", "no-backups", null,
-      "no backups are scheduled, and replicas do not help against a wrong delete",
-      "name a folder or a bucket in the setting backup-to; `store config` shows the settings"));
+      "no backups are scheduled, and replicas do not protect against accidental deletion",
+      "name a folder or a bucket in the backup-to setting; `store config` shows the settings"));
   }),
   failover: state((update, servers) => {
     kill(update, "srv-2");
@@ -98,7 +98,7 @@ export const STATES = {
     update.findings.push(
       finding("warning", "fewer-voters", null, "the cluster has only 2 of the 3 voters that are wanted",
         "add a server with `store addsrv`, or accept fewer with `store config set voters 2`"),
-      finding("warning", "server-trouble", "srv-1", "srv-1 has a problem: slow-disk", "find out who else uses its disk"));
+      finding("warning", "server-trouble", "srv-1", "srv-1 has a problem: slow-disk", "find out what else is using its disk"));
   }),
   leaderless: state((update) => {
     update.status.leader = null;
@@ -112,7 +112,7 @@ export const STATES = {
   full: state((update, servers) => {
     servers["srv-2"].memory_bytes = 64 * MIB;
     update.findings.push(finding("critical", "store-full", null,
-      "the store is full, and refuses writes: its data take 64 MiB of 64 MiB",
+      "the store is full, and refuses writes: its data uses 64 MiB of 64 MiB",
       "delete keys, or raise the limit: `store config set memory-limit 128`"));
     update.samples = samples(300, (ago) => (ago < 70 ? { errors: 2300 } : {}));
   }),

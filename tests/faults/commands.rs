@@ -233,7 +233,7 @@ fn wrong_words_end_with_2_and_say_what_is_right() {
         ("addsrv --name a/b", "not a valid node name"),
         ("addsrv -I 1g", "1g"),
         ("addlb --expect 0", "expect"),
-        ("addlb --policy any", "leader, round-robin and least-loaded"),
+        ("addlb --policy any", "leader, round-robin or least-loaded"),
         ("up --servers 0", "from 1 to 64"),
         ("stop srv-1", "there is no node srv-1"),
         ("log srv-1", "is not a directory"),

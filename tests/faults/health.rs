@@ -167,11 +167,11 @@ fn an_expired_certificate_is_a_problem_until_it_is_replaced() {
     };
     write(2020);
     it.restart_lb(&[], &format!("--tls-cert {0} --tls-key {0}", file.display()));
-    it.shows("certificate-expired", "that lb-1 shows to clients has expired");
+    it.shows("certificate-expired", "that lb-1 presents to clients expired");
     // Whichever load balancer answers first, the doctor hears of it.
     let (.., mut other) = it.cluster.another_lb("lb-0");
     eventually("the doctor names it", PATIENCE, || {
-        has(&it.cluster.store("doctor").out, "that lb-1 shows to clients has expired")
+        has(&it.cluster.store("doctor").out, "that lb-1 presents to clients expired")
     });
     other.terminate();
     fs::remove_dir_all(it.cluster.home().join("lb-0")).unwrap();
@@ -209,11 +209,11 @@ fn certificates_of_clients_are_named_before_and_after_their_end() {
     }
     let files = "--tls-cert DIR/port --tls-key DIR/port --tls-client-ca DIR/ca.pem";
     it.restart_lb(&[], &files.replace("DIR", &dir.display().to_string()));
-    for (name, when) in [("soon", "expires in "), ("past", "has expired 1 d ")] {
+    for (name, when) in [("soon", "expires in "), ("past", "expired 1 d ")] {
         eventually("the client is named", PATIENCE, || {
             it.cluster.client(&format!("--tls-ca ca.pem --tls-identity {name} get a"));
             let said =
-                format!("hint: a client at 127.0.0.1 has shown lb-1 a certificate that {when}");
+                format!("hint: a client at 127.0.0.1 presented lb-1 with a certificate that {when}");
             has(&it.cluster.store("status").out, &said)
         });
     }

@@ -41,7 +41,7 @@ fn clients_of_a_load_balancer_that_does_not_see_the_leader_are_served() {
     let first = *listed.servers().unwrap().first().unwrap();
     assert_eq!(first, wired.cluster.client_address(&leader), "clients may reach it");
     let status = format!("status --dir {}", wired.cluster.home().display());
-    wired.cluster.store(&status).expect(0).says(&format!("{leader} is not seen from lb-1"));
+    wired.cluster.store(&status).expect(0).says(&format!("{leader} is unreachable from lb-1"));
 
     wired.wires[&leader].cut(false);
     eventually("the leader is seen again", PATIENCE, || {

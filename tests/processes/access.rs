@@ -66,12 +66,12 @@ fn a_node_that_everybody_can_use_is_named() {
     let open = format!("addlb --listen 0.0.0.0 --http off {ports}");
     home.store(&open).expect(0).says("Warning: anyone who reaches");
     wait_for_log(&home.home().join("lb-1"), &["WARN", "set --auth-file"]);
-    home.store("status").expect(0).says("hint: everybody who reaches lb-1 can read");
-    home.store("doctor").says("everybody who reaches lb-1 can read and write everything");
+    home.store("status").expect(0).says("hint: anyone who can reach lb-1 can read");
+    home.store("doctor").says("anyone who can reach lb-1 can read and write everything");
     home.store("stop lb-1").expect(0);
     home.store("addlb --auth-file users").expect(0);
     let status = home.store("status").expect(0).out;
-    assert!(!status.contains("everybody"), "{status}");
+    assert!(!status.contains("anyone who can reach"), "{status}");
 }
 
 /// Anybody on this machine can listen at the address of a node that is down.

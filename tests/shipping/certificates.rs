@@ -267,7 +267,8 @@ fn a_refused_client_learns_why_and_the_log_says_it_once() {
     home.client("--tls-ca ca.pem get a").expect(3).complains("specify one with --tls-identity");
     let lb = home.home().join("lb-1");
     wait_for_log(&lb, &["WARN", "its certificate is refused", flawed.last().unwrap().2, "openssl"]);
-    let lines = fs::read_to_string(lb.join("server.log")).unwrap().matches("no TLS with").count();
+    let log = fs::read_to_string(lb.join("server.log")).unwrap();
+    let lines = log.matches("TLS handshake with a client failed").count();
     assert!(lines as u64 <= 1 + began.elapsed().as_secs() / 10, "{lines} lines");
     ca.follow(&message);
     ca.client("new.pem", "new.key").unwrap();

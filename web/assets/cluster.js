@@ -81,7 +81,7 @@ function showItems({ leader, servers }) {
 function showBackups(backups, now) {
   if (!backups) return tile("backups", "None", "no schedule");
   const { every_secs, last_ms, last_bytes, is_busy } = backups;
-  const next = is_busy ? "the next is under way" : `one every ${period(every_secs)}`;
+  const next = is_busy ? "the next is in progress" : `one every ${period(every_secs)}`;
   if (last_ms === null) return tile("backups", "None yet", next);
   tile("backups", `${period((now - last_ms) / 1000)} ago`, `${bytes(last_bytes)}, ${next}`);
 }

@@ -21,7 +21,7 @@ const PATIENCE_MS = 5000;
 const LOST = {
   id: "page-not-connected", severity: "critical", node: null,
   cause: "this page gets no updates from the load balancer",
-  advice: "the servers may be well: `store status` asks them. The page keeps trying",
+  advice: "the servers may still be healthy: check with `store status`. The page keeps trying",
 };
 
 let heardAt = 0;
@@ -44,7 +44,7 @@ function show({ status, findings, backups, events, samples, administered }) {
 
 function showAsOld() {
   document.body.dataset.old = "";
-  patch(part("detail"), heardAt ? `The figures below are those of ${clock(heardAt)}.` : "");
+  patch(part("detail"), heardAt ? `The figures below are from ${clock(heardAt)}.` : "");
 }
 
 /** @type {EventSource | undefined} */

@@ -254,7 +254,7 @@ async function readPlain(key) {
 async function change(...request) {
   const [line] = toChars(await ask("/api/write", new Blob(request))).split("\r\n");
   const why = {
-    EX: "Somebody has changed this key meanwhile. Open it again.",
+    EX: "This key has changed since you opened it. Open it again.",
     NF: "This key is gone.",
     NS: "This key exists already.",
   }[line.slice(0, 2)];
@@ -299,7 +299,7 @@ export async function create(db, name, text, seconds) {
     await post("/api/change", db, key, { value: btoa(toChars(valueOf(text))), ttl_ms });
     return key;
   }
-  if (/[^!-~\x80-\xff]/.test(key)) throw new Error("A key has no spaces or control characters: most clients could not read it.");
+  if (/[^!-~\x80-\xff]/.test(key)) throw new Error("A key must not contain spaces or control characters: most clients could not read it.");
   // A meta command would replace a collection. Servers of a release without hashes refuse the question.
   if ((await post("/api/item", db, key).catch(() => "null")) !== "null") throw new Error("This key exists already.");
   await store(key, text, seconds, "ME");

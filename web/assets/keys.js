@@ -82,7 +82,7 @@ function summary() {
   if (size) return `${hasMore ? "The first " : ""}${size} key${size === 1 ? "" : "s"}`;
   if (hasMore) return "No key was found so far.";
   if (pattern !== null) return "No key matches this.";
-  return prefix ? "No key begins like this." : `Database ${db} has no keys yet.`;
+  return prefix ? "No key starts with this prefix." : `Database ${db} has no keys yet.`;
 }
 
 /**
@@ -132,7 +132,7 @@ async function watch(signal) {
     try {
       pause = await step(signal);
     } catch (error) {
-      trouble = `Changes do not appear by themselves. ${error instanceof Error ? error.message : error}`;
+      trouble = `Live updates are unavailable. ${error instanceof Error ? error.message : error}`;
     }
     if (!signal.aborted) patch(part("not-live"), ...(trouble ? [trouble] : []));
     await new Promise((wake) => {
@@ -200,9 +200,9 @@ function view(value) {
     return [dump, `It is not text. These are ${first} in hexadecimal.`];
   }
   if (value.length > items.MAX_VALUE_BYTES) {
-    return [text.slice(0, items.MAX_VALUE_BYTES), "It is too large to be changed here. This is its beginning."];
+    return [text.slice(0, items.MAX_VALUE_BYTES), "This value is too large to edit here. Only its beginning is shown."];
   }
-  return [text, text.includes("\r") ? "It cannot be changed here: a browser would change its line ends." : ""];
+  return [text, text.includes("\r") ? "This value cannot be edited here: a browser would change its line endings." : ""];
 }
 
 /** @param {Parameters<typeof items.read>[0]} listed */

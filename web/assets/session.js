@@ -17,7 +17,7 @@ export const session = new EventTarget();
 export async function ask(path, body, signal) {
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "text/plain" };
   const answer = await fetch(path, { method: "POST", headers, body, signal }).catch(() => {
-    throw new Error("The load balancer does not answer. It may have got the request all the same.");
+    throw new Error("The load balancer does not answer. It may still have received the request.");
   });
   const bytes = new Uint8Array(await answer.arrayBuffer());
   if (answer.ok) return bytes;
@@ -71,7 +71,7 @@ function logOut(why) {
 onSubmit("login", "login-outcome", async () => {
   token = field("token").value.trim();
   // A header cannot carry others.
-  if (!/^[!-~]+$/.test(token)) throw new Error("The token is wrong: it has only letters and digits.");
+  if (!/^[!-~]+$/.test(token)) throw new Error("The token is wrong: it must contain only letters and digits.");
   // The load balancer checks the token itself, so this works without a leader.
   await ask("/api/login", "");
   field("token").value = "";

@@ -141,8 +141,8 @@ pub(crate) async fn refuse_others(
         return (StatusCode::FORBIDDEN, why).into_response();
     }
     if !is_own_page(&allowed, headers) {
-        let why = "No other site may ask for this. If a proxy has served the page, start this node \
-                   with --http-host and the name of the page's site.\n";
+        let why = "Cross-site requests are not allowed. If the page is served through a proxy, start \
+             this node with --http-host and the host name of the page.\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
     next.run(request).await

@@ -195,6 +195,6 @@ impl Node {
     async fn new_report(&self, what: &'static str) -> Result<Report, String> {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
         let answer = self.call(request).await.unwrap_or_default();
-        read_json("report", &answer).ok_or_else(|| "it starts or stops".to_owned())
+        read_json("report", &answer).ok_or_else(|| "it is starting or stopping".to_owned())
     }
 }

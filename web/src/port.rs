@@ -54,8 +54,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often a connection from another machine checks whether the node has become private.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
 
-const PRIVATE: &str = "Clients of this cluster must log in, so only the load balancer's own machine \
-                       sees this page. Use ssh -L, or open it to all with the option --http.\n";
+const PRIVATE: &str = "Clients of this cluster must log in, so this page is only served to the load balancer's \
+     own machine. Use ssh -L, or open it to everyone with the option --http.\n";
 
 /// The time that already accepted connections get to finish at a restart.
 const DRAIN_TIME: Duration = Duration::from_millis(100);

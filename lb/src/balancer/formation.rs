@@ -81,7 +81,7 @@ impl Balancer {
             self.log(Severity::Info, text);
         }
         if let Err(why) = result {
-            self.log(Severity::Warning, format!("memory not written: {why}"));
+            self.log(Severity::Warning, format!("could not save the load balancer's state: {why}"));
         }
     }
 }

@@ -160,7 +160,7 @@ impl Balancer {
         let over: Vec<_> =
             self.links.iter().filter(|(_, link)| overdue(link)).map(|(id, _)| *id).collect();
         for link in over {
-            let reason = "nothing was said, or nothing is left to say".to_owned();
+            let reason = "the link is unused or no longer needed".to_owned();
             self.outputs.push_back(Output::Close { link, reason });
             self.closed(link, "over");
         }

@@ -427,7 +427,7 @@ impl Balancer {
                 let text = format!("{name} reports {}", trouble.name());
                 self.log(Severity::Warning, text);
             }
-            None => self.log(Severity::Info, format!("{name} reports no trouble any more")),
+            None => self.log(Severity::Info, format!("{name} no longer reports a problem")),
         }
     }
 }

@@ -58,7 +58,7 @@ struct PendingOrder {
 impl Balancer {
     pub(super) fn operator_opened(&mut self, link: LinkId, from: SocketAddr, who: String) {
         if self.operators.links.len() >= MAX_OPERATORS {
-            let reason = format!("{MAX_OPERATORS} operators are here already");
+            let reason = format!("{MAX_OPERATORS} operators are already connected");
             return self.outputs.push_back(Output::Close { link, reason });
         }
         let operator = Operator { since: self.now, who, from, last: String::new() };
@@ -75,7 +75,7 @@ impl Balancer {
             ToLb::Survey => self.name_servers(link),
             _ => {
                 self.operators.links.remove(&link);
-                let reason = "operators have nothing else to say".to_owned();
+                let reason = "unexpected message on an operator's link".to_owned();
                 self.outputs.push_back(Output::Close { link, reason });
             }
         }
@@ -110,12 +110,13 @@ impl Balancer {
             return self.send(from, ToServer::Operated(outcome));
         };
         if matches!(wanted, Order::RemoveLb { .. }) && !self.standing.is_list_kept {
-            let why = "the leader is of an earlier release, and keeps no list of load balancers";
+            let why = "the leader runs an earlier release, which keeps no list of load balancers";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
         if matches!(wanted, Order::Switchover { .. }) && !self.knows_standbys() {
             let why =
-                "the leader is of an earlier release: start all servers with the new one first";
+                "the leader runs an earlier release: restart all servers with the new one \
+                     first";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
         self.operators.next_number += 1;
@@ -204,7 +205,7 @@ impl Balancer {
     fn log_outcome(&mut self, wanted: &Order, outcome: &OrderOutcome) {
         let text = match (wanted, outcome) {
             (Order::Transfer { .. }, OrderOutcome::HandsOver(to)) => {
-                format!("an operator has leadership handed over to {to}")
+                format!("an operator has requested a leadership handover to {to}")
             }
             (Order::Remove { only_look: false, .. }, OrderOutcome::Removes { name, .. }) => {
                 format!("an operator removes {name}")
@@ -254,7 +255,7 @@ impl Balancer {
         let over: Vec<_> = self.operators.links.extract_if(.., overdue).collect();
         for (link, _) in over {
             self.operator_link_closed(link);
-            let reason = "nothing is left to say".to_owned();
+            let reason = "the operator's link is no longer needed".to_owned();
             self.outputs.push_back(Output::Close { link, reason });
         }
     }

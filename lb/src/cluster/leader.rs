@@ -130,7 +130,7 @@ impl<'a> KnownLeader<'a> {
         let why = entry.and_then(|entry| entry.report.handed_over);
         let why = match why.filter(|(term, _)| term + 1 == self.term).map(|(_, why)| why) {
             None => String::new(),
-            Some(HandOver::Operator) => ": an operator has asked for it".to_owned(),
+            Some(HandOver::Operator) => ": an operator requested it".to_owned(),
             Some(HandOver::Stop) => ": it was asked to stop".to_owned(),
             Some(HandOver::Trouble(trouble)) => format!(": it had {}", trouble.name()),
         };
@@ -161,8 +161,8 @@ impl fmt::Display for KnownLeader<'_> {
         }
         f.write_str(", but this load balancer cannot reach it; ")?;
         match self.relay() {
-            None => f.write_str("no server passes requests on to it"),
-            Some(relay) => write!(f, "{} passes requests on to it", relay.name()),
+            None => f.write_str("no server relays requests to it"),
+            Some(relay) => write!(f, "{} relays requests to it", relay.name()),
         }
     }
 }

@@ -60,7 +60,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
         if ours.supersedes(cluster) {
             let name = &report.info.name;
             return Admission::Refuse(format!(
-                "{name} belongs to cluster {cluster}, whose place the recovered cluster {ours} has taken"
+                "{name} belongs to cluster {cluster}, which the recovered cluster {ours} \
+                     has replaced"
             ));
         }
         return Admission::Refuse(format!(
@@ -194,7 +195,7 @@ fn malformed(info: &MemberInfo) -> Option<String> {
         if address.port() == 0 || address.ip().is_unspecified() {
             return Some(format!(
                 "{name} gives {address} as its {what} address, where nobody can reach it: \
-                 name an address of one of its interfaces"
+                     use the address of one of its interfaces"
             ));
         }
     }

@@ -106,8 +106,8 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
     };
     let way_out = || {
         format!(
-            "{} is damaged, and so is its copy; with the servers of its cluster running it is safe to \
-             delete both: the load balancer learns its cluster from them",
+            "{} is damaged, and so is its copy; if the cluster's servers are running, it \
+                 is safe to delete both, because the load balancer learns its cluster from them",
             path.display()
         )
     };
@@ -133,7 +133,7 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
 pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
     let SavedState { cluster, voters, introduced } = saved.clone();
     let document = Document { format: FORMAT, cluster, voters, introduced };
-    let mut text = serde_json::to_vec_pretty(&document).context("cannot encode the memory")?;
+    let mut text = serde_json::to_vec_pretty(&document).context("cannot encode the load balancer's state")?;
     text.push(b'\n');
 
     let path = path(dir);

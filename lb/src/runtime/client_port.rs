@@ -393,7 +393,7 @@ impl ReachWatch {
         if self.isolation.set(reach, &self.counters) && reach != Reach::Leader {
             let whom =
                 if reach == Reach::OthersMay { "clients" } else { "waiters and subscribers" };
-            tracing::info!("still no leader: Redis's {whom} are sent to look for another node");
+            tracing::info!("still no leader: sending Redis {whom} away to look for another node");
         }
     }
 

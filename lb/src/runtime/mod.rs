@@ -202,7 +202,7 @@ async fn serve(
     });
     let ended = AbortOnDropHandle::new(serving).await.flatten();
     endpoint.close().await;
-    ended.context("the client port broke down")
+    ended.context("the client port failed")
 }
 
 struct EventLoop {
@@ -542,7 +542,7 @@ impl Receive for Receiver {
             }
             Err(error) => {
                 let remote = self.link.remote();
-                tracing::warn!(%remote, %error, "closed a link for an unreadable message");
+                tracing::warn!(%remote, %error, "closed a link because of an unreadable message");
                 self.link.close(&format!("unreadable message to a load balancer: {error}"));
             }
         }

@@ -20,7 +20,7 @@ pub(super) fn refused(text: &[u8]) -> Failure {
 }
 
 pub(super) fn unexpected() -> Failure {
-    (StatusCode::BAD_GATEWAY, "The store's answer cannot be read.\n".to_owned())
+    (StatusCode::BAD_GATEWAY, "The store's reply could not be parsed.\n".to_owned())
 }
 
 /// Runs commands in one transaction. Returns their replies, or `None` if a condition is not met.
@@ -43,7 +43,7 @@ pub(super) async fn run(
 pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
     let answer = node.call(Request::Transaction(transaction)).await;
     let answer =
-        answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n".to_owned()))?;
+        answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n".to_owned()))?;
     let block = answer.strip_prefix(b"TXN ").ok_or_else(|| refused(&answer))?;
     let packed = block.splitn(2, |byte| *byte == b'\n').nth(1);
     packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)

@@ -90,7 +90,7 @@ impl<'a> PageStart<'a> {
     /// Parses a cursor. A cursor for another type restarts at the first page, because the item must
     /// have been replaced.
     fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, Failure> {
-        let malformed = || invalid("the cursor is none of an earlier answer");
+        let malformed = || invalid("the cursor does not come from an earlier reply");
         let (name, rest) = cursor.split_once(':').ok_or_else(malformed)?;
         if name != item_type.name() {
             return Ok(PageStart::FIRST);

@@ -205,6 +205,6 @@ pub(super) async fn change(
         Some([Reply::Error(text)]) => Err(refused(text)),
         Some(_) => Ok("It is done.\n".to_owned()),
         None if cas.is_none() => conflict("This key exists already."),
-        None => conflict("Somebody has changed this key meanwhile. Open it again."),
+        None => conflict("This key has changed since you opened it. Open it again."),
     }
 }

@@ -97,7 +97,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
 /// Handles `/api/read`. The response body is the reply in memcached's protocol.
 async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
     let Some(request) = only_read(&line) else {
-        let why = "Only mg, me and ml can be asked for here, without flags that write.\n";
+        let why = "Only mg, me and ml are allowed here, without flags that write.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
     answer(&node, request).await
@@ -106,7 +106,7 @@ async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
 async fn answer(node: &Node, request: Request) -> Response {
     match node.call(request).await {
         Some(answer) => answer.into_response(),
-        None => (StatusCode::SERVICE_UNAVAILABLE, "There is no answer.\n").into_response(),
+        None => (StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n").into_response(),
     }
 }
 
@@ -118,7 +118,7 @@ async fn write(
     text: Bytes,
 ) -> Response {
     let Some((request, act)) = one_write(&text) else {
-        let why = "Only a command that changes one key, and answers, can be asked for here.\n";
+        let why = "Only a command that changes one key and returns a reply is allowed here.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
     audit::note("http", from, &act);
@@ -206,7 +206,7 @@ async fn send_order(node: &Node, from: SocketAddr, order: Order) -> Answer {
                     return answer;
                 }
             }
-            Ok(None) => return unavailable("The load balancer stops."),
+            Ok(None) => return unavailable("The load balancer is stopping."),
             Err(_) => return unavailable("Not done within 5 s: the dashboard shows the outcome."),
         }
         sleep(RETRY_INTERVAL).await;

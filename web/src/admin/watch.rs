@@ -63,7 +63,7 @@ pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let place = place.as_deref().map(|place| {
         let parts = place.split_once('@');
         let read = parts.and_then(|(id, cluster)| Some((EventId::parse(id.as_bytes())?, cluster)));
-        read.ok_or_else(|| invalid("the place is none of an earlier answer"))
+        read.ok_or_else(|| invalid("the position does not come from an earlier reply"))
     });
     let changes = Changes { db, prefix, pattern, item, ..Changes::default() };
     let answer = match follow(&node, changes, place.transpose()?).await {

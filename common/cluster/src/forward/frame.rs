@@ -181,7 +181,7 @@ pub enum ForwardError {
     #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]
     UnknownKind(u8),
     /// An error cause has an unknown code, or the causes are not in order of offset.
-    #[error("an answer has an invalid cause of an error; is the peer a newer version?")]
+    #[error("a reply has an invalid error cause; is the peer a newer version?")]
     Cause,
     /// Bytes follow the end of the frame.
     #[error("{0} bytes follow a frame of the request lane")]

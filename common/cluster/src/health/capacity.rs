@@ -26,13 +26,13 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
                 size(used),
                 size(limit)
             );
-            let advice = "raise the limit of its container or unit, or keep less in memory: lower \
-                          memory-limit or --client-buffers";
+            let advice = "raise the memory limit of its container or unit, or reduce memory use by \
+                 lowering memory-limit or --client-buffers";
             found.push(Finding::new(Kind::MemoryNearLimit, cause, advice).at(name));
         }
         if is_near(node.connections, vitals.max_connections) {
             let (open, most) = (node.connections, vitals.max_connections);
-            let cause = format!("{name} has {open} of at most {most} connections of clients");
+            let cause = format!("{name} has {open} of at most {most} client connections");
             let advice = "raise --max-connections and `ulimit -n`, or set --idle-timeout";
             found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
         }
@@ -43,7 +43,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             said.condition.disk_limit_bytes.filter(|limit| is_near(said.memory_bytes, *limit))
         {
             let cause = format!(
-                "the disk of {name} has room for {} of data, and the keys take {}",
+                "the disk of {name} has space for {} of data, and the keys use {}",
                 size(limit),
                 size(said.memory_bytes)
             );
@@ -52,8 +52,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             found.push(Finding::new(Kind::DiskNearlyFull, cause, advice).at(name));
         } else if let Some(free) = said.vitals.last_disk_bytes() {
             let cause =
-                format!("the disk of {name} has {} free: its log soon cannot grow", size(free));
-            found.push(Finding::new(Kind::DiskNearlyFull, cause, "free disk space there").at(name));
+                format!("the disk of {name} has {} free: its log will soon be unable to grow", size(free));
+            found.push(Finding::new(Kind::DiskNearlyFull, cause, "free up space on that disk").at(name));
         }
     }
     found
@@ -74,11 +74,11 @@ fn items(status: &Status) -> Option<Finding> {
     // A store that is more than half empty does not count as full just because one huge item was
     // refused.
     let refuses = used >= limit / 2 && status.live().any(|(.., said)| has_refused(said));
-    let taken = format!("its data take {} of {}", size(used), size(limit));
+    let taken = format!("its data uses {} of {}", size(used), size(limit));
     let (kind, cause) = if refuses || used.saturating_add(NO_ROOM_BYTES) > limit {
         (Kind::StoreFull, format!("the store is full, and refuses writes: {taken}"))
     } else if is_near(used, limit) {
-        (Kind::StoreNearlyFull, format!("the store soon refuses writes: {taken}"))
+        (Kind::StoreNearlyFull, format!("the store will soon refuse writes: {taken}"))
     } else {
         return None;
     };

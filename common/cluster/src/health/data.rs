@@ -15,8 +15,8 @@ const LOG_LATE_AFTER_SECS: u64 = 5 * 60;
 /// The minimum time that a new schedule is given to produce its first backup.
 const FIRST_WITHIN_SECS: u64 = 60;
 
-const ADVICE: &str = "make room at the place of the backups, or let the servers write there; see \
-                      `scheduled backup` in their server.log. They try again by themselves";
+const ADVICE: &str = "free up space at the backup destination, or give the servers write access to it; see \
+     `scheduled backup` in their server.log. The servers retry automatically";
 
 pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
     // A server only knows about the backups that it wrote itself, so all reports are needed.
@@ -36,8 +36,10 @@ fn unscheduled(status: &Status) -> Option<Finding> {
     (said.keys > 0 && !said.condition.evicts).then(|| {
         Finding::new(
             Kind::NoBackups,
-            "no backups are scheduled, and replicas do not help against a wrong delete",
-            "name a directory or a bucket in the setting backup-to; `store config` shows the settings",
+            "no backups are scheduled, and replicas do not protect against accidental \
+                 deletion",
+            "name a directory or a bucket in the backup-to setting; `store config` shows \
+                 the settings",
         )
     })
 }
@@ -76,9 +78,9 @@ fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
     (age_secs > LOG_LATE_AFTER_SECS).then(|| {
         Finding::new(
             Kind::BackupLogOld,
-            format!("the log beside the backups lacks the last {}", in_words(age_secs)),
-            "see `the log beside the backups` in server.log of the leader: a restore would lack \
-             this time",
+            format!("the log stored with the backups is missing the last {}", in_words(age_secs)),
+            "see `the log beside the backups` in the leader's server.log: a restore would \
+                 be missing the writes from this period",
         )
     })
 }
@@ -89,16 +91,17 @@ pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
     let beside_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
     let files = beside_files.map(|(name, ..)| {
         let cause =
-            format!("{name} runs beside files of Redis that it has neither loaded nor written");
-        let advice = "its log names them: if you need their data, copy them in with the command \
-                      migrate; then move them away";
+            format!("{name} found Redis files that it has neither loaded nor written");
+        let advice = "its log lists the files: if you need their data, import it with the migrate \
+             command; then move the files away";
         Finding::new(Kind::RedisFilesNotLoaded, cause, advice).at(name)
     });
     let stuck = status.live().find(|(.., said)| said.condition.no_way_back).map(|(name, ..)| {
         let cause =
-            "the Redis that this store has replaced could not load the data any more".to_owned();
+            "the Redis that this store replaced would no longer be able to load the data".to_owned();
         let advice =
-            format!("the log of {name} says what it lacks: remove that before you swap back");
+            format!("the log of {name} says what that Redis does not support: remove it before you \
+                 switch back");
         Finding::new(Kind::NoWayBack, cause, advice).at(name)
     });
     files.chain(stuck).chain(unfinished_move(status)).collect()
@@ -113,13 +116,13 @@ fn unfinished_move(status: &Status) -> Vec<Finding> {
         _ => String::new(),
     };
     let cause = format!(
-        "a move from a Redis{place} has ended before its switch: the copy may lack writes, and its \
-         items do not expire"
+        "a migration from Redis{place} ended before its switch: the copy may be missing \
+             writes, and its items do not expire"
     );
     vec![Finding::new(
         Kind::MoveUnfinished,
         cause,
-        "let them expire again: `store migrate --repair`",
+        "turn expiry back on with `store migrate --repair`",
     )]
 }
 
@@ -133,9 +136,10 @@ pub(super) fn check_queues(status: &Status) -> Vec<Finding> {
         count => format!("{count} blocking pops are"),
     };
     let cause =
-        format!("{pops} in doubt: a node was lost before it knew that a client had the reply");
-    let advice = "with a Redis client, see them by `INDOUBT LIST`, and put them back by `INDOUBT \
-                  RETURN *` or forget them by `INDOUBT DROP *`; the setting return-in-doubt puts \
-                  back such jobs by itself";
+        format!("{pops} in doubt: a node was lost before it could confirm that a client received \
+             the reply");
+    let advice = "in a Redis client, list them with `INDOUBT LIST`, then put them back with `INDOUBT \
+         RETURN *` or discard them with `INDOUBT DROP *`; the setting return-in-doubt puts \
+         such jobs back automatically";
     vec![Finding::new(Kind::PopsInDoubt, cause, advice)]
 }

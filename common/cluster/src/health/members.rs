@@ -41,10 +41,10 @@ fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
     let ListedLb { name, client, state, .. } = lb;
     let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
     (*state == LbState::Silent && !answers).then(|| {
-        let cause = format!("the load balancer {name} at {client} is down, or reaches no leader");
+        let cause = format!("the load balancer {name} at {client} is down, or cannot reach a leader");
         let advice = format!(
-            "look at the end of its server.log, then start it: `store start {name}`; if it is gone \
-             for good: `store removelb {name}`"
+            "look at the end of its server.log, then start it: `store start {name}`; if it \
+                 is permanently gone: `store removelb {name}`"
         );
         Finding::new(Kind::LbAway, cause, advice).at(name)
     })
@@ -52,14 +52,14 @@ fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
 
 fn no_cluster(status: &Status) -> Finding {
     let Some(lb) = &status.lb else {
-        let advice = "start its load balancer, and as many servers as that expects";
+        let advice = "start its load balancer, and as many servers as the load balancer expects";
         return Finding::new(Kind::NoCluster, "there is no cluster yet", advice);
     };
     let (live, expected, peer) =
         (status.live().filter(|it| !it.2.standby_option).count(), lb.expect, lb.peer);
     let advice = match live < expected {
         true => format!("add a server with `store addsrv --join {peer}`"),
-        false => "if this lasts, server.log of the servers says what they wait for".to_owned(),
+        false => "if this persists, each server's server.log says what it is waiting for".to_owned(),
     };
     let cause = format!("there is no cluster yet: {live} of {expected} servers have registered");
     Finding::new(Kind::NoCluster, cause, advice)
@@ -80,8 +80,8 @@ fn unseen_leader(status: &Status) -> Option<Finding> {
         None => (Kind::LeaderUnreachable, "no server"),
     };
     let cause =
-        format!("the leader {name} is not seen from {}: {relay} passes requests on to it", lb.name);
-    let advice = format!("look for what blocks UDP between {} and {}", leader.peer, lb.peer);
+        format!("the leader {name} is unreachable from {}: {relay} relays requests to it", lb.name);
+    let advice = format!("check what is blocking UDP between {} and {}", leader.peer, lb.peer);
     Some(Finding::new(kind, cause, advice).at(&lb.name))
 }
 
@@ -96,9 +96,10 @@ fn unlinked(status: &Status) -> Option<Finding> {
         Some(Finding::new(
             Kind::VotersUnlinked,
             format!(
-                "{name} and {other_name} run, but do not reach each other: a failover may fail"
+                "{name} and {other_name} are running, but cannot reach each other: a \
+                     failover may fail"
             ),
-            format!("look for what blocks UDP between {} and {}", server.peer, other.peer),
+            format!("check what is blocking UDP between {} and {}", server.peer, other.peer),
         ))
     })
 }
@@ -119,7 +120,7 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
         return None;
     }
     if server.vote != Some(Vote::Voter) {
-        let advice = "it will once it has caught up; if this lasts, look at its server.log";
+        let advice = "it will vote once it has caught up; if this persists, look at its server.log";
         return Some(Finding::new(
             Kind::ServerJoining,
             format!("{name} does not vote yet"),
@@ -130,7 +131,8 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     Some(Finding::new(
         Kind::ServerBehind,
         format!("{name} is {entries} entries behind the leader"),
-        "stop no other server now; if this lasts, compare its disk and network with the others'",
+        "do not stop another server now; if this persists, compare its disk and network \
+             with those of the other servers",
     ))
 }
 
@@ -164,21 +166,21 @@ fn behind(said: &Said, leader: &Said) -> Option<u64> {
 fn remedy(trouble: Trouble) -> &'static str {
     match trouble {
         Trouble::DataDiffer | Trouble::Repairing => {
-            "it fetches its data again: keep the others running"
+            "it is fetching its data again: keep the other servers running"
         }
-        Trouble::DiskFull => "make room on its disk: it goes on by itself",
-        Trouble::OverQuota => "raise the quota of its user: it goes on by itself",
+        Trouble::DiskFull => "free up space on its disk: the server resumes automatically",
+        Trouble::OverQuota => "raise its user's disk quota: the server resumes automatically",
         Trouble::ReadOnly => {
-            "look at the kernel's messages about its disk, and mount it for writing"
+            "check the kernel's messages about its disk, and remount the disk read-write"
         }
         Trouble::TooManyFiles => "raise its limit of open files (ulimit -n) and restart it",
         Trouble::NoMemory => "free memory on its machine, or raise its limit",
-        Trouble::NoPermission => "let its user write to its directory",
+        Trouble::NoPermission => "give its user write permission on its directory",
         Trouble::DiskFails => "its server.log names the disk's error; replace the disk",
-        Trouble::NoCheckpoint => "make room on its disk: until then its log-file grows",
-        Trouble::SlowDisk => "find out who else uses its disk",
-        Trouble::SlowCpu => "find out who else uses its CPUs, or raise its CPU limit",
-        Trouble::SlowNetwork => "look for lost packets and a full link at its machine",
+        Trouble::NoCheckpoint => "free up space on its disk: until then, its log keeps growing",
+        Trouble::SlowDisk => "find out what else is using its disk",
+        Trouble::SlowCpu => "find out what else is using its CPUs, or raise its CPU limit",
+        Trouble::SlowNetwork => "check its machine for packet loss or a saturated network link",
     }
 }
 
@@ -190,7 +192,8 @@ fn add_a_server(status: &Status) -> String {
     }
     let lb = status.lb.as_ref().map(|lb| format!(" {}", lb.peer)).unwrap_or_default();
     format!(
-        "start a server on a host where none runs (a new one by addsrv with --cip, --sip and --join{lb})"
+        "start a server on a host where none runs (to add a new one, use addsrv with \
+             --cip, --sip and --join{lb})"
     )
 }
 
@@ -198,8 +201,8 @@ fn switchover(to: &str) -> Finding {
     Finding::new(
         Kind::SwitchoverUnfinished,
         format!("the switchover to {to} is not finished: writes may need both regions"),
-        "the leader finishes it once these servers run and have caught up; to go back, name the \
-         former voters: see `store switchover --help`",
+        "the leader finishes it once these servers are running and have caught up; to go \
+             back, switch over to the former voters: see `store switchover --help`",
     )
 }
 
@@ -229,15 +232,15 @@ fn majority(status: &Status) -> Option<Finding> {
         return Some(Finding::new(
             Kind::WritesRefused,
             format!("writes fail, because the log cannot be written at {}", unable.join(", ")),
-            format!("mend the problems of these servers: writes need {needed} of {all} voters"),
+            format!("fix the problems on these servers: writes need {needed} of {all} voters"),
         ));
     }
     if let Some(stalled) = stalled(status, leader) {
         return Some(stalled);
     }
     if status.live().any(|(.., said)| said.condition.memory_only) {
-        let cause = format!("{leader} has its data in memory only: they end with its process");
-        let advice = "for data that must last, start it without --memory-only";
+        let cause = format!("{leader} has its data in memory only: the data is lost when its process exits");
+        let advice = "to make the data durable, start it without --memory-only";
         return Some(Finding::new(Kind::NoSpareServer, cause, advice));
     }
     (able <= needed).then(|| {
@@ -265,8 +268,8 @@ fn stalled(status: &Status, leader: &str) -> Option<Finding> {
     (secs >= STALLED_AFTER_SECS).then(|| {
         Finding::new(
             Kind::WritesStalled,
-            format!("writes wait, but the leader {leader} has committed nothing for {secs} s"),
-            "look for disks that hang, and for what drops UDP packets between the servers",
+            format!("writes are waiting, but the leader {leader} has committed nothing for {secs} s"),
+            "check for hung disks, and for dropped UDP packets between the servers",
         )
     })
 }
@@ -280,18 +283,18 @@ fn prevents_writing(trouble: Trouble) -> bool {
 fn no_leader(status: &Status) -> Finding {
     let (live, all, needed) = status.voters();
     if all == 0 || !status.has_all_reports() {
-        let advice = "more than half of the voters must run, and reach each other and the load \
-                      balancers by UDP";
+        let advice = "more than half of the voters must be running, and must be able to reach each \
+             other and the load balancers over UDP";
         return Finding::new(Kind::NoLeader, "no leader is known", advice);
     }
     let cause =
         format!("no server leads: {live} of {all} voters are live, and a leader needs {needed}");
     let advice = match live < needed {
         true => {
-            "start the others; only if they are lost for ever, `store recover` makes a new \
-                 cluster of one"
+            "start the others; only if they are permanently lost, use `store recover` to \
+                 create a new single-server cluster"
         }
-        false => "an election takes a moment; then look at server.log of the servers",
+        false => "an election takes a moment; if this persists, look at each server's server.log",
     };
     Finding::new(Kind::NoLeader, cause, advice)
 }
@@ -301,8 +304,8 @@ fn data(status: &Status) -> Option<Finding> {
         Finding::new(
             Kind::DataDisagree,
             "the servers hold different data, and no majority agrees",
-            "keep all servers running, write a backup, and compare them with `store keystore`: this \
-             is a bug or broken memory",
+            "keep all servers running, write a backup, and compare the servers with `store \
+                 keystore`: the cause is a bug or faulty memory",
         )
     })
 }

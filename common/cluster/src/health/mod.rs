@@ -81,8 +81,9 @@ pub fn status_of_server(report: &Report) -> Status {
 pub fn no_answer() -> Finding {
     Finding::new(
         Kind::NoAnswer,
-        "the node does not tell its state",
-        "a server that starts reads its disk first; if this lasts, look at its server.log",
+        "the node does not report its status",
+        "a server reads its disk first when it starts; if this persists, look at its \
+             server.log",
     )
 }
 

@@ -43,14 +43,14 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
         let expires_ms = expires_ms?;
         let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
         let (kind, when) = match expires_ms.checked_sub(now_ms) {
-            None => (Kind::CertificateExpired, format!("has expired {time} ago: they refuse it")),
+            None => (Kind::CertificateExpired, format!("expired {time} ago, so they refuse it")),
             Some(left_ms) if u128::from(left_ms) < EXPIRES_SOON.as_millis() => {
                 (Kind::CertificateExpiring, format!("expires in {time}"))
             }
             Some(_) => return None,
         };
-        let cause = format!("the certificate that {name} shows to {peers} {when}");
-        Some(Finding::new(kind, cause, format!("replace {files}: it reads them again by itself")))
+        let cause = format!("the certificate that {name} presents to {peers} {when}");
+        Some(Finding::new(kind, cause, format!("replace {files}: the node reloads them automatically")))
     })
 }
 
@@ -70,8 +70,8 @@ fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
         lb.name
     );
     let advice = format!(
-        "{alternative}make one with IP:{ip} in its subjectAltName, and replace the files of \
-         --tls-cert and --tls-key: it reads them again by itself"
+        "{alternative}issue a certificate with IP:{ip} in its subjectAltName, and replace \
+             the files of --tls-cert and --tls-key: the node reloads them automatically"
     );
     Some(Finding::new(kind, cause, advice).at(&lb.name))
 }
@@ -82,13 +82,14 @@ fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
     let ClientCertificate { from, expires_ms } = node.vitals.expiring_client_cert?;
     let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
     let when = match expires_ms < now_ms {
-        true => format!("has expired {time} ago"),
+        true => format!("expired {time} ago"),
         false => format!("expires in {time}"),
     };
     Some(Finding::new(
         Kind::ClientCertificateExpiring,
-        format!("a client at {from} has shown {} a certificate that {when}", node.name),
-        "give that client a new one; this ends an hour after the old one was last shown",
+        format!("a client at {from} presented {} with a certificate that {when}", node.name),
+        "give that client a new certificate; this finding clears an hour after the old one \
+             was last presented",
     ))
 }
 
@@ -110,8 +111,9 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
         let cause = format!("the options of {} differ: {each}", node.name);
         (!conflicts.is_empty()).then(|| Finding::new(kind, cause, advice))
     };
-    let same = "restart it with the cluster's values, or change these; `store config` shows them";
-    let unused = "the cluster's values count: change the options at its next start";
+    let same = "restart it with the cluster's values, or change the cluster's settings; `store \
+         config` shows them";
+    let unused = "the cluster's values apply: update the node's options at its next start";
     let differing = finding(Kind::SettingsDiffer, differing, same);
     differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, unused))
 }
@@ -119,25 +121,27 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
 fn plain_port(node: &Node<'_>) -> Option<Finding> {
     let port = node.vitals.open_plain_port?;
     let cause =
-        format!("{} asks for client certificates, but lets anybody in at port {port}", node.name);
+        format!("{} asks for client certificates, but accepts any client on port {port}", node.name);
     Some(Finding::new(Kind::PlainPortOpen, cause, "start it with `port 0`, or with a password"))
 }
 
 fn replica(node: &Node<'_>) -> Option<Finding> {
     let from = node.vitals.refused_replica?;
     let cause = format!(
-        "a replica of Redis at {from} tries to follow {}, and gets no writes. If a sentinel promotes \
-         it, clients see old data",
+        "a Redis replica at {from} is trying to replicate from {}, and receives no writes. \
+             If a sentinel promotes it, clients will see stale data",
         node.name
     );
     let advice =
-        "stop Redis's sentinels, and then its replicas; this ends a minute after the last attempt";
+        "stop Redis's sentinels, and then its replicas; this finding clears a minute after \
+             the last attempt";
     Some(Finding::new(Kind::ReplicaRefused, cause, advice))
 }
 
 fn closed(node: &Node<'_>) -> Option<Finding> {
     let cause = format!("{} serves no clients: {}", node.name, node.closed?);
-    let advice = "restart it with what it lacks, or change the setting; `store config` shows them";
+    let advice = "restart it with the missing options, or change the setting; `store config` shows the \
+         settings";
     Some(Finding::new(Kind::NodeClosed, cause, advice))
 }
 
@@ -159,14 +163,15 @@ fn limits(status: &Status) -> Option<Finding> {
     Some(Finding::new(
         Kind::SettingsDiffer,
         format!("the servers differ in their memory limit: {groups}"),
-        "the leader's counts: restart the others with the same --memory-limit and --evict",
+        "the leader's limit applies: restart the others with the same --memory-limit and \
+             --evict",
     ))
 }
 
 fn open_ports(status: &Status) -> Option<Finding> {
     let open = status.open_to_all();
-    let cause = format!("everybody who reaches {} can read and write everything", open.join(", "));
-    let advice = "require passwords (--auth-file), or protect the ports by a firewall";
+    let cause = format!("anyone who can reach {} can read and write everything", open.join(", "));
+    let advice = "require passwords (--auth-file), or protect the ports with a firewall";
     (!open.is_empty()).then(|| Finding::new(Kind::OpenToAll, cause, advice))
 }
 
@@ -174,8 +179,8 @@ fn versions(status: &Status) -> Option<Finding> {
     let groups = groups(status.nodes().map(|node| (node.version.to_owned(), node.name)))?;
     Some(Finding::new(
         Kind::VersionsDiffer,
-        format!("there are several versions: {groups}"),
-        "restart the nodes of the older one with the new program, one after the other",
+        format!("the nodes run several versions: {groups}"),
+        "restart the nodes that run the older version with the new binary, one at a time",
     ))
 }
 
@@ -212,7 +217,8 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
                  while all servers are down",
                 ahead_ms / 1000
             ),
-            "once the clocks of the hosts are right, set it back with `store reset-time`",
+            "once the hosts' clocks are correct, set the cluster's time back with `store \
+                 reset-time`",
         )];
     }
     let servers = status.live().filter_map(|(name, _, said)| {
@@ -238,6 +244,7 @@ fn clock(name: &str, ahead_ms: u64, behind_ms: u64) -> Option<Finding> {
     let seconds = off_ms / 1000;
     let cause =
         format!("the clocks differ: that of {name} is {seconds} s {way} the cluster's time");
-    let advice = "let chrony or systemd-timesyncd set the clocks of all hosts: keys expire by them";
+    let advice = "synchronize the clocks of all hosts with chrony or systemd-timesyncd: key expiry \
+         depends on them";
     (off_ms >= OFF_MS).then(|| Finding::new(Kind::ClockOff, cause, advice).at(name))
 }

@@ -19,17 +19,18 @@ fn finding(rival: &StoppedRival) -> Finding {
     };
     let host = peer.ip();
     let cause = format!(
-        "after a recovery, the rival cluster {cluster} has given way: {server} on {host} {has} that \
-         this cluster lacks"
+        "after a recovery, the rival cluster {cluster} has yielded: {server} on {host} \
+             {has} that this cluster lacks"
     );
     let after = shared_index.map(|index| format!(" after entry {index}")).unwrap_or_default();
     let first = match (writes, uncounted_entries) {
         (0, 0) => "let its hosts join with empty data directories".to_owned(),
         _ => format!(
-            "with the directory of {server} on that host, `store log DIR` shows them{after}, and \
-             `store recover DIR --rehearse` makes a copy that serves them; write again what you need"
+            "with the directory of {server} on that host, `store log DIR` shows \
+                 them{after}, and `store recover DIR --rehearse` makes a copy that serves \
+                 them; repeat the writes that you need"
         ),
     };
-    let advice = format!("{first}, and then end this finding with `store clear-rivals`");
+    let advice = format!("{first}, and then clear this finding with `store clear-rivals`");
     Finding::new(Kind::RivalStopped, cause, advice)
 }

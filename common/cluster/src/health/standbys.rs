@@ -34,7 +34,7 @@ fn option_differs(name: &str, server: &Server, said: &Said) -> Option<Finding> {
         };
         Finding::new(
             Kind::StandbyOptionDiffers,
-            format!("{name} is a {is}, but after the loss of its disk it would join as a {other}"),
+            format!("{name} is a {is}, but if it lost its disk it would join as a {other}"),
             format!("give it {option} at its next start"),
         )
     })

@@ -182,7 +182,7 @@ fn a_leader_that_commits_nothing_is_a_problem_although_all_are_live() {
     assert_eq!(ids(&after(5)), ["writes-stalled"]);
     assert_first_finding_mentions(
         &after(7),
-        &["srv-1 has committed nothing for 7 s", "drops UDP packets"],
+        &["srv-1 has committed nothing for 7 s", "dropped UDP packets"],
     );
 }
 
@@ -250,7 +250,7 @@ fn full_disks_report_no_spare_server_then_refused_writes() {
     assert_eq!(ids(&with(&[3], Trouble::DiskFull)), ["server-trouble srv-3", "no-spare-server"]);
     assert_first_finding_mentions(
         &with(&[3], Trouble::DiskFull),
-        &["srv-3 has a problem: disk-full -> make room"],
+        &["srv-3 has a problem: disk-full -> free up space"],
     );
     for named in [&[1][..], &[2, 3]] {
         assert_eq!(ids(&with(named, Trouble::DiskFull))[0], "writes-refused");
@@ -345,19 +345,19 @@ fn a_certificate_is_a_finding_from_two_weeks_before_its_end() {
     assert_eq!(ids(&port(NOW_MS - 1)), ["certificate-expired srv-2"]);
     assert_first_finding_mentions(
         &port(NOW_MS - DAY_MS),
-        &["to clients has expired 1 d 0 h ago", "--tls-cert"],
+        &["to clients expired 1 d 0 h ago", "--tls-cert"],
     );
     let host = three_with(&[3], |it| it.vitals.host_cert_expires_ms = Some(NOW_MS + HOUR_MS));
     assert_first_finding_mentions(
         &host,
-        &["srv-3 shows to other nodes expires in 1 h 0 m", "cluster.key"],
+        &["srv-3 presents to other nodes expires in 1 h 0 m", "cluster.key"],
     );
     let shown = ClientCertificate { from: [10, 0, 0, 7].into(), expires_ms: NOW_MS + HOUR_MS };
     let client = three_with(&[1], |it| it.vitals.expiring_client_cert = Some(shown));
     assert_eq!(ids(&client), ["client-certificate-expiring srv-1"]);
     assert_first_finding_mentions(
         &client,
-        &["a client at 10.0.0.7 has shown srv-1 a certificate that expires in 1 h"],
+        &["a client at 10.0.0.7 presented srv-1 with a certificate that expires in 1 h"],
     );
 }
 
@@ -388,7 +388,7 @@ fn nodes_that_differ_or_are_closed_are_named() {
     );
     assert_first_finding_mentions(
         &three_with(&[1, 3], |it| it.open_to_all = true),
-        &["reaches srv-1, srv-3 can"],
+        &["can reach srv-1, srv-3 can"],
     );
     let old = three_with(&[2], |it| it.version = "0.0.9".to_owned());
     assert_eq!(ids(&old), ["versions-differ"]);

@@ -430,7 +430,7 @@ impl Access {
     fn note_refusal(&self, client: ClientAddress, why: &str) {
         if self.refusals.is_due(client.host(), std::time::Instant::now()) {
             let why = why.replace(char::is_control, " ");
-            tracing::warn!(%client, "no TLS with a client: {why}");
+            tracing::warn!(%client, "TLS handshake with a client failed: {why}");
         }
     }
 }

@@ -48,7 +48,7 @@ impl FromStr for ProxyPlace {
         }
         let one = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
         text.parse().or_else(one).map(ProxyPlace::Network).map_err(|_| {
-            format!("`{text}` is not where a proxy is: write it like 10.0.0.7, 10.0.0.0/24 or unix")
+            format!("`{text}` is not a proxy address: use a form like 10.0.0.7, 10.0.0.0/24 or unix")
         })
     }
 }
@@ -93,7 +93,7 @@ impl Proxies {
         let why = match read {
             Ok(Ok(client)) => return Some(client),
             Ok(Err(why)) => why,
-            Err(_) if has_signature(input) => "its header did not come in time",
+            Err(_) if has_signature(input) => "its header did not arrive in time",
             Err(_) => return Some(peer),
         };
         if self.refusals.is_due(peer.host(), Instant::now()) {
@@ -128,13 +128,13 @@ impl Proxies {
                     return Ok(client.unwrap_or(peer));
                 }
                 Err(Error::BufferTooShort) if input.len() >= MAX_HEADER_BYTES => {
-                    return Err("its header has more than 4 KiB");
+                    return Err("its header is larger than 4 KiB");
                 }
                 Err(Error::BufferTooShort) => {}
                 Err(_) => return Err("its header is malformed"),
             }
             if !matches!(socket.read_buf(input).await, Ok(1..)) {
-                return Err("it ended within its header");
+                return Err("it ended in the middle of its header");
             }
         }
     }

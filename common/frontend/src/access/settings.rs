@@ -132,7 +132,8 @@ impl Access {
         self.directives.obey(settings);
         if self.needs_login() && !rules.needs_login() && rules.users.is_some() {
             tracing::warn!(
-                "a client has given `default` no password: CONFIG SET requirepass sets one"
+                "a client has left the user `default` without a password: set one with \
+                     CONFIG SET requirepass"
             );
         }
         match (self.in_force.rules().closed, &rules.closed) {

@@ -116,15 +116,17 @@ pub(super) fn refusal(error: &io::Error) -> Option<String> {
             format!("its certificate is refused: {}", pki::explain(refusal, Usage::Client))
         }
         rustls::Error::NoCertificatesPresented => {
-            "it shows no certificate, and --tls-client-ca requires one. Clients also show none if \
-             theirs is of another authority, or has a key that is not supported, such as P-521"
+            "it presented no certificate, and --tls-client-ca requires one. Clients also \
+                 present none if theirs was issued by another authority, or has an unsupported \
+                 key type, such as P-521"
                 .to_owned()
         }
         rustls::Error::AlertReceived(alert) => {
-            format!("it says {alert:?}: does it know the authority and the name of --tls-cert?")
+            format!("it sent the alert {alert:?}: does it know the authority and the name of \
+                 --tls-cert?")
         }
         rustls::Error::PeerIncompatible(why) => {
-            format!("it has no TLS version, cipher or kind of key in common with us ({why:?})")
+            format!("it has no TLS version, cipher or key type in common with this node ({why:?})")
         }
         _ => return None,
     })

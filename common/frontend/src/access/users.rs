@@ -31,9 +31,9 @@ use super::hashing::{PasswordCheck, Secret, Verifier, secret};
 
 const COLONS: &str = "write a colon in a password as \\:";
 
-const TWO_READINGS: &str = "the password ends at the second colon, and the rest is taken for a \
-    prefix of keys, while memcached takes it for a part of the password. For a prefix, write \
-    name:password:prefix:rw. For a colon in the password, write name:pass\\:word";
+const TWO_READINGS: &str = "the password ends at the second colon, and the rest is read as a key prefix, whereas \
+     memcached reads it as part of the password. For a prefix, write name:password:prefix:rw. \
+     For a colon in the password, write name:pass\\:word";
 
 const BLANKS: &str = "the name or the password begins or ends with a space: the user can log in \
     with the spaces or without them. Remove them";

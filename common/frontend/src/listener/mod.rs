@@ -256,8 +256,9 @@ async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
         *warned = Some(Instant::now());
         tracing::warn!(
             %error,
-            "could not accept a client connection; trying again. If files are the problem, \
-             raise the limit (ulimit -n) or lower the number of connections"
+            "could not accept a client connection; trying again. If the process is out of \
+                 file descriptors, raise the limit (ulimit -n) or lower the number of \
+                 connections"
         );
     }
     tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -36,7 +36,7 @@ impl Workers {
         let start = || {
             let mut builder = Builder::new_multi_thread();
             let started = builder.worker_threads(threads - 1).thread_name("worker").enable_all();
-            let warn = |error: &io::Error| tracing::warn!(%error, "one thread serves all clients");
+            let warn = |error: &io::Error| tracing::warn!(%error, "could not start the worker threads, so one thread serves all clients");
             started.build().inspect_err(warn).ok()
         };
         Workers { runtime: (threads > 1).then(start).flatten(), on_the_loop: Arc::default() }

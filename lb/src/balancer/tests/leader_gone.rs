@@ -193,7 +193,7 @@ fn the_events_say_why_another_server_leads() {
         (handed_over(3, HandOver::Stop), ", because srv-1 has handed over: it was asked to stop"),
         (
             handed_over(3, HandOver::Operator),
-            ", because srv-1 has handed over: an operator has asked for it",
+            ", because srv-1 has handed over: an operator requested it",
         ),
         // The recorded handover is from an earlier term, and the reason for this one has not been
         // reported yet.

@@ -36,36 +36,37 @@ pub static ALL: &[Directive] = &[
     used("appendfilename", FileName, "appendonly.aof", FILES).lenient(),
     used("appendonly", YesNo, "yes", FILES).scope(Cluster).lenient(),
     used("bind", List, "* -::*",
-        "clients are served at every address, and with only `::` also at 127.0.0.1. The further ports \
+        "clients are served at every address, and with only `::` also at 127.0.0.1. The additional ports \
          use `0.0.0.0` if it is listed, or else the first address that other hosts can reach. Any \
-         other address that the host lacks is left out"),
+         other address that the host does not have is skipped"),
     used("client-output-buffer-limit", OutputLimits,
         "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", CLIENTS).scope(Port).lenient(),
     used("client-query-buffer-limit", BytesFrom(1024 * 1024), "1073741824", CLIENTS).scope(Port).lenient(),
     used("daemonize", YesNo, "no",
-        "`store redis-server` returns once it serves, unless it is a container's first process, or \
+        "`store redis-server` returns once it is ready, unless it is a container's first process, or \
          is `supervised` by systemd"),
     used("databases", Between(1, i32::MAX as i64), "16",
-        "there are always 256. More get a warning, and `SELECT` of one of those closes the connection").lenient(),
+        "there are always 256. A higher value causes a warning, and `SELECT` of a database \
+         beyond those closes the connection").lenient(),
     used("dbfilename", FileName, "", FILES).lenient(),
     used("dir", Text, "",
-        "the data are in `store-data` within it. `--dir` may name either, or a directory that `store \
-         up` or `store restore` has made"),
+        "the data is in its subdirectory `store-data`. `--dir` may name either of the two, or a \
+         directory created by `store up` or `store restore`"),
     used("hide-user-data-from-log", YesNo, "no", "slow requests are not logged"),
     used("include", Path, "", SAME).scope(File),
     used("logfile", Path, "",
-        "the log also goes to standard error. A file that cannot be written is a warning").lenient(),
+        "the log also goes to standard error. A file that cannot be written causes a warning").lenient(),
     used("maxclients", Between(1, u32::MAX as i64), "10000", SAME).scope(Port).option("max-connections"),
     used("maxmemory", Bytes, "0", SAME).scope(Cluster).option("memory-limit"),
     used("maxmemory-clients", BytesOrPercent, "0", CLIENTS).scope(Port).lenient(),
     used("maxmemory-policy", Text, "noeviction", SAME).scope(Cluster),
     used("notify-keyspace-events", Text, "", SAME).scope(Cluster).option("notify-keyspace-events"),
-    used("pidfile", Path, "", "a file that cannot be written is a warning").lenient(),
+    used("pidfile", Path, "", "a file that cannot be written causes a warning").lenient(),
     used("port", Text, "6379",
-        "[further ports](security.md#what-listens) are open. With `port 0` and no `tls-port`, clients \
+        "[additional ports](security.md#what-listens) are open. With `port 0` and no `tls-port`, clients \
          are served only at the `unixsocket`"),
     used("protected-mode", YesNo, "yes",
-        "without a password, it listens only at 127.0.0.1 and `::1`. The image turns this off by \
+        "without a password, the store listens only on 127.0.0.1 and `::1`. The image turns this off with \
          `STORE_PROTECTED_MODE=no`"),
     used("rdbchecksum", YesNo, "yes", "with `no`, a load skips the checksum").scope(Cluster).lenient(),
     used("rename-command", List, "", ACLS).scope(File),
@@ -81,8 +82,8 @@ pub static ALL: &[Directive] = &[
     used("tls-key-file", Path, "", TLS),
     used("tls-port", Text, "0",
         "`port` and the Unix socket stay open without TLS. If clients need certificates and no \
-         password, `port` must be written; beside `--ip`, `--listen` or `--join`, give \
-         `--plain-port`. The Sentinel port needs TLS, and names the `tls-port`"),
+         password, `port` must be set explicitly; with `--ip`, `--listen` or `--join`, give \
+         `--plain-port`. The Sentinel port requires TLS, and reports the `tls-port`"),
     used("unixsocket", Path, "", SAME).option("unix-socket"),
     used("unixsocketgroup", Text, "", SAME).option("unix-group"),
     used("unixsocketperm", Text, "0", SAME).option("unix-mask"),

@@ -259,7 +259,7 @@ pub(super) mod tests {
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[1], "lb-1 at 127.0.0.1:5002 (pid 7, up 1 m 0 s)");
         let said =
-            "warning: the leader srv-2 is not seen from lb-1: srv-10 passes requests on to it";
+            "warning: the leader srv-2 is unreachable from lb-1: srv-10 relays requests to it";
         assert_eq!(lines[7], said, "{text}");
     }
 
