@@ -1,11 +1,11 @@
-//! Two load balancers, which servers and clients list in any order.
+//! Tests two load balancers, which servers and clients may list in any order.
 //!
-//! - The client library goes on counting when both are killed, the leader hangs, and the next
-//!   leader is killed.
-//! - A load balancer that hangs fails no command.
-//! - Without any, `status` and `backup` ask the servers.
-//! - One that has lost its memory founds no second cluster.
-//! - One that comes later is introduced to the servers, which remember it.
+//! - The client library keeps incrementing a counter when both are killed, the leader hangs, and
+//!   the next leader is killed.
+//! - A hung load balancer causes no command to fail.
+//! - Without a load balancer, `status` and `backup` query the servers.
+//! - A load balancer that has lost its state does not create a second cluster.
+//! - A load balancer added later is announced to the servers, which remember it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Nodes that are added, stopped and removed one by one, and what the commands say about them.
+//! Tests adding, stopping and removing nodes one at a time, and the output of those commands.
 
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Channels while leaders die, nodes fall silent, and subscribers do not read.
+//! Tests pub/sub while leaders die, nodes stop responding, and subscribers stop reading.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
-//! All kinds of faults at once, on real processes under load. In the end, every answer must have
-//! been true.
+//! Injects all kinds of faults at once into real processes under load, then verifies every reply.
 //!
 //! A seed chooses faults on three independent tracks:
 //!
@@ -9,32 +8,33 @@
 //! | processes | `kill -9` of a server, of the leader, of all servers at once, of a load balancer; SIGSTOP; a stop and a start |
 //! | operator | a lost disk, `addsrv` of one more server, `removesrv` and its return, `transfer` |
 //!
-//! Faults last from 60 ms to 3.5 s and overlap. All are taken back, except a lost disk. Until all
-//! servers vote again, no other disk is lost and no server removed.
+//! Faults last from 60 ms to 3.5 s and overlap. All are reverted, except a lost disk. No further
+//! disk is lost and no server is removed until all servers vote again.
 //!
-//! Meanwhile, clients of every node send pipelined reads and writes to shared keys, in both
-//! protocols, and note every request with its time. The [workload](crate::workload) runs beside them.
-//! In the end all faults stop. Within seconds every node must store a value, and every server must
-//! vote. Then:
+//! Meanwhile, clients of every node send pipelined reads and writes to shared keys in both
+//! protocols, and record every request with its time. The [workload](crate::workload) runs
+//! alongside them. Once the faults stop, every node must store a value and every server must vote
+//! within seconds. The test then checks the following:
 //!
-//! - Every server holds exactly what the workload was told.
+//! - Every server's data matches the replies that the workload received.
 //! - The history of each key is linearizable. After `outcome unknown` or a broken connection, a
 //!   write may take effect once, at any later time, or never. After `not executed` it must not.
-//! - No two increments of a counter got the same number, and a later one never got a lower number.
-//!   Each counter equals its acknowledged increments, plus at most those of unknown outcome.
-//! - While a load balancer was cut off from the leader, and nothing else went wrong, its clients
-//!   got answers.
-//! - A `cas` token belongs to one value, all keystores print the same, no process ended by itself,
-//!   and every answer is one that is documented.
+//! - No two increments of a counter returned the same number, and a later one never returned a
+//!   lower number. Each counter equals its acknowledged increments, plus at most those with an
+//!   unknown outcome.
+//! - Clients of a load balancer that was cut off from the leader still got replies, provided that
+//!   no other fault was active.
+//! - Each `cas` token belongs to one value, all keystores print the same contents, no process
+//!   exited on its own, and every reply is a documented one.
 //!
-//! If the test fails, it prints the seed, a timeline, and the history around the first answer
-//! without an explanation. It keeps all folders, logs and the whole history.
+//! On failure, the test prints the seed, a timeline, and the history around the first unexplained
+//! reply. It keeps all directories, logs and the complete history.
 //!
-//! As root, each node has a network namespace of its own, so that the network can be cut in any
-//! way. Otherwise the test leaves out that part, and says so.
+//! When run as root, each node gets its own network namespace, which allows arbitrary partitions.
+//! Otherwise the test skips network faults and reports that.
 //!
-//! `STORE_CHAOS_SECONDS=600 STORE_CHAOS_SERVERS=5 STORE_CHAOS_SEED=7` plays longer.
-//! `STORE_CHAOS_OPTIONS='--reads lease --dead-after 2s'` gives the servers further options.
+//! `STORE_CHAOS_SECONDS=600 STORE_CHAOS_SERVERS=5 STORE_CHAOS_SEED=7` selects a longer run.
+//! `STORE_CHAOS_OPTIONS='--reads lease --dead-after 2s'` passes extra options to the servers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! What commands say when something is wrong: refused starts; load balancers and servers that are
-//! gone, hang or have no leader; damaged settings; wrong words and keys; removed servers; another
-//! user; mistyped names.
+//! Tests what commands report when something is wrong: refused starts, missing or hung nodes, no
+//! leader, damaged settings, invalid arguments or keys, removed servers, another user's directory,
+//! and mistyped names.
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;

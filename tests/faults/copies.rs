@@ -1,5 +1,6 @@
-//! Folders that were copied, or put back to an earlier state. The cluster accepts only the one
-//! that ran last and turns the others away. Both sides say why, and no acknowledged write is lost.
+//! Tests data directories that were copied or rolled back. The cluster must accept only the copy
+//! that ran last and reject the others. Both sides must report the reason, and no acknowledged
+//! write may be lost.
 
 use std::fs;
 use std::path::Path;

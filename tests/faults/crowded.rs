@@ -1,7 +1,7 @@
-//! A machine with twice as many busy threads as processors. No other server is elected, and the
-//! end of the leader's process is still noticed at once.
+//! Tests a machine with twice as many busy threads as CPUs. The leader must not change, and the
+//! exit of its process must still be detected immediately.
 //!
-//! `STORE_CROWDED_SECONDS=600` plays it for ten minutes.
+//! `STORE_CROWDED_SECONDS=600` runs the test for ten minutes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,13 +1,13 @@
-//! Calls of the file system fail under the [workload](crate::workload): each of write, sync, open,
-//! rename and unlink, with each of 11 errors or a short write; once, for 2 s and for 8 s; on one
-//! server and on all three. No server ends for good. Afterwards all servers store again, and hold
-//! exactly what their clients were told.
+//! Injects file system errors under the [workload](crate::workload). Each of write, sync, open,
+//! rename and unlink fails with each of 11 errors or a short write: once, for 2 s and for 8 s, on
+//! one server and on all three. No server may exit permanently. Afterwards, all servers must accept
+//! writes again, and their data must match the replies that clients received.
 //!
-//! Further tests fail each truncation, then some renames while a snapshot arrives, and refuse threads
-//! until the servers panic. They also check what `up`, `status` and `stop` say meanwhile.
+//! Other tests fail each truncation, fail some renames while a snapshot arrives, and fail thread
+//! creation until the servers panic. They also check what `up`, `status` and `stop` report.
 //!
-//! By default a sample is played. `STORE_DISK_ERRORS=0` plays all cases from number 0 on, which takes
-//! about half an hour.
+//! Only a sample runs by default. `STORE_DISK_ERRORS=0` runs all cases starting at number 0, which
+//! takes about half an hour.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Servers whose leaders are killed. A new leader follows, and there are never
-//! two in one term. Without a majority, nothing is acknowledged. Service resumes by itself.
+//! Tests killing leaders. A new leader must be elected, with never two in one term. Nothing may be
+//! acknowledged without a majority, and service must resume automatically.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
-//! Hosts of `store redis-server --join` find each other, with names and addresses as real networks
-//! give them. Each host is a network namespace with its own `/etc/hosts`. This needs root.
+//! Tests that hosts started with `store redis-server --join` find each other under realistic name
+//! resolution and address changes. Each host is a network namespace with its own `/etc/hosts`, so
+//! these tests require root.
 
 use std::collections::BTreeMap;
 use std::fs;

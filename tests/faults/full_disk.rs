@@ -1,5 +1,6 @@
-//! Three servers on a disk that is really full. Writes of every kind are refused with a clear error,
-//! reads continue, and writes resume by themselves. A crash meanwhile loses nothing.
+//! Tests three servers on a disk that is actually full. Every kind of write must fail with a clear
+//! error, reads must continue, and writes must resume automatically once there is space. A crash in
+//! the meantime must lose nothing.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
-//! Clients that request much data get all of it, from every node, and many may store large values
-//! at once. Clients that do not read their replies take no memory from others, and cause no
-//! election.
+//! Tests clients that transfer a lot of data. Every node must deliver large replies completely, and
+//! many clients may store large values at once. Clients that do not read their replies must not
+//! take memory from others or cause an election.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,5 +1,5 @@
-//! A cluster whose ports for clients require users and TLS. Clients use it, and `store` looks
-//! after it with the cluster key alone.
+//! Tests a cluster whose client ports require a login and TLS. The `store` commands must be able to
+//! administer it with only the cluster key.
 
 use std::fs;
 use std::io::{Read, Write};

@@ -1,4 +1,5 @@
-//! Commands advise the way in which the user has started. `tests/packages` has units and containers.
+//! Tests that the advice printed by commands matches the way the user started the store.
+//! `tests/packages` covers service units and containers.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Bad configurations, ports, folders and protocol lines, and floods of requests. Each gets an
-//! answer that says what is wrong and what to do. Nothing crashes, and memory stays bounded.
+//! Tests invalid configurations, ports, directories and protocol lines, as well as request floods.
+//! Errors must explain the problem and the remedy, nothing may crash, and memory must stay bounded.
 
 use std::net::UdpSocket;
 use std::time::Instant;

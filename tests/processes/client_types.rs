@@ -1,4 +1,5 @@
-//! `client` and the library see every type, database and key alike.
+//! Tests that `client` and the client library handle every data type, database and key
+//! consistently.
 
 use std::collections::BTreeMap;
 use std::fs;

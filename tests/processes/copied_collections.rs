@@ -1,5 +1,5 @@
-//! Collections of all types in `client dump` and `load`, and in backups. The large ones just exceed
-//! a page.
+//! Tests collections of every type in `client dump`, `client load` and backups. The large
+//! collections are slightly larger than one page.
 
 use std::fs;
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! `config get cluster`, as clients with auto discovery use it: they ask one node after another, and
-//! take a list only if its version is higher than any that they have seen.
+//! Tests `config get cluster` the way auto-discovery clients use it: they poll the nodes in turn,
+//! and accept a list only if its version is higher than any they have seen.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
-//! `store doctor` on a new machine, beside a healthy cluster, and when a server is away and others
-//! can read the key.
+//! Tests `store doctor` on a new machine, with a healthy cluster, with a server down, and with a
+//! cluster key that other users can read.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,5 +1,6 @@
-//! Every command in unsuitable surroundings: a missing folder, the port of another system, a
-//! closed output pipe, another cluster on the machine. `client bench` leaves nothing behind.
+//! Tests the commands in unsuitable environments: a missing directory, a port that belongs to
+//! another service, a closed output pipe, or another cluster on the machine. Also checks that
+//! `client bench` cleans up its keys.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! The other ways to a port for clients: its Unix socket, and a proxy that names its clients.
+//! Tests the other ways to reach a client port: a Unix socket, and a proxy that passes on client
+//! addresses with the PROXY protocol.
 
 use std::fs;
 use std::io::{Read, Write};

@@ -1,5 +1,6 @@
-//! Three servers as a cache, with `--evict lru` and a memory limit. A full cache still stores,
-//! items in use survive, and all servers evict the same items, also under the next leader.
+//! Tests three servers used as a cache, with `--evict lru` and a memory limit. A full cache must
+//! accept writes and keep items that are in use, and all servers must evict the same items, even
+//! after a leader change.
 
 use std::collections::BTreeMap;
 

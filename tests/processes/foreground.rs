@@ -1,5 +1,5 @@
-//! `store up --foreground`, also as `store redis-server`. `tests/shipping` has it on several hosts and
-//! in a container.
+//! Tests `store up --foreground` and `store redis-server`. `tests/shipping` covers them on several
+//! hosts and in a container.
 
 use std::fs;
 use std::net::SocketAddr;

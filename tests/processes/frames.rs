@@ -1,5 +1,5 @@
-//! memcached's binary protocol, frame by frame: the answer to each opcode at a server, through a load
-//! balancer, and at a memcached beside them.
+//! Tests memcached's binary protocol by checking the reply to each opcode at a server, through a
+//! load balancer, and at a real memcached.
 
 use crate::differential::{exchange, frame};
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! The program still reads a folder of each released format. The commands print exactly what is
-//! stored beside it, and a server starts from it.
+//! Tests that the program can still read a data directory of each released format. The commands
+//! must print exactly the output stored next to the directory, and a server must start from it.
 //!
-//! `UPDATE_GOLDEN=1 cargo test --test processes golden_folders::` makes the folder of the
-//! newest format if it is not there, and writes what the commands print.
+//! `UPDATE_GOLDEN=1 cargo test --test processes golden_folders::` creates the directory for the
+//! newest format if it is missing, and records the output of the commands.
 
 use crate::golden_maker;
 

@@ -1,4 +1,5 @@
-//! Values and files as people type and save them, and the store's text at a terminal.
+//! Tests the parsing of values and files as users type and save them, and the escaping of stored
+//! text on a terminal.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,5 +1,5 @@
-//! The commands that read a server's directory, after a kill that came before the server had recorded
-//! its last commits.
+//! Tests the commands that read a server's directory when the server was killed before it recorded
+//! its latest commits.
 
 use std::path::Path;
 

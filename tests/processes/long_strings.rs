@@ -1,4 +1,4 @@
-//! Strings in chunks, as both protocols, watchers and the tools see them.
+//! Tests strings that are stored in chunks, as seen through both protocols, watchers and the tools.
 
 use serde_json::Value;
 use support::background::Background;

@@ -1,5 +1,6 @@
-//! Commands, protocols and the life of a cluster, on real processes. These tests run on any build,
-//! and must pass on a slow or busy machine. `tests/support/src/lib.rs` has the rules.
+//! Tests commands, protocols and the cluster lifecycle on real processes. These tests run with any
+//! build profile and must pass on a slow or busy machine. See `tests/support/src/lib.rs` for the
+//! rules.
 //!
 //! ```text
 //! cargo test --workspace --test processes             # all

@@ -1,4 +1,4 @@
-//! bash completes commands and options, and each command has a manual page.
+//! Tests shell completion of commands and options, and checks that each command has a manual page.
 
 use std::fs;
 use std::process::Command;

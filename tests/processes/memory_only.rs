@@ -1,4 +1,4 @@
-//! `--memory-only`, and Redis's flags that may imply it.
+//! Tests `--memory-only` and the Redis flags that can imply it.
 
 use std::fs;
 

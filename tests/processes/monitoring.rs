@@ -1,5 +1,5 @@
-//! The HTTP port: metrics, alerts and the Grafana dashboard fit the manual; health and readiness;
-//! the dashboard shows a failover; bad and slow HTTP clients.
+//! Tests the HTTP port: agreement of metrics, alerts and the Grafana dashboard with the manual,
+//! health and readiness checks, the built-in dashboard, and malformed or slow HTTP clients.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,5 @@
-//! A restore to exact indexes and times, with a log that was kept: from a backup, or from the
-//! first entry on.
+//! Tests restoring to an exact log index or time using a retained log, starting either from a
+//! backup or from the first entry.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `store pre-stop` without Kubernetes. `tests/shipping/helm/rolling_updates.rs` runs it as a hook.
+//! Tests `store pre-stop` without Kubernetes. `tests/shipping/helm/rolling_updates.rs` runs it as a
+//! hook.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;

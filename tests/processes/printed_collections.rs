@@ -1,4 +1,4 @@
-//! `store log`, `store keystore` and `store verify` with the collections that real commands make.
+//! Tests `store log`, `store keystore` and `store verify` on collections created by real commands.
 
 use serde_json::Value;
 use support::background::Background;

@@ -1,10 +1,12 @@
-//! memcached's protocol, byte by byte: the answers to each command and flag at a server, through a
-//! load balancer, and at a memcached beside them. `differential/` sends random requests, which
-//! both must answer alike, and damaged ones, whose answers must not go to others
-//! (`STORE_MUTATIONS=10000000` sends so many).
+//! Tests memcached's text protocol by checking the exact reply to each command and flag at a
+//! server, through a load balancer, and at a real memcached.
 //!
-//! In an answer, `<cas>` stands for any number. What is newer than memcached 1.6.18, and what
-//! differs for a reason, is marked; the reasons are in `docs/reference/memcached-differences.md`.
+//! `differential/` sends random requests, which must get the same replies from both
+//! implementations, and corrupted requests, whose replies must not be matched to other requests.
+//! `STORE_MUTATIONS=10000000` sets the number of corrupted requests.
+//!
+//! In an expected reply, `<cas>` matches any number. Features newer than memcached 1.6.18 and
+//! intentional differences are marked. `docs/reference/memcached-differences.md` gives the reasons.
 
 use crate::differential::{self, mutated};
 use std::io::{Read, Write};

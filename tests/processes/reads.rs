@@ -1,4 +1,4 @@
-//! Reads through a load balancer take one round trip, for as long as a majority answers.
+//! Tests that reads through a load balancer take one round trip as long as a majority responds.
 
 use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};

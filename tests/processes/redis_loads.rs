@@ -1,4 +1,5 @@
-//! What each command that reads Redis's files reports as left out, and how it reads renamed commands.
+//! Tests how each command that loads Redis files reports skipped data and resolves renamed
+//! commands.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `store redis-server` as the process that Redis's operators know: its sockets, its files and its end.
+//! Tests that `store redis-server` behaves like a Redis process with respect to sockets, files and
+//! shutdown.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};

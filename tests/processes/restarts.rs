@@ -1,4 +1,4 @@
-//! `store start` and `store restart`, and the configuration file that they read again.
+//! Tests `store start` and `store restart`, including that they reload the configuration file.
 
 use std::fs;
 

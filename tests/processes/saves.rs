@@ -1,4 +1,5 @@
-//! Which state `SAVE`, `BGSAVE` and their relatives put into `dump.rdb`. Valkey runs the same cases.
+//! Tests which state `SAVE`, `BGSAVE` and related commands write to `dump.rdb`. The same cases also
+//! run against Valkey.
 
 use std::collections::BTreeSet;
 use std::fs;

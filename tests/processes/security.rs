@@ -1,5 +1,5 @@
-//! The cluster key is replaced while clients write and nodes restart, without an error; also by
-//! certificates. The audit log tells who did what.
+//! Tests replacing the cluster key, with a new key or with certificates, while clients write and
+//! nodes restart without errors. Also tests that the audit log records who did what.
 
 use std::fs;
 use std::path::Path;

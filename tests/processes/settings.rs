@@ -1,4 +1,4 @@
-//! The settings and the users of a cluster: nodes inherit them, and they change while it runs.
+//! Tests that nodes inherit the cluster's settings and users, and that both can change at runtime.
 
 use std::fs;
 use std::net::SocketAddr;

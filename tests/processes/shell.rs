@@ -1,4 +1,4 @@
-//! `client shell` at a terminal completes lines and remembers them.
+//! Tests `client shell` on a terminal, including completion and history.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A standby on one machine, through all commands that concern it.
+//! Tests every command that concerns a standby, on a single machine.
 
 use serde_json::Value;
 use support::background::Background;

@@ -1,8 +1,8 @@
-//! Monitoring tools find in `stats` what they find at a memcached.
+//! Tests that monitoring tools find the same statistics in `stats` as they do in memcached.
 //!
-//! Prometheus' memcached_exporter reads `stats`, `stats items`, `stats slabs` and some settings.
-//! Telegraf's plugin reads `stats`. Both look figures up by name, and leave out a chart if its name
-//! is missing. The exporter reports `memcached_up 0` if a value has another form than it expects.
+//! Prometheus's `memcached_exporter` reads `stats`, `stats items`, `stats slabs` and some settings.
+//! Telegraf's plugin reads `stats`. Both look up statistics by name and omit a chart if its name is
+//! missing. The exporter reports `memcached_up 0` if a value has an unexpected format.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

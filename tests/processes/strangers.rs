@@ -1,6 +1,6 @@
-//! Peers that have the cluster key but must not take part: of another version or cluster, at a
-//! silent address, or with an id, name or address that is alive elsewhere. Each is refused, and
-//! both sides get the reason.
+//! Tests peers that have the cluster key but must not join: those with another version or cluster,
+//! an unreachable address, or an ID, name or address that a live node uses. Each must be refused,
+//! and both sides must learn the reason.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Transactions by the library's builder and by `client txn`.
+//! Tests transactions through the client library's builder and `client txn`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

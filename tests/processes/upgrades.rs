@@ -1,8 +1,8 @@
-//! Three servers and a load balancer are upgraded to a program with newer formats, one after the
-//! other, and back again, under load and without an error. The cluster uses the new formats only
-//! once all servers read them. From then on, the old program refuses to start.
+//! Upgrades three servers and a load balancer one at a time to a program with newer formats, and
+//! downgrades them again, under load and without errors. The cluster uses the new formats only once
+//! all servers can read them. After that, the old program refuses to start.
 //!
-//! A debug build plays the newer program. `docs/reference/upgrades.md` has the promises.
+//! A debug build simulates the newer program. `docs/reference/upgrades.md` lists the guarantees.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! `redis://` and `rediss://` name a cluster with its login and database. No message has the password.
+//! Tests `redis://` and `rediss://` URLs, which specify a cluster, login and database. No message
+//! may reveal the password.
 
 use std::fs;
 

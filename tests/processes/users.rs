@@ -1,4 +1,4 @@
-//! Users whose passwords and rights change while they are connected.
+//! Tests changing the passwords and permissions of connected users.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! `store status --watch` at a terminal shows the cluster, and leaves the terminal as it was, also
-//! after SIGTERM. Elsewhere it prints plain text.
+//! Tests `store status --watch`. On a terminal it must show the cluster and restore the terminal on
+//! exit, even after SIGTERM. Otherwise it must print plain text.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};

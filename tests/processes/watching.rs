@@ -1,4 +1,5 @@
-//! Watches by the library and by `client watch`, the waiters of locks, and the examples.
+//! Tests watches through the client library and `client watch`, as well as the lock waiters and
+//! examples that use them.
 
 #[path = "../../client/examples/configuration.rs"]
 #[expect(dead_code, reason = "its `main`")]

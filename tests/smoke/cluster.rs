@@ -1,6 +1,6 @@
-//! A whole cluster, as its first user meets it: `up` from an empty folder to the first `set`, with
-//! the commands that it suggests; `down`; a fixed cluster from
-//! both forms of `config.json`; a load balancer that returns. All servers end with the same files.
+//! Tests the basic operation of a cluster: `up` in an empty directory, the commands that it
+//! suggests, `down`, a load balancer restart, and fixed clusters in both `config.json` formats.
+//! Also checks that the files of all servers have the same contents.
 
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};

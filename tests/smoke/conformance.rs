@@ -1,5 +1,5 @@
-//! memcached's clients at every node: exact answers, numbered writes, and libmemcached's own test.
-//! Also our client at a real memcached, if one is installed.
+//! Tests memcached conformance at every node: exact replies, deduplication of numbered writes, and
+//! libmemcached's own test program. Also runs our client against a real memcached, if installed.
 
 use std::process::Command;
 

@@ -1,6 +1,8 @@
-//! The main uses, on real processes: a cluster from `up` to `down`, clients of both protocols, a
-//! failover, a swap with Redis, and backups. `cargo test --workspace` runs them on any build, so they
-//! must pass on a slow or busy machine. The suite `processes` has all other such tests.
+//! Smoke tests of the main use cases on real processes: a cluster from `up` to `down`, clients of
+//! both protocols, a failover, swapping data files with Redis, and backups.
+//!
+//! `cargo test --workspace` runs these tests with any build profile, so they must pass on a slow or
+//! busy machine. The remaining tests of this kind are in the `processes` suite.
 
 mod cluster;
 mod conformance;

@@ -1,6 +1,6 @@
-//! Looking at files, and bringing data to safety. `log` and `keystore` with their options;
-//! `verify` on live, stopped and damaged folders; a backup that becomes a new cluster, unless it
-//! is damaged; `recover` with one survivor, whose old fellow members stay out.
+//! Tests the commands that inspect files and rescue data: `log`, `keystore`, `verify` on live,
+//! stopped and damaged directories, `backup` and `restore`, and `recover` from a single surviving
+//! server, after which the former members must not rejoin.
 
 use std::fs;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! Redis clients of a load balancer, while leaders are killed.
+//! Tests Redis clients that stay connected to a load balancer while leaders are killed.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

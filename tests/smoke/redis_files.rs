@@ -1,4 +1,5 @@
-//! `store redis-server` on Redis's own files. `tests/shipping/moving_in/swap.rs` has real servers.
+//! Tests `store redis-server` with Redis's RDB and AOF files. For tests against real Redis servers,
+//! see `tests/shipping/moving_in/swap.rs`.
 
 use std::fs;
 use std::net::SocketAddr;

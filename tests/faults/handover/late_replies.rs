@@ -1,4 +1,5 @@
-//! Clients that wait behind a slow script, or have said nothing yet, notice no restart.
+//! Tests that a restart is invisible to clients that are waiting for a slow script or have not sent
+//! anything yet.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What clients see when a load balancer restarts or stops. Stock clients are in
-//! `tests/clients/run_restarts`.
+//! Tests what clients observe when a load balancer restarts or stops. `tests/clients/run_restarts`
+//! covers third-party clients.
 
 mod late_replies;
 mod preflight;

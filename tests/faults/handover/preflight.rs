@@ -1,4 +1,4 @@
-//! `store restart` stops nothing for a start that would fail.
+//! Tests that `store restart` stops nothing if the subsequent start would fail.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};

@@ -1,4 +1,4 @@
-//! Sentinel's protocol.
+//! Tests the Redis Sentinel protocol.
 
 use std::net::TcpStream;
 use std::{fs, thread};

@@ -1,4 +1,5 @@
-//! The key browser's paths with collections whose pages are limited by more than their count.
+//! Tests the key browser's HTTP endpoints with collections whose pages are limited by more than the
+//! element count.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Administration at the HTTP port: what the token opens, and who is refused, such as wrong
-//! tokens, other sites and tokens that are easy to guess. Also behind a proxy with TLS.
+//! Tests administration over HTTP, directly and behind a TLS proxy: which operations the token
+//! permits, and the rejection of wrong tokens, cross-site requests and weak tokens.
 
 mod collections;
 

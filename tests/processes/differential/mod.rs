@@ -1,9 +1,10 @@
-//! Random requests that a server and a memcached must answer alike.
+//! Generates random requests to which a server and a real memcached must reply identically.
 //!
-//! The seed determines the bytes of a connection, valid or not, and their division into pieces.
-//! Requests whose answers may differ are left out: those in docs/reference/memcached-differences.md,
-//! those that show cas tokens, and those that depend on the current second. So numbers are changed
-//! but never read, and times are 0, far away or over.
+//! The seed determines the bytes sent on a connection, valid or not, and how they are split into
+//! pieces. Requests whose replies may differ are excluded: those listed in
+//! `docs/reference/memcached-differences.md`, those that expose CAS tokens, and those that depend
+//! on the current second. Numbers are therefore modified but never read, and expiry times are 0,
+//! far in the future, or in the past.
 
 pub(crate) mod mutated;
 

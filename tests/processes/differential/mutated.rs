@@ -1,8 +1,8 @@
-//! Damaged requests to a server alone: no answer may come to another request than its own.
+//! Sends corrupted requests to a server and checks that no reply is matched to the wrong request.
 //!
-//! Behind each damaged request follows a *probe*, which stores a number and reads it. Its answer
-//! must have that number. A damaged request may swallow probes, if it announces a longer value. So
-//! probes may go unanswered, but never be answered wrongly.
+//! Each corrupted request is followed by a *probe*, which stores a number and reads it back. The
+//! reply must contain that number. A corrupted request that announces a longer value may consume
+//! probes, so a probe may get no reply, but never a wrong one.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! Collections of each type in both forms. Commands make them, so the folder pins their entries.
+//! Generates collections of each type in both representations. They are created by real commands,
+//! so the golden directory also pins the log entries of those commands.
 
 use std::time::Duration;
 

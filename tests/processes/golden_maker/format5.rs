@@ -1,4 +1,4 @@
-//! The entries and items that only format 5 has.
+//! Generates the log entries and items that were introduced in format 5.
 
 use model::limits::MAX_STRING_BYTES;
 use model::transaction::{Builder, Done, Effects, Reply, ReplyForm, Shape, Transaction};

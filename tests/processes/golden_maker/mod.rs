@@ -1,6 +1,5 @@
-//! Writes the folder of a server, and a backup, with something of everything
-//! that the formats of this version know. Ids and salts are random, so each
-//! run gives other bytes of the same meaning.
+//! Writes a server directory and a backup that contain an example of everything the current formats
+//! support. IDs and salts are random, so each run produces different bytes with the same meaning.
 
 mod collections;
 mod format5;

@@ -1,4 +1,4 @@
-//! The entries that only format 3 has.
+//! Generates the log entries that were introduced in format 3.
 
 use model::operation::{Db, ItemType, OpenSession, Operation, SCRIPTS_DB, pack_any_key};
 use model::transaction::{Edit, Effect, Effects, OwnedFlushes, Put, Reply};

@@ -1,4 +1,5 @@
-//! Users, TLS and the other ways to a port, and what operators see of Redis clients.
+//! Tests Redis clients with users, TLS, Unix sockets and proxies, and how those clients appear to
+//! operators.
 
 use std::fs;
 use std::net::SocketAddr;

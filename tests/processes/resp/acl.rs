@@ -1,4 +1,5 @@
-//! Redis's ACLs at every door of a cluster, and from Redis's files. `shipping` compares them with Valkey.
+//! Tests Redis ACLs at every node of a cluster, and loading them from Redis's files. The `shipping`
+//! suite compares them with Valkey.
 
 use std::fs;
 use std::net::SocketAddr;

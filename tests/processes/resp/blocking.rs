@@ -1,4 +1,4 @@
-//! Blocking commands on real connections. The driver's tests have their order and their timers.
+//! Tests blocking commands on real connections. The driver's tests cover their ordering and timers.
 
 use std::net::SocketAddr;
 

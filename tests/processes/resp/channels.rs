@@ -1,4 +1,5 @@
-//! Channels across the nodes of a cluster. `redis_differential` compares the replies.
+//! Tests pub/sub across the nodes of a cluster. `redis_differential` compares the replies with
+//! Redis.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! The directives that limit the memory of clients. Where it can, a test also runs at Valkey, which
-//! must behave in the same way.
+//! Tests the directives that limit client memory. Where possible, a test also runs against Valkey,
+//! which must behave the same way.
 
 use std::fs;
 use std::net::SocketAddr;

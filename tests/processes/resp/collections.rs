@@ -1,4 +1,4 @@
-//! Collections at real nodes. `STORE_MEMBERS=5000000` gives the sorted set that size.
+//! Tests collections on real nodes. `STORE_MEMBERS=5000000` sets the size of the sorted set.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! What the configuration of `store redis-server` says is true, also after clients have changed it.
+//! Tests that the configuration of `store redis-server` matches its behavior, including after
+//! clients change the configuration.
 
 use std::fs;
 

@@ -1,5 +1,6 @@
-//! A directive that needs another one takes effect as soon as both are given, in whatever order
-//! they come from redis.conf, flags and `CONFIG SET`, and across `CONFIG REWRITE` and restarts.
+//! Tests that a directive that depends on another takes effect as soon as both are set. They may
+//! come in any order from `redis.conf`, flags and `CONFIG SET`, and across `CONFIG REWRITE` and
+//! restarts.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Functions in a cluster. `tests/shipping` compares their replies with those of Redis.
+//! Tests Redis functions in a cluster. `tests/shipping` compares their replies with Redis.
 
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};

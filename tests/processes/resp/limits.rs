@@ -1,4 +1,4 @@
-//! The limits of size and of memory.
+//! Tests the size and memory limits through the Redis protocol.
 
 use std::net::SocketAddr;
 

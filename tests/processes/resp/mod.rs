@@ -1,4 +1,4 @@
-//! Redis's protocol at real nodes. What each command means is tested with the model.
+//! Tests the Redis protocol on real nodes. The model's tests cover the semantics of each command.
 
 mod access;
 mod acl;

@@ -1,4 +1,4 @@
-//! `MONITOR` and `ACL`.
+//! Tests `MONITOR` and its interaction with user permissions.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `CONFIG SET` and keyspace notifications, as a store of sessions uses them.
+//! Tests `CONFIG SET` and keyspace notifications the way a session store uses them.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;

@@ -1,4 +1,5 @@
-//! What the operators of a Redis send: `SAVE`, `CLUSTER`, and the searches of valkey-cli.
+//! Tests commands that Redis operators use: `SAVE`, `CLUSTER`, and the key searches of
+//! `valkey-cli`.
 
 use std::fs;
 use std::process::Command;

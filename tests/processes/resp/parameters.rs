@@ -1,4 +1,4 @@
-//! `CONFIG GET` and `SET` for the directives of a redis.conf, and `CLIENT PAUSE`.
+//! Tests `CONFIG GET` and `CONFIG SET` for `redis.conf` directives, and `CLIENT PAUSE`.
 
 use nix::sys::signal::Signal::SIGTERM;
 use support::background::Background;

@@ -1,5 +1,5 @@
-//! A scan returns every key that exists from its first call to its last, also if the first call runs
-//! before the writes of these keys are applied.
+//! Tests that a scan returns every key that exists from its first call to its last, even if the
+//! first call runs before the writes of those keys are applied.
 
 use model::operation::lock_value;
 use support::cluster::TestCluster;

@@ -1,4 +1,4 @@
-//! `SWAPDB` of large databases.
+//! Tests `SWAPDB` on large databases.
 
 use model::operation::lock_value;
 use support::cluster::{PATIENCE, TestCluster};

@@ -1,4 +1,4 @@
-//! What Redis's tools see of real nodes.
+//! Tests the introspection commands that Redis tools use, on real nodes.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` at real nodes.
+//! Tests `CLIENT TRACKING` on real nodes.
 
 use std::fs;
 use std::net::SocketAddr;

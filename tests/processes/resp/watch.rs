@@ -1,4 +1,4 @@
-//! `WATCH`.
+//! Checks of the `WATCH` command, which the test in the parent module runs.
 
 use std::net::SocketAddr;
 
