@@ -67,7 +67,7 @@ fn set(lb: SocketAddr, key: &str) {
 }
 
 #[test]
-fn either_of_two_load_balancers_will_do() {
+fn either_load_balancer_can_serve_the_cluster() {
     let mut two = Two::start(3);
     let first = two.cluster.lb_client();
     Two::wait_for_rotation(two.second_client, 3);
@@ -107,7 +107,7 @@ fn either_of_two_load_balancers_will_do() {
 }
 
 #[test]
-fn a_load_balancer_without_memory_founds_no_second_cluster() {
+fn wiped_load_balancer_creates_no_second_cluster() {
     let mut two = Two::start(2);
     set(two.cluster.lb_client(), "before");
     let leader = two.cluster.wait_for_leader(PATIENCE);
@@ -144,7 +144,7 @@ fn a_load_balancer_without_memory_founds_no_second_cluster() {
 /// The members know only the load balancer that is down. Fresh servers also know another one, which
 /// knows no members.
 #[test]
-fn a_load_balancer_that_the_members_do_not_know_founds_no_second_cluster() {
+fn load_balancer_unknown_to_members_creates_no_second_cluster() {
     let mut cluster = TestCluster::start(2);
     set(cluster.lb_client(), "before");
     let first = cluster.lb_server();
@@ -173,7 +173,7 @@ fn a_load_balancer_that_the_members_do_not_know_founds_no_second_cluster() {
 /// With any order of the list, one load balancer founds the cluster, and learns that it may do so
 /// with all servers.
 #[test]
-fn servers_that_list_load_balancers_in_opposite_orders_found_one_cluster() {
+fn opposite_load_balancer_orders_create_one_cluster() {
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb();
     let (second_client, second, _process) = cluster.another_lb("lb-2");
@@ -204,7 +204,7 @@ async fn count(client: client::Cluster, stop: Arc<AtomicBool>, counted: Arc<Atom
 }
 
 #[test]
-fn the_library_goes_on_without_load_balancers_and_without_the_leader() {
+fn client_library_survives_loss_of_load_balancers_and_leader() {
     let mut two = Two::start(3);
     let leader = two.cluster.wait_for_leader(PATIENCE);
     assert_eq!(two.cluster.connect(&leader).set("n", "0").unwrap(), "STORED");
@@ -265,7 +265,7 @@ fn the_library_goes_on_without_load_balancers_and_without_the_leader() {
 }
 
 #[test]
-fn commands_work_beside_a_load_balancer_that_stands_still() {
+fn commands_work_while_one_load_balancer_is_suspended() {
     let two = Two::start(3);
     Two::wait_for_rotation(two.second_client, 3);
     set(two.second_client, "k");
@@ -288,7 +288,7 @@ fn commands_work_beside_a_load_balancer_that_stands_still() {
 }
 
 #[test]
-fn without_load_balancers_the_servers_tell_their_status() {
+fn status_queries_servers_when_no_load_balancer_runs() {
     let mut two = Two::start(3);
     let leader = two.cluster.wait_for_leader(PATIENCE);
     set(two.second_client, "k");
@@ -312,7 +312,7 @@ fn without_load_balancers_the_servers_tell_their_status() {
 }
 
 #[test]
-fn a_later_one_is_introduced_to_the_servers() {
+fn added_load_balancer_is_announced_to_the_servers() {
     let mut cluster = TestCluster::start(3);
     // It is on another host, where only the cluster key is known.
     let elsewhere = cluster.cwd().join("elsewhere");

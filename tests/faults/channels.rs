@@ -49,7 +49,7 @@ fn each_message_comes_once_and_in_order_while_leaders_are_killed() {
 }
 
 #[test]
-fn a_silent_node_stops_counting_and_catches_up_from_restarted_servers() {
+fn suspended_node_is_not_counted_and_catches_up_from_restarted_servers() {
     let mut cluster = TestCluster::start_with(3, "--checkpoint-after 1m");
     let [leader, _, lb] = cluster.nodes();
     let mut listener = subscriber(lb, "n");
@@ -78,7 +78,7 @@ fn a_silent_node_stops_counting_and_catches_up_from_restarted_servers() {
 }
 
 #[test]
-fn a_full_store_has_channels_and_disconnects_a_subscriber_that_does_not_read() {
+fn full_store_serves_pubsub_and_disconnects_a_stalled_subscriber() {
     let cluster = TestCluster::start_with(1, "--memory-limit 2m");
     let server = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     let mut client = Redis::open(server).unwrap();

@@ -170,7 +170,7 @@ fn play(run: &Run, arena: &mut Arena, log: &mut Log, history: &Arc<History>) -> 
 }
 
 #[test]
-fn nothing_that_clients_were_told_is_untrue() {
+fn replies_stay_consistent_under_random_faults() {
     let _machine = undisturbed();
     let run = Run::from_environment();
     println!("{run:?}");

@@ -29,7 +29,7 @@ fn pid(home: &Background, name: &str) -> u32 {
 }
 
 #[test]
-fn a_wrong_key_is_told_and_changes_nothing() {
+fn wrong_cluster_key_is_reported_and_changes_nothing() {
     let home = Background::new();
     home.up(2);
     home.store("stop srv-2").expect(0);
@@ -62,7 +62,7 @@ fn a_wrong_key_is_told_and_changes_nothing() {
 }
 
 #[test]
-fn a_copied_folder_keeps_its_settings_when_it_is_refused() {
+fn copied_directory_keeps_its_settings_when_refused() {
     let home = Background::new();
     home.up(2);
     let copy = home.home().join("srv-9");
@@ -106,7 +106,7 @@ fn a_member_serves_without_its_load_balancers() {
 }
 
 #[test]
-fn damaged_settings_of_one_node_stop_no_command() {
+fn damaged_settings_of_one_node_do_not_break_commands() {
     let home = Background::new();
     home.up(3);
     let damage = |name: &str| {
@@ -142,7 +142,7 @@ fn damaged_settings_of_one_node_stop_no_command() {
 }
 
 #[test]
-fn what_does_not_end_is_named_and_keeps_nothing_else_from_ending() {
+fn down_reports_a_stuck_node_and_stops_the_others() {
     let home = Background::new();
     home.store("down").expect(2).complains("there is no directory").complains("--dir");
     home.up(2);
@@ -216,7 +216,7 @@ fn a_load_balancer_that_is_added_later_is_introduced() {
 
 /// Wrong words end with an explanation, and change nothing.
 #[test]
-fn wrong_words_end_with_2_and_say_what_is_right() {
+fn invalid_arguments_exit_with_status_2_and_an_explanation() {
     let home = Background::new();
     for (line, text) in [
         ("", "Usage"),
@@ -252,7 +252,7 @@ fn wrong_words_end_with_2_and_say_what_is_right() {
 
 /// The kinds are those of docs/reference/commands.md.
 #[test]
-fn exit_codes_say_what_kind_of_answer_it_was() {
+fn exit_codes_distinguish_kinds_of_result() {
     let home = Background::new();
     home.up(1);
     for (line, code) in [
@@ -317,7 +317,7 @@ fn only_a_terminal_gets_colours() {
 
 /// `up` starts all stopped nodes, except removed servers.
 #[test]
-fn a_removed_server_stays_down_until_it_is_asked_for() {
+fn up_does_not_restart_a_removed_server() {
     let home = Background::new();
     home.up(3);
     let remove = || {
@@ -348,7 +348,7 @@ fn a_removed_server_stays_down_until_it_is_asked_for() {
 }
 
 #[test]
-fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
+fn addsrv_treats_a_new_name_as_a_possible_typo_if_a_server_is_stopped() {
     let home = Background::new();
     home.up(3);
     home.store("transfer srv-1").expect(0);
@@ -387,7 +387,7 @@ fn a_new_name_beside_a_stopped_server_may_be_a_slip_of_the_hand() {
 
 /// Without permission, a command names the owner of the folder.
 #[test]
-fn another_user_is_told_whose_the_folder_is() {
+fn permission_errors_name_the_directory_owner() {
     if !Uid::effective().is_root() {
         skipped("commands of another user", "this is not root", "Run this as root");
         return;
@@ -446,7 +446,7 @@ fn another_user_is_told_whose_the_folder_is() {
 
 /// A service runs as a user of its own, and its operator is root.
 #[test]
-fn what_root_recovers_stays_the_service_s() {
+fn recover_as_root_preserves_file_ownership() {
     if !Uid::effective().is_root() {
         skipped("root in the directory of a service", "this is not root", "Run this as root");
         return;

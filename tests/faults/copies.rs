@@ -53,7 +53,7 @@ fn acknowledge(cluster: &TestCluster, leader: &str) {
 }
 
 #[test]
-fn the_original_is_turned_away_once_its_copy_has_run() {
+fn original_directory_is_rejected_after_its_copy_has_run() {
     let (mut cluster, leader, [copied, other]) = three();
 
     cluster.stop(copied);
@@ -97,7 +97,7 @@ fn the_original_is_turned_away_once_its_copy_has_run() {
 
 /// In a cluster without load balancers the others say so.
 #[test]
-fn a_folder_that_was_put_back_is_turned_away_by_the_other_servers() {
+fn rolled_back_directory_is_rejected_by_the_other_servers() {
     let mut trio = Trio::start();
     let (folder, kept) = (trio.folder(2), trio.folder(2).with_file_name("kept"));
     trio.kill9(&[2]);
@@ -128,7 +128,7 @@ fn a_folder_that_was_put_back_is_turned_away_by_the_other_servers() {
 /// The state that is put back was taken while the newest incarnation went on: its incarnations are
 /// those of the original. The leader knows what that has acknowledged.
 #[test]
-fn a_disk_that_was_put_back_to_a_moment_of_its_newest_run_is_turned_away() {
+fn directory_rolled_back_within_its_latest_run_is_rejected() {
     let (mut cluster, leader, [put_back, other]) = three();
     let folder = cluster.home().join(put_back);
     let [kept, newer] = ["kept", "newer"].map(|name| cluster.cwd().join(name));
@@ -167,7 +167,7 @@ fn a_disk_that_was_put_back_to_a_moment_of_its_newest_run_is_turned_away() {
 /// In a cluster without load balancers, no server can take its place. The messages say what to do
 /// instead.
 #[test]
-fn a_wiped_server_of_a_fixed_cluster_is_turned_away_and_a_backup_leads_on() {
+fn fixed_cluster_rejects_a_wiped_server_and_can_be_restored() {
     let mut trio = Trio::start();
     let mut connection = Connection::open(trio.addresses()[0]).unwrap();
     assert_eq!(connection.set("k", "v").unwrap(), "STORED");

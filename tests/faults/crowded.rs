@@ -30,7 +30,7 @@ fn with_crowd<T>(work: impl FnOnce() -> T) -> T {
 }
 
 #[test]
-fn a_crowd_deposes_no_leader_and_hides_no_death() {
+fn cpu_overload_causes_no_election_and_hides_no_crash() {
     let seconds = std::env::var("STORE_CROWDED_SECONDS").map_or(5, |text| text.parse().unwrap());
     let mut cluster = TestCluster::start_undisturbed(3, "");
     let leader = cluster.wait_for_leader(PATIENCE);

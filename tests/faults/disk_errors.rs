@@ -139,7 +139,7 @@ fn play(trio: &mut Trio, case: Case) {
 }
 
 #[test]
-fn a_log_that_finds_no_room_for_a_moment_goes_on() {
+fn log_survives_a_briefly_full_disk_without_a_restart() {
     let mut trio = Trio::start_with_errors("");
     let full =
         Case { errno: ENOSPC, call: Call::Write, lasts: Lasts::Seconds(2), path: "/log-file/" };
@@ -153,7 +153,7 @@ fn a_log_that_finds_no_room_for_a_moment_goes_on() {
 }
 
 #[test]
-fn each_error_at_each_call_heals() {
+fn servers_recover_from_each_error_in_each_call() {
     let cases = match std::env::var("STORE_DISK_ERRORS") {
         Ok(first) => cases().split_off(first.parse().expect("the number of the first case")),
         Err(_) => SAMPLE.to_vec(),
@@ -166,7 +166,7 @@ fn each_error_at_each_call_heals() {
 }
 
 #[test]
-fn a_server_whose_disk_fails_for_long_says_so_and_comes_back() {
+fn server_reports_a_long_disk_failure_and_recovers() {
     under_load(&mut Trio::start_with_errors(""), |trio| {
         let before = pids(trio);
         let calls = [Call::Write, Call::Sync];
@@ -201,7 +201,7 @@ fn log_begins(trio: &Trio, number: usize) -> u64 {
 }
 
 #[test]
-fn a_snapshot_arrives_in_spite_of_errors() {
+fn snapshot_is_installed_despite_rename_errors() {
     let mut trio = Trio::start_with_errors(FREQUENT_CHECKPOINTS);
     under_load(&mut trio, |trio| {
         trio.kill9(&[0]);
@@ -252,7 +252,7 @@ fn wait_status(cluster: &Background, what: &str, says: bool) {
 }
 
 #[test]
-fn a_new_server_that_cannot_start_says_why_and_ends() {
+fn new_server_that_cannot_start_reports_why_and_exits() {
     let (cluster, errors) = (Background::new(), Errors::build());
     let calls = [Call::Write];
     errors.fail(&Fault { calls: &calls, errno: ENOSPC, times: None, path: "/srv-1/identity" });
@@ -264,7 +264,7 @@ fn a_new_server_that_cannot_start_says_why_and_ends() {
 }
 
 #[test]
-fn one_that_has_served_says_what_it_waits_for_and_comes() {
+fn existing_server_reports_a_disk_error_at_startup_and_recovers() {
     let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     cluster.store("down").expect(0);
@@ -281,7 +281,7 @@ fn one_that_has_served_says_what_it_waits_for_and_comes() {
 }
 
 #[test]
-fn a_background_server_begins_again_until_it_is_stopped() {
+fn background_server_keeps_restarting_until_stopped() {
     let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
@@ -315,7 +315,7 @@ fn a_background_server_begins_again_until_it_is_stopped() {
 }
 
 #[test]
-fn one_that_is_removed_while_it_waits_to_restart_stays_out() {
+fn server_removed_while_waiting_to_restart_exits() {
     let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
@@ -347,7 +347,7 @@ fn has_thread_for_files(pid: u32) -> bool {
 }
 
 #[test]
-fn a_server_that_panics_begins_again() {
+fn server_restarts_after_a_panic() {
     let mut trio = Trio::start_with_errors(FREQUENT_CHECKPOINTS);
     let before = pids(&mut trio);
     // The first checkpoint needs a thread: the runtime panics without one.

@@ -126,27 +126,27 @@ fn forms_after(stale: [&str; 3], has_noticed: &str) {
 }
 
 #[test]
-fn names_resolve_late() {
+fn cluster_forms_when_names_resolve_late() {
     forms_after(["", "b=12", "a=11 b=12"], "be looked up");
 }
 
 #[test]
-fn the_name_of_another_host_has_an_old_address() {
+fn cluster_forms_when_a_peer_name_has_a_stale_address() {
     forms_after([NAMES, "a=11 b=12 c=5", "a=99 b=12 c=13"], "registered");
 }
 
 #[test]
-fn all_names_have_old_addresses() {
+fn cluster_forms_when_all_names_have_stale_addresses() {
     forms_after(["a=5 b=6 c=99"; 3], "registered");
 }
 
 #[test]
-fn names_have_the_addresses_of_other_hosts() {
+fn cluster_forms_when_names_resolve_to_the_wrong_hosts() {
     forms_after(["a=11 b=11 c=11", "a=13 b=12 c=13", "a=12 b=13 c=5"], "registered");
 }
 
 #[test]
-fn each_name_leads_to_loopback_on_its_own_host() {
+fn cluster_forms_when_own_name_resolves_to_loopback() {
     let Some(mut hosts) = Hosts::new() else { return };
     for (host, own) in ["11", "12", "13"].into_iter().enumerate() {
         hosts.resolve(host..host + 1, &NAMES.replace(own, "127.0.1.1"));
@@ -159,7 +159,7 @@ fn each_name_leads_to_loopback_on_its_own_host() {
 }
 
 #[test]
-fn names_have_a_trailing_dot_and_several_addresses() {
+fn cluster_forms_with_trailing_dots_and_multiple_addresses() {
     let Some(mut hosts) = Hosts::new() else { return };
     hosts.resolve(0..3, &format!("{NAMES} a=99 a=fd00::1 b=5 c=6 c=fd00::3"));
     hosts.start(0..3, "--join a.test.,b.test.,c.test.");
@@ -182,7 +182,7 @@ fn hosts_and_a_standby_use_ipv6() {
 }
 
 #[test]
-fn all_hosts_restart_at_new_addresses_before_their_names_follow() {
+fn cluster_restarts_at_new_addresses_before_names_are_updated() {
     let Some(mut hosts) = Hosts::new() else { return };
     hosts.start(0..3, BY_NAME);
     hosts.serve_at(&["a", "b", "c"]);
@@ -198,7 +198,7 @@ fn all_hosts_restart_at_new_addresses_before_their_names_follow() {
 }
 
 #[test]
-fn a_single_host_restarts_at_a_new_address_before_its_name_follows() {
+fn single_host_restarts_at_a_new_address_before_its_name_is_updated() {
     let Some(mut hosts) = Hosts::new() else { return };
     for address in [11, 21] {
         hosts.move_to(0, address);
@@ -238,7 +238,7 @@ fn a_new_cluster_serves_although_its_leader_has_never_met_one_voter() {
 }
 
 #[test]
-fn a_standby_whose_certificate_lacks_its_address_is_reported_until_it_gets_another() {
+fn certificate_without_the_standby_address_is_reported_until_replaced() {
     let Some(mut hosts) = Hosts::new() else { return };
     let certify = |hosts: &Hosts, host, names: &str| {
         let line = format!(

@@ -43,7 +43,7 @@ fn fill_logs(server: SocketAddr) {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_serves_reads_and_heals() {
+fn full_disk_rejects_writes_serves_reads_and_recovers() {
     let Some(mut trio) = Trio::start_on_small_disk(DISK_MIB) else { return };
     let servers = trio.addresses();
     assert_eq!(Connection::open(servers[0]).unwrap().set("color", "blue").unwrap(), "STORED");

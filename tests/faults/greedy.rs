@@ -53,7 +53,7 @@ fn unsent_bytes(client: &TcpStream) -> usize {
 }
 
 #[test]
-fn whoever_asks_for_much_gets_all_of_it() {
+fn large_pipelined_replies_are_delivered_completely() {
     let (mut cluster, leader) = cluster();
     let value = format!("VALUE k 0 {VALUE_BYTES}\r\n{}\r\n", "v".repeat(VALUE_BYTES));
     let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
@@ -73,7 +73,7 @@ fn whoever_asks_for_much_gets_all_of_it() {
 }
 
 #[test]
-fn a_crowd_may_store_large_values_at_once() {
+fn many_clients_can_store_large_values_concurrently() {
     let (mut cluster, _) = cluster();
     let set = format!("set l 0 0 {VALUE_BYTES}\r\n{}\r\n", "l".repeat(VALUE_BYTES));
     // More than a load balancer has room for on its way to a server.
@@ -90,7 +90,7 @@ fn a_crowd_may_store_large_values_at_once() {
 }
 
 #[test]
-fn who_does_not_read_costs_the_others_nothing() {
+fn clients_that_do_not_read_do_not_affect_others() {
     let (mut cluster, leader) = cluster();
     let term = cluster.connect(&leader).stats().unwrap()["raft_term"].clone();
     let pid = cluster.server(&leader).pid();
@@ -134,7 +134,7 @@ fn who_does_not_read_costs_the_others_nothing() {
 
 /// The configured limit also holds for values that grow, and no other one does.
 #[test]
-fn a_value_grows_up_to_its_limit() {
+fn append_grows_a_value_only_up_to_the_item_size_limit() {
     let cluster = TestCluster::start_with(1, "-I 2m");
     let leader = cluster.wait_for_leader(PATIENCE);
     let mut client = cluster.connect(&leader);

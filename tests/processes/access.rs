@@ -13,7 +13,7 @@ use support::ports::free_port;
 use support::wait_for_log;
 
 #[test]
-fn a_cluster_with_users_and_tls_is_used_and_looked_after() {
+fn cluster_with_users_and_tls_can_be_used_and_administered() {
     let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "alice:secret\nreader:pw::r\n").unwrap();
@@ -48,7 +48,7 @@ fn a_cluster_with_users_and_tls_is_used_and_looked_after() {
 }
 
 #[test]
-fn clients_need_a_certificate_where_one_is_wanted_and_the_folders_commands_do_not() {
+fn client_certificates_are_required_except_for_local_commands() {
     let home = Background::new();
     write_certificates(&home);
     let up = "--tls-cert cert.pem --tls-key key.pem --tls-client-ca clients.pem";
@@ -59,7 +59,7 @@ fn clients_need_a_certificate_where_one_is_wanted_and_the_folders_commands_do_no
 }
 
 #[test]
-fn a_node_that_everybody_can_use_is_named() {
+fn publicly_accessible_node_causes_a_warning() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "alice:secret\n").unwrap();
     let ports = format!("--cport {} --sport {}", free_port(), free_port());
@@ -76,7 +76,7 @@ fn a_node_that_everybody_can_use_is_named() {
 
 /// Anybody on this machine can listen at the address of a node that is down.
 #[test]
-fn a_stranger_in_the_place_of_a_node_learns_no_password() {
+fn commands_send_no_login_to_an_unverified_listener() {
     let home = Background::new();
     fs::create_dir(home.cwd().join("admin")).unwrap();
     fs::write(home.cwd().join("admin/cluster.key"), "5f".repeat(32)).unwrap();
@@ -99,7 +99,7 @@ fn a_stranger_in_the_place_of_a_node_learns_no_password() {
 }
 
 #[test]
-fn passwords_go_only_to_ports_that_ask_for_them() {
+fn passwords_are_sent_only_to_ports_that_require_a_login() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "alice:secret\n").unwrap();
     home.up(1);
@@ -119,7 +119,7 @@ fn passwords_go_only_to_ports_that_ask_for_them() {
 }
 
 #[test]
-fn a_line_of_users_with_two_readings_is_named_wherever_an_operator_looks() {
+fn ambiguous_line_in_users_file_is_reported() {
     let home = Background::new();
     let write = |name: &str, text: &str| fs::write(home.cwd().join(name), text).unwrap();
     write("users", "bob:correct horse\napp:hunter:two\n");

@@ -16,7 +16,7 @@ use support::foreground::start;
 const AGAIN: &str = "`store redis-server` with its usual arguments";
 
 #[test]
-fn status_and_restore_follow_the_last_start() {
+fn status_and_restore_advice_matches_the_last_start_command() {
     let home = Background::new();
     let mut up = start(&home, "redis-server --bind IP --port 5002", &[]);
     Redis::open(home.lb).unwrap().expect(&[("SET color blue", "+OK")]);
@@ -39,7 +39,7 @@ fn status_and_restore_follow_the_last_start() {
 }
 
 #[test]
-fn hosts_return_after_a_recovery_as_it_says() {
+fn hosts_rejoin_by_following_the_advice_of_recover() {
     let home = Background::new();
     let [lost, survivor] = [own_ip(), own_ip()];
     let empty = |ip| {

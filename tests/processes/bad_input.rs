@@ -40,7 +40,7 @@ const CONFIGURATIONS: &[(&str, &str, &[&str])] = &[
 ];
 
 #[test]
-fn a_bad_configuration_is_an_error_with_file_line_and_field() {
+fn configuration_errors_name_the_file_line_and_field() {
     let dir = tempfile::TempDir::new().unwrap();
     for (text, pid, named) in CONFIGURATIONS {
         std::fs::write(dir.path().join("config.json"), text).unwrap();
@@ -63,7 +63,7 @@ fn a_bad_configuration_is_an_error_with_file_line_and_field() {
 }
 
 #[test]
-fn closed_outputs_change_no_exit_code() {
+fn closed_output_does_not_change_the_exit_code() {
     let home = Background::new();
     let closed = |line: &str| {
         let out = closed_pipe();
@@ -85,7 +85,7 @@ fn closed_outputs_change_no_exit_code() {
 }
 
 #[test]
-fn a_port_that_was_asked_for_and_is_taken_is_named() {
+fn port_conflict_error_names_the_requested_port() {
     let home = Background::new();
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let udp = taken.local_addr().unwrap().to_string();
@@ -115,7 +115,7 @@ fn a_port_that_was_asked_for_and_is_taken_is_named() {
 }
 
 #[test]
-fn a_server_without_a_load_balancer_says_so() {
+fn addsrv_reports_an_unreachable_load_balancer() {
     let home = Background::new();
     let nobody = free_port();
     let finished = home
@@ -130,7 +130,7 @@ fn a_server_without_a_load_balancer_says_so() {
 }
 
 #[test]
-fn a_folder_belongs_to_one_process() {
+fn second_process_cannot_use_a_locked_directory() {
     let mut cluster = TestCluster::start(2);
     let pid = cluster.server("srv-1").pid();
     let dir = cluster.home();
@@ -179,7 +179,7 @@ fn assert_serves(cluster: &TestCluster, name: &str, what: &str) {
 }
 
 #[test]
-fn wrong_lines_get_memcacheds_answers_and_never_shift_the_next_command() {
+fn malformed_lines_get_memcached_errors_and_keep_the_stream_in_sync() {
     let cluster = TestCluster::start(2);
     for name in cluster.running() {
         let mut connection = cluster.connect(&name);
@@ -216,7 +216,7 @@ fn wrong_lines_get_memcacheds_answers_and_never_shift_the_next_command() {
 }
 
 #[test]
-fn floods_are_cut_off_without_memory() {
+fn floods_are_disconnected_with_bounded_memory() {
     let mut cluster = TestCluster::start(2);
     let pid = cluster.server("srv-1").pid();
     let before = resident_kib(pid);

@@ -49,7 +49,7 @@ impl Store {
 }
 
 #[test]
-fn every_verb_sees_every_type() {
+fn client_commands_handle_every_data_type() {
     let store = Store::start();
     store.out("set|u:plain|1");
     for db in ["--db=0", "--db=3"] {
@@ -131,7 +131,7 @@ fn strings_behave_alike_under_any_key_and_in_any_database() {
 }
 
 #[test]
-fn the_shell_takes_the_commands_of_redis() {
+fn shell_accepts_redis_commands() {
     let store = Store::start();
     let script = r#"HSET h name "Ada L"
         SET k v EX 60
@@ -185,7 +185,7 @@ k 2
 }
 
 #[test]
-fn the_command_line_takes_the_commands_of_redis() {
+fn command_line_accepts_redis_commands() {
     let store = Store::start();
     for (line, printed) in [
         ("lpush|jobs|a b|--db|2", "(integer) 1\n"),

@@ -28,7 +28,7 @@ fn emptied(cluster: &TestCluster) -> Redis {
 }
 
 #[test]
-fn dumps_and_backups_have_collections_of_any_size() {
+fn dumps_and_backups_preserve_collections_of_any_size() {
     let cluster = TestCluster::start(1);
     let mut original = emptied(&cluster);
     fill(&mut original);
@@ -73,7 +73,7 @@ fn dumps_and_backups_have_collections_of_any_size() {
 }
 
 #[test]
-fn dumps_have_values_beyond_the_item_size() {
+fn dumps_include_values_larger_than_the_item_size_limit() {
     let cluster = TestCluster::start(1);
     fill_large(&mut emptied(&cluster));
     let dumped = client(&cluster, "dump").expect(0).out;
@@ -107,7 +107,7 @@ fn part(key: &str, number: u32, parts: u32, member: &str) -> String {
 }
 
 #[test]
-fn a_collection_is_loaded_whole_or_not_at_all() {
+fn load_stores_a_collection_atomically() {
     let cluster = TestCluster::start_with(1, "-I 64k");
     let mut redis = emptied(&cluster);
     redis.expect(&[("SET k old", "+OK")]);

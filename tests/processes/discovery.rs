@@ -45,7 +45,7 @@ impl Poller {
 }
 
 #[test]
-fn a_client_follows_the_voters_through_joins_moves_restarts_and_removals() {
+fn discovery_tracks_voters_through_joins_moves_restarts_and_removals() {
     let mut cluster = TestCluster::start_with(1, "--dead-after 0");
     let (mut poller, mut servers) = (Poller::default(), vec![cluster.client_address("srv-1")]);
     let first = poller.follow(&cluster, &servers);

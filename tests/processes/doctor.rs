@@ -33,7 +33,7 @@ fn is_ok(finished: &Finished, subject: &str) {
 }
 
 #[test]
-fn a_machine_is_checked_before_its_first_node() {
+fn doctor_checks_a_machine_without_nodes() {
     // In the shared network, `store doctor` would find the hosts of other tests.
     let Some(machine) = Namespace::private_loopback() else { return };
     let home = Background::new();
@@ -47,7 +47,7 @@ fn a_machine_is_checked_before_its_first_node() {
 }
 
 #[test]
-fn a_healthy_cluster_is_well_and_trouble_comes_with_advice() {
+fn doctor_passes_a_healthy_cluster_and_advises_on_problems() {
     let home = Background::new();
     home.up(3);
     // A node that stalls is rightly reported as silent.

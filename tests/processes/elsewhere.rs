@@ -31,7 +31,7 @@ fn commands(program: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
+fn missing_directory_is_an_error_and_is_not_created() {
     let home = Background::new();
     std::fs::write(home.cwd().join("file"), "").unwrap();
     let lines = [
@@ -122,7 +122,7 @@ fn serve(answer: Answer) -> SocketAddr {
 }
 
 #[test]
-fn another_system_is_called_what_it_is() {
+fn commands_identify_a_foreign_service_on_the_port() {
     let home = Background::new();
     std::fs::create_dir(home.home()).unwrap();
     let key = format!("{}\n", "5a".repeat(32));
@@ -156,7 +156,7 @@ fn another_system_is_called_what_it_is() {
 }
 
 #[test]
-fn a_host_with_servers_only_asks_their_load_balancer() {
+fn commands_on_a_server_only_host_ask_its_load_balancer() {
     let mut cluster = TestCluster::start(2);
     // This is the load balancer of another cluster, which must not be asked.
     let other = serve(|_| {
@@ -222,7 +222,7 @@ fn ends(mut child: Running, code: i32, what: &str) {
 }
 
 #[test]
-fn commands_end_with_their_reader_also_while_they_wait() {
+fn waiting_commands_exit_when_their_output_is_closed() {
     let home = Background::new();
     home.up(2);
     home.client("set hello world").expect(0);
@@ -252,7 +252,7 @@ fn commands_end_with_their_reader_also_while_they_wait() {
 }
 
 #[test]
-fn a_load_leaves_nothing_behind_and_touches_no_other_key() {
+fn bench_removes_its_keys_and_leaves_other_keys_alone() {
     let home = Background::new();
     home.up(1);
     home.client("set key-00000000 mine").expect(0);
@@ -291,7 +291,7 @@ fn a_load_leaves_nothing_behind_and_touches_no_other_key() {
 /// The lock of a folder that is shared with a container names a process there. Here that id is
 /// another's.
 #[test]
-fn a_process_that_is_not_of_this_system_gets_no_signal() {
+fn stop_does_not_signal_a_pid_from_another_system() {
     let home = Background::new();
     let folder = home.home().join("srv-1");
     std::fs::create_dir_all(&folder).unwrap();
@@ -305,7 +305,7 @@ fn a_process_that_is_not_of_this_system_gets_no_signal() {
 }
 
 #[test]
-fn a_node_that_ends_slowly_is_waited_for_and_named() {
+fn stop_waits_for_a_slow_node_and_names_it() {
     let home = Background::new();
     let folder = home.home().join("srv-1");
     std::fs::create_dir_all(&folder).unwrap();
@@ -326,7 +326,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
 }
 
 #[test]
-fn a_port_for_servers_is_called_what_it_is() {
+fn status_reports_that_it_was_given_a_peer_port() {
     let home = Background::new();
     let ip = home.lb.ip();
     home.store(&format!("addlb --cip {ip} --sip {ip}")).expect(0);
@@ -336,7 +336,7 @@ fn a_port_for_servers_is_called_what_it_is() {
 }
 
 #[test]
-fn a_load_balancer_without_room_is_not_said_to_be_broken() {
+fn status_does_not_advise_killing_a_full_load_balancer() {
     let home = Background::new();
     let ip = home.lb.ip();
     home.store(&format!("addlb --cip {ip} --sip {ip} --max-connections 1")).expect(0);

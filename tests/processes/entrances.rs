@@ -55,7 +55,7 @@ fn clients_use_the_unix_sockets_of_load_balancers_and_servers() {
 }
 
 #[test]
-fn a_trusted_proxy_names_its_client_and_logins_count_at_every_entrance() {
+fn proxy_protocol_identifies_clients_and_all_listeners_require_login() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "alice:secret\n").unwrap();
     let options = "-Y users -s lb.sock --proxy-protocol 127.0.0.0/8 --log-slow 1ns";

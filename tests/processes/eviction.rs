@@ -33,7 +33,7 @@ fn store(connection: &mut Connection, from: usize, to: usize) {
 }
 
 #[test]
-fn a_full_cache_stores_on_and_keeps_what_is_in_use() {
+fn full_cache_accepts_writes_and_keeps_recently_used_items() {
     let mut cluster = TestCluster::start_with(3, &format!("-m {LIMIT_MIB} --evict lru"));
     cluster.wait_for_servers(3);
     let mut lb = Connection::open(cluster.lb_client()).unwrap();

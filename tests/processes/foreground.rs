@@ -33,7 +33,7 @@ fn connect(address: SocketAddr) -> Redis {
 }
 
 #[test]
-fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
+fn foreground_restarts_only_crashed_nodes_and_stops_all_on_signal() {
     let home = Background::new();
     let mut up = start(&home, "up --foreground --servers 1 --ip IP", &[]);
     connect(home.lb).expect(&[("SET color blue", "+OK")]);
@@ -56,7 +56,7 @@ fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
 }
 
 #[test]
-fn a_dead_node_returns_with_the_program_that_it_ran_or_the_command_fails() {
+fn foreground_restarts_a_node_with_the_same_binary_or_fails() {
     // The server of `store redis-server` gets a process of its own if it alone is upgraded.
     for (line, restarted) in
         [("up --foreground --servers 1", "--all"), ("redis-server --port 5002", "srv-1")]
@@ -101,7 +101,7 @@ fn a_dead_node_returns_with_the_program_that_it_ran_or_the_command_fails() {
 }
 
 #[test]
-fn redis_server_is_one_process_whose_connections_outlive_restarts_and_upgrades() {
+fn redis_server_keeps_connections_across_restarts_and_upgrades() {
     let home = Background::new();
     let mut up = start(&home, "redis-server --ip IP --port 5002", &[]);
     let own = Some(up.process.id());
@@ -147,7 +147,7 @@ fn redis_server_is_one_process_whose_connections_outlive_restarts_and_upgrades()
 }
 
 #[test]
-fn a_daemon_is_one_process_too_and_further_servers_get_their_own() {
+fn daemon_is_one_process_and_added_servers_run_separately() {
     let home = Background::new();
     home.store(&format!("redis-server --daemonize yes --ip {}", home.lb.ip())).expect(0);
     home.store("addsrv").expect(0);
@@ -158,7 +158,7 @@ fn a_daemon_is_one_process_too_and_further_servers_get_their_own() {
 }
 
 #[test]
-fn a_daemon_restarts_its_killed_servers_and_ends_once_its_directory_and_nodes_are_gone() {
+fn daemon_restarts_servers_and_exits_when_directory_and_nodes_are_gone() {
     let home = Background::new();
     let line =
         format!("redis-server --servers 2 --daemonize yes --pidfile pid --ip {}", home.lb.ip());
@@ -175,7 +175,7 @@ fn a_daemon_restarts_its_killed_servers_and_ends_once_its_directory_and_nodes_ar
 }
 
 #[test]
-fn a_rewrite_gives_back_the_room_of_deleted_data() {
+fn rewrite_reclaims_the_disk_space_of_deleted_data() {
     let home = Background::new();
     let _up = start(&home, "redis-server --ip IP --port 5002", &[]);
     let (mut client, value) = (connect(home.lb), "v".repeat(100_000));
@@ -192,7 +192,7 @@ fn a_rewrite_gives_back_the_room_of_deleted_data() {
 }
 
 #[test]
-fn no_node_outlives_it() {
+fn nodes_exit_with_the_foreground_process() {
     let home = Background::new();
     let mut up = start(&home, "up --servers 1 --ip IP", &[("STORE_FOREGROUND", "true")]);
     home.store("restart lb-1").expect(0);
@@ -212,7 +212,7 @@ fn no_node_outlives_it() {
 }
 
 #[test]
-fn a_start_that_fails_leaves_nothing_running() {
+fn failed_start_leaves_no_process_running() {
     let home = Background::new();
     let _taken = std::net::TcpListener::bind(home.lb).unwrap();
     home.store(&format!("up --foreground --ip {}", home.lb.ip())).expect(2).complains("is taken");
@@ -220,7 +220,7 @@ fn a_start_that_fails_leaves_nothing_running() {
 }
 
 #[test]
-fn a_redis_conf_is_in_force_and_so_are_its_edits() {
+fn redis_conf_and_later_edits_take_effect() {
     let home = Background::new();
     let address = SocketAddr::new(home.lb.ip(), 6379);
     let save = |text: &str| fs::write(home.cwd().join("redis.conf"), text).unwrap();
@@ -256,7 +256,7 @@ fn a_redis_conf_is_in_force_and_so_are_its_edits() {
 }
 
 #[test]
-fn only_as_the_entry_point_of_the_image_it_runs_a_shell() {
+fn store_runs_a_shell_only_as_the_image_entry_point() {
     let mut store = command(store_program(), ".".as_ref(), &["sh", "-c", "exit 7"]);
     finish(&mut store).expect(2);
     finish(store.env("STORE_IN_IMAGE", "yes")).expect(7);

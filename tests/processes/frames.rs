@@ -119,7 +119,7 @@ fn check(address: SocketAddr, who: &str) {
 }
 
 #[test]
-fn every_opcode_is_answered_as_by_memcached() {
+fn binary_replies_match_memcached_for_every_opcode() {
     if let Some(stock) = Stock::start() {
         check(stock.address, "memcached");
     }

@@ -44,7 +44,7 @@ fn updates() -> bool {
 }
 
 #[test]
-fn every_released_folder_opens() {
+fn directories_of_all_released_formats_are_readable() {
     for version in golden() {
         the_commands_print_what_is_stored_beside(&version);
         the_checkpoint_has_the_events_beside(&version);

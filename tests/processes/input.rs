@@ -35,7 +35,7 @@ fn shown(home: &Background, program: &str, line: &str, last: &str) -> String {
 }
 
 #[test]
-fn sizes_times_and_names_are_read_as_people_type_them() {
+fn sizes_durations_and_names_accept_common_spellings() {
     let home = Background::new();
     home.store("up -m 1073741824").expect(2).complains("for 1073741824 bytes, write 1g");
     up(&home, "-m 1G -I 2MB --evict LRU --dead-after 1H --log-format JSON");
@@ -85,7 +85,7 @@ fn a_recorded_memory_limit_keeps_its_meaning() {
 }
 
 #[test]
-fn files_in_utf16_are_read_and_the_hints_work_with_passwords() {
+fn utf16_files_are_accepted_and_hints_work_with_passwords() {
     let home = Background::new();
     let write = |name: &str, text: &str| fs::write(home.cwd().join(name), utf16(text)).unwrap();
     write("users", "# the shop\nshop:p\\:w:shop/:rw \nalice:secret \n");
@@ -106,7 +106,7 @@ fn files_in_utf16_are_read_and_the_hints_work_with_passwords() {
 }
 
 #[test]
-fn a_terminal_gets_no_control_characters_from_the_store() {
+fn control_characters_are_escaped_on_a_terminal() {
     const VALUE: &str = "\x1b]0;title\x07\u{9b}2J\u{202e}end";
     let home = Background::new();
     up(&home, "");
@@ -147,7 +147,7 @@ fn up_on_one_of_several_loopback_hosts_starts_only_its_own_nodes() {
 }
 
 #[test]
-fn numbers_of_toml_are_read_in_all_their_forms() {
+fn all_toml_number_formats_are_accepted() {
     let home = Background::new();
     let config = "max-connections = 0x400\nkeep = +1_0\nmemory-limit = 1e2\nmax-item-size = 0o10000\n\
                   [lb]\nunix-socket = 'lb.sock'\nunix-mask = 0b110_110_000";
@@ -163,7 +163,7 @@ fn numbers_of_toml_are_read_in_all_their_forms() {
 }
 
 #[test]
-fn what_the_client_reads_otherwise_than_it_may_be_meant_is_named() {
+fn client_reports_input_that_it_may_misinterpret() {
     let home = Background::new();
     up(&home, "");
     let fed = |name: &str, text: &str| {

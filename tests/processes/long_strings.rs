@@ -8,7 +8,7 @@ use support::process::{client_program, run};
 use support::resp::Redis;
 
 #[test]
-fn clients_of_memcached_see_them_as_plain_items() {
+fn memcached_clients_see_chunked_strings_as_plain_items() {
     let cluster = TestCluster::start(1);
     cluster.wait_for_leader(PATIENCE);
     let mut redis = Redis::open(cluster.lb_client()).unwrap();
@@ -54,7 +54,7 @@ fn clients_of_memcached_see_them_as_plain_items() {
 }
 
 #[test]
-fn the_files_of_a_server_show_them() {
+fn file_inspection_commands_show_chunked_strings() {
     let home = Background::new();
     home.up(1);
     let long = "0123456".repeat(163 * 1000);

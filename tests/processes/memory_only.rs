@@ -28,7 +28,7 @@ fn files(home: &Background) -> Vec<String> {
 }
 
 #[test]
-fn it_serves_without_a_file_and_says_so_to_clients() {
+fn memory_only_writes_no_files_and_reports_that_to_clients() {
     let home = Background::new();
     let (mut up, mut client) = start(&home, "--memory-only --appendonly yes --save 1 1");
     // SWAPDB needs a recent format.
@@ -55,7 +55,7 @@ fn it_serves_without_a_file_and_says_so_to_clients() {
 }
 
 #[test]
-fn a_snapshot_can_be_fetched_and_each_start_loads_it_unchanged() {
+fn fetched_snapshot_is_loaded_unchanged_at_every_start() {
     if !support::has(&["redis-cli"], "the snapshot of a server without files") {
         return;
     }
@@ -74,7 +74,7 @@ fn a_snapshot_can_be_fetched_and_each_start_loads_it_unchanged() {
 }
 
 #[test]
-fn its_memory_does_not_grow_with_the_writes() {
+fn memory_use_does_not_grow_with_overwrites() {
     let home = Background::new();
     let (up, mut client) = start(&home, "--memory-only --history-size 1m");
     let value = "v".repeat(64 << 10);
@@ -90,7 +90,7 @@ fn its_memory_does_not_grow_with_the_writes() {
 }
 
 #[test]
-fn rediss_flags_imply_it_only_where_nothing_can_be_written_and_no_store_is() {
+fn redis_flags_imply_memory_only_if_read_only_and_without_a_store() {
     let home = Background::new();
     // Only the mounts of this namespace change.
     let script = r#"mount --bind "$0" "$0" && for it in "$0" /; do mount -o remount,bind,ro "$it" || exit; done"#;
@@ -127,7 +127,7 @@ fn rediss_flags_imply_it_only_where_nothing_can_be_written_and_no_store_is() {
 }
 
 #[test]
-fn it_joins_nothing_and_takes_no_peer() {
+fn memory_only_rejects_cluster_options_and_peers() {
     let home = Background::new();
     let ip = home.lb.ip();
     for option in [&format!("--join {ip}"), "--servers 3", "--backup-to copies", "--keep-log"] {
@@ -151,7 +151,7 @@ fn it_joins_nothing_and_takes_no_peer() {
 }
 
 #[test]
-fn a_daemon_returns_once_it_serves_or_tells_why_it_does_not() {
+fn daemon_start_returns_when_ready_or_reports_the_failure() {
     /// Ends the daemon even if the test fails.
     struct Daemon(Redis);
     impl Drop for Daemon {

@@ -81,7 +81,7 @@ fn metrics(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn metrics_are_those_that_are_documented() {
+fn metrics_match_the_documentation() {
     let mut cluster = TestCluster::empty(1);
     let lb = lb_with_http(&mut cluster, "");
     // Some metrics are there only with scheduled backups.
@@ -133,7 +133,7 @@ fn metrics_are_those_that_are_documented() {
 }
 
 #[test]
-fn metrics_show_queues_and_only_their_public_keys() {
+fn queue_metrics_expose_only_public_keys() {
     let mut cluster = TestCluster::empty(1);
     let lb = lb_with_http(&mut cluster, "");
     let server = server_with_http(&mut cluster, "srv-1", "");
@@ -178,7 +178,7 @@ fn metrics_show_queues_and_only_their_public_keys() {
 }
 
 #[test]
-fn a_node_is_ready_while_clients_get_answers() {
+fn node_is_ready_only_while_it_can_serve_clients() {
     let mut cluster = TestCluster::empty(2);
     let join = format!("--join {}", cluster.lb_server());
     let first = server_with_http(&mut cluster, "srv-1", &join);
@@ -199,14 +199,14 @@ fn a_node_is_ready_while_clients_get_answers() {
 
 /// As in the manifests for Kubernetes.
 #[test]
-fn the_unspecified_address_of_ipv6_takes_ipv4_too() {
+fn ipv6_wildcard_address_also_accepts_ipv4() {
     let (mut cluster, port) = (TestCluster::empty(1), free_port());
     cluster.start_lb_with(&format!("--http [::]:{port}"));
     assert_eq!(get(([127, 0, 0, 1], port).into(), "/health").unwrap().status, 200);
 }
 
 #[test]
-fn bad_requests_are_refused_and_harm_nothing() {
+fn bad_http_requests_are_rejected_without_harm() {
     let mut cluster = TestCluster::empty(1);
     let lb = lb_with_http(&mut cluster, "");
     // These stay silent, or never finish their request, until the port closes them.
@@ -243,7 +243,7 @@ fn bad_requests_are_refused_and_harm_nothing() {
 }
 
 #[test]
-fn open_dashboards_leave_room_for_metrics_and_health() {
+fn dashboard_limit_reserves_connections_for_metrics_and_health() {
     let mut cluster = TestCluster::empty(1);
     let lb = lb_with_http(&mut cluster, "");
     let open: Vec<_> =

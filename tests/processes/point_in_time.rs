@@ -18,7 +18,7 @@ fn items(home: &Background, dir: &str) -> String {
 }
 
 #[test]
-fn a_restore_goes_back_to_an_index_or_a_time() {
+fn restore_stops_at_the_given_index_or_time() {
     let home = Background::new();
     home.up(1);
     home.client("set a 1").expect(0);
@@ -64,7 +64,7 @@ fn a_restore_goes_back_to_an_index_or_a_time() {
 }
 
 #[test]
-fn a_log_that_is_kept_reaches_back_to_the_beginning() {
+fn keep_log_allows_a_restore_from_the_first_entry() {
     let mut cluster = TestCluster::empty(1);
     cluster.start_lb();
     let ports = format!("--cport {} --sport {}", free_port(), free_port());
@@ -118,7 +118,7 @@ fn a_log_that_is_kept_reaches_back_to_the_beginning() {
 }
 
 #[test]
-fn items_keep_their_deadline_or_their_time_to_live() {
+fn restore_preserves_either_deadlines_or_ttls() {
     let home = Background::new();
     home.up(1);
     let mut client = Connection::open(home.lb).unwrap();
@@ -149,7 +149,7 @@ fn scripts_and_subscriptions_are_not_counted_as_items() {
 }
 
 #[test]
-fn a_cluster_that_is_stopped_leaves_all_writes_beside_its_backups() {
+fn stopping_a_cluster_copies_all_writes_to_the_backup_location() {
     let home = Background::new();
     let place = home.cwd().join("backups");
     let up = format!("up --ip {} --keep-log --backup-to {}", home.lb.ip(), place.display());
@@ -177,7 +177,7 @@ fn await_backup(place: &Path) {
 }
 
 #[test]
-fn the_advice_just_after_a_flush_brings_all_items_back() {
+fn restore_advice_after_a_flush_recovers_all_items() {
     let home = Background::new();
     let place = home.cwd().join("backups");
     let options = format!("--servers 1 --keep-log --backup-to {}", place.display());

@@ -6,7 +6,7 @@ use support::eventually;
 use support::ports::free_port;
 
 #[test]
-fn pre_stop_fails_after_its_wait_and_succeeds_once_the_peers_are_a_majority() {
+fn pre_stop_times_out_unless_the_peers_form_a_majority() {
     let mut cluster = TestCluster::start(3);
     // In a directory with several servers, the command acts for the last one.
     let command = format!("pre-stop --port {}", free_port());

@@ -5,7 +5,7 @@ use support::background::Background;
 use support::resp::Redis;
 
 #[test]
-fn the_files_of_a_server_show_every_type() {
+fn file_inspection_commands_show_every_collection_type() {
     let home = Background::new();
     home.up(1);
     let mut redis = Redis::open(home.lb).unwrap();

@@ -321,7 +321,7 @@ fn check(address: SocketAddr, who: &str, is_ours: bool) {
 }
 
 #[test]
-fn every_command_and_flag_is_answered_as_by_memcached() {
+fn replies_match_memcached_for_every_command_and_flag() {
     if let Some(stock) = Stock::start() {
         check(stock.address, "memcached", false);
     }
@@ -335,7 +335,7 @@ fn every_command_and_flag_is_answered_as_by_memcached() {
 
 /// `STORE_DIFFERENTIAL_SECONDS=60` goes on for a minute.
 #[test]
-fn random_requests_are_answered_as_by_memcached() {
+fn replies_match_memcached_for_random_requests() {
     let Some(stock) = Stock::start() else { return };
     let cluster = TestCluster::start(1);
     let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
@@ -354,7 +354,7 @@ fn random_requests_are_answered_as_by_memcached() {
 
 /// `STORE_MUTATIONS=10000000` plays so many.
 #[test]
-fn damaged_requests_get_no_answer_of_others() {
+fn damaged_requests_never_cause_mismatched_replies() {
     let mutations = std::env::var("STORE_MUTATIONS");
     let mutations = mutations.map_or(4_000, |count| count.parse().expect("a number of requests"));
     let mut cluster = TestCluster::start(3);
@@ -388,7 +388,7 @@ fn damaged_requests_get_no_answer_of_others() {
 }
 
 #[test]
-fn me_tells_the_seconds_that_are_left_and_encodes_binary_keys() {
+fn me_reports_the_remaining_ttl_and_encodes_binary_keys() {
     let cluster = TestCluster::start(1);
     for address in [cluster.lb_client(), cluster.client_address("srv-1")] {
         let mut client = support::memcached::Connection::open(address).unwrap();

@@ -37,7 +37,7 @@ fn read_in_one_trip(cluster: &TestCluster, value: &str) {
 }
 
 #[test]
-fn reads_take_one_trip_beside_a_frozen_follower_and_after_a_failover() {
+fn reads_take_one_round_trip_despite_a_frozen_follower_or_failover() {
     let mut cluster = TestCluster::start(3);
     read_in_one_trip(&cluster, "short");
     read_in_one_trip(&cluster, &"longer-than-a-datagram".repeat(100));

@@ -32,7 +32,7 @@ fn start(home: &Background, flags: &str) -> (Foreground, Redis) {
 }
 
 #[test]
-fn every_load_reports_what_it_leaves_out_of_a_snapshot() {
+fn every_rdb_load_reports_skipped_data() {
     let file = snapshot(&[
         &module_data("ft_index0", b"\x02\x02\x05\x06books\0\x02\x07\x05\x05cars\0\x02\x07"),
         &module_data("scdtype00", b"\x02\x01\x05\x06words\0"),

@@ -32,7 +32,7 @@ fn recorded(home: &Background, node: &str) -> Value {
 }
 
 #[test]
-fn every_address_has_both_ports_and_plain_connections_outlive_a_restart() {
+fn each_address_serves_both_ports_and_plain_connections_survive_restart() {
     let home = Background::new();
     write_certificates(&home);
     let second = own_ip();
@@ -64,7 +64,7 @@ fn every_address_has_both_ports_and_plain_connections_outlive_a_restart() {
 }
 
 #[test]
-fn keys_that_were_read_often_outlast_a_restart_and_a_flood() {
+fn lfu_keeps_frequently_read_keys_across_a_restart_and_write_flood() {
     let home = Background::new();
     let flags = "--bind IP --maxmemory 1mb --maxmemory-policy allkeys-lfu";
     let each = |client: &mut Redis, line: &str, keys: std::ops::Range<usize>| {
@@ -135,7 +135,7 @@ fn a_daemon_has_its_pidfile_and_a_logfile_that_can_be_rotated() {
 }
 
 #[test]
-fn under_systemd_it_stays_in_the_foreground() {
+fn daemonize_is_ignored_under_systemd() {
     let home = Background::new();
     let path = home.cwd().join("notify");
     let systemd = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
@@ -176,7 +176,7 @@ fn shutdown_closes_its_connection_once_the_files_are_written() {
 }
 
 #[test]
-fn shutdown_needs_all_rights_and_a_node_that_allows_it() {
+fn shutdown_requires_full_permissions_and_must_be_enabled() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\nshop:pw:shop/:rw").unwrap();
     let _up = start(&home, "--bind IP --auth-file users");
@@ -205,7 +205,7 @@ fn shutdown_needs_all_rights_and_a_node_that_allows_it() {
 }
 
 #[test]
-fn instances_differ_only_in_port_and_folder_in_whichever_order_they_start() {
+fn instances_with_distinct_ports_and_directories_start_in_any_order() {
     let home = Background::new();
     let instance = |port: u16| start(&home, &format!("--bind IP --port {port} --dir {port}"));
     // All three record the same ports of their own.
@@ -226,7 +226,7 @@ fn instances_differ_only_in_port_and_folder_in_whichever_order_they_start() {
 }
 
 #[test]
-fn shutdown_may_be_a_plain_line() {
+fn shutdown_is_accepted_as_an_inline_command() {
     let home = Background::new();
     for line in ["shutdown\n", "shutdown nosave\r\n"] {
         let mut up = start(&home, "--bind IP");

@@ -54,7 +54,7 @@ fn clients_see_no_error_while_all_servers_restart() {
 }
 
 #[test]
-fn nodes_take_options_from_variables_and_read_their_file_again() {
+fn nodes_read_environment_variables_and_reload_their_config_file() {
     let home = Background::new();
     let file = home.cwd().join("store.toml");
     let save = |more: &str| {
@@ -101,7 +101,7 @@ fn nodes_take_options_from_variables_and_read_their_file_again() {
 }
 
 #[test]
-fn a_node_of_a_supervisor_is_left_to_it() {
+fn restart_refuses_a_node_run_by_a_supervisor() {
     let home = Background::new();
     let dir = home.cwd().join("other");
     let line = "addlb --foreground --cport 0 --sport 0 --http off --dir other";

@@ -175,7 +175,7 @@ fn synced_keys(address: SocketAddr, before: &str, meanwhile: impl FnOnce()) -> V
 }
 
 #[test]
-fn bgsave_and_sync_through_each_of_three_hosts_have_the_state_at_the_command() {
+fn bgsave_and_sync_on_any_host_capture_the_state_at_the_command() {
     let home = Background::new();
     let ips = [own_ip(), own_ip(), own_ip()];
     let join = ips.map(|ip| ip.to_string()).join(",");

@@ -66,7 +66,7 @@ fn the_cluster_key_is_replaced_while_clients_write() {
 
 /// Makes an authority and a certificate by the commands of `docs/reference/security.md`.
 #[test]
-fn certificates_take_the_place_of_the_key_while_clients_write() {
+fn certificates_replace_the_cluster_key_while_clients_write() {
     if !support::has(&["openssl"], "certificates for nodes") {
         return;
     }
@@ -114,7 +114,7 @@ fn certificates_take_the_place_of_the_key_while_clients_write() {
 }
 
 #[test]
-fn the_log_tells_who_did_what() {
+fn audit_log_records_actions_and_actors() {
     let mut cluster = TestCluster::start(3);
     let home = cluster.home();
     cluster.store("transfer srv-1").expect(0);

@@ -107,7 +107,7 @@ fn nodes_without_options_inherit_users_and_follow_their_changes() {
 }
 
 #[test]
-fn limits_hold_whoever_leads_and_change_while_the_cluster_runs() {
+fn limits_apply_under_any_leader_and_can_change_at_runtime() {
     let home = Background::new();
     up(&home, "--servers 1 -m 2");
     home.store("up --servers 1 -m 4").expect(1).complains("store config set");
@@ -171,7 +171,7 @@ fn a_node_without_a_certificate_serves_no_clients_and_says_why() {
 }
 
 #[test]
-fn backups_begin_and_the_wanted_voters_follow_the_operator() {
+fn backup_and_voter_settings_follow_operator_changes() {
     let home = Background::new();
     up(&home, "--servers 4");
     becomes(&home, "voters", "4");

@@ -46,7 +46,7 @@ impl Typist {
 }
 
 #[test]
-fn a_line_is_completed_and_remembered() {
+fn shell_completes_lines_and_saves_history() {
     const UP: &str = "\x1b[A";
     let cluster = TestCluster::start(1);
     cluster.wait_for_leader(PATIENCE);
@@ -104,7 +104,7 @@ fn lines_that_are_typed_ahead_all_run() {
 }
 
 #[test]
-fn a_line_that_looks_like_redis_is_run_as_redis_runs_it() {
+fn shell_runs_redis_syntax_with_redis_semantics() {
     let cluster = TestCluster::start(1);
     cluster.wait_for_leader(PATIENCE);
     let home = tempfile::TempDir::new().unwrap();

@@ -61,7 +61,7 @@ fn a_standby_shows_its_lag_and_votes_only_after_a_switchover() {
 }
 
 #[test]
-fn a_standby_is_recovered_only_without_its_leader_which_then_stays_down() {
+fn standby_recovery_requires_the_leader_to_be_down_and_fences_it() {
     let home = with_standby(1);
     let recover = "recover store-data/far --i-understand-data-may-be-lost";
     home.store("backup copy --name far").expect(0);

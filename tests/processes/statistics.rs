@@ -64,7 +64,7 @@ fn figures(address: SocketAddr) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn tools_find_each_figure_of_a_memcached() {
+fn stats_include_the_memcached_fields_that_tools_read() {
     let Some(stock) = Stock::start() else { return };
     let cluster = TestCluster::start(3);
     cluster.wait_for_leader(PATIENCE);

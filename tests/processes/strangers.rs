@@ -139,7 +139,7 @@ fn a_newer_protocol_version_is_refused_by_load_balancers_and_servers() {
 }
 
 #[test]
-fn an_address_that_does_not_answer_back_is_refused() {
+fn peer_with_an_unreachable_address_is_refused() {
     let cluster = TestCluster::start(2);
     let mut stranger = Stranger::new(&cluster);
     let nowhere = SocketAddr::from(([127, 0, 0, 1], free_port()));
@@ -154,7 +154,7 @@ fn an_address_that_does_not_answer_back_is_refused() {
 }
 
 #[test]
-fn ids_and_addresses_that_are_alive_elsewhere_are_refused() {
+fn ids_and_addresses_of_live_servers_are_refused() {
     let cluster = TestCluster::start(2);
     let id: ClusterId = cluster.stat("lb.cluster").parse().unwrap();
     // Somebody's id, with another folder.
@@ -266,7 +266,7 @@ impl Drop for Other<'_> {
 }
 
 #[test]
-fn fresh_servers_wait_and_say_for_what_while_an_old_member_lives() {
+fn new_servers_wait_and_log_why_while_an_old_member_is_alive() {
     let mut cluster = TestCluster::start(2);
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("before", "1").unwrap(), "STORED");

@@ -187,7 +187,7 @@ fn the_command_line_has_them(cluster: &TestCluster) {
 }
 
 #[test]
-fn a_memcached_runs_no_part_of_a_transaction() {
+fn transaction_sent_to_memcached_has_no_effect() {
     let Some(stock) = Stock::start() else { return };
     let mut connection = Connection::open(stock.address).unwrap();
     assert_eq!(connection.set("a", "1").unwrap(), "STORED");

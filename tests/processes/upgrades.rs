@@ -79,7 +79,7 @@ fn wait_for_version(cluster: &TestCluster, version: u64) {
 }
 
 #[test]
-fn nodes_are_upgraded_one_by_one_and_back_again_without_an_error() {
+fn rolling_upgrade_and_downgrade_cause_no_errors() {
     if !cfg!(debug_assertions) {
         let why = "a release build cannot play the next release";
         return skipped("upgrades of a cluster", why, "Run this test in a debug build");

@@ -33,7 +33,7 @@ fn typed(home: &Background, variables: &[(&str, &str)], line: &str) -> Finished 
 }
 
 #[test]
-fn a_url_has_the_login_and_the_database() {
+fn url_supplies_the_login_and_database() {
     let home = cluster("");
     let lb = home.lb;
     let url = format!("redis://ada:a%2Chunter2%40%2F@{lb}/3");
@@ -64,7 +64,7 @@ fn a_url_has_the_login_and_the_database() {
 }
 
 #[test]
-fn rediss_trusts_the_authorities_of_the_system_or_the_named_ones() {
+fn rediss_trusts_system_or_specified_certificate_authorities() {
     let home = cluster("--tls-cert cert.pem --tls-key key.pem");
     let url = format!("rediss://:hunter2@{}", home.lb);
     let trusting = |file, line| typed(&home, &[("STORE_LB", &url), ("SSL_CERT_FILE", file)], line);
@@ -76,7 +76,7 @@ fn rediss_trusts_the_authorities_of_the_system_or_the_named_ones() {
 }
 
 #[test]
-fn a_url_in_the_wrong_form_or_place_is_refused_without_its_password() {
+fn invalid_url_is_rejected_without_revealing_its_password() {
     let home = Background::new();
     let url = format!("redis://ada:hunter2@{}", home.lb);
     fs::write(home.cwd().join("store.toml"), format!("join = \"{url}\"\n")).unwrap();

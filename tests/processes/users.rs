@@ -64,7 +64,7 @@ fn two_passwords_work_during_a_rotation() {
 }
 
 #[test]
-fn new_rights_reach_open_connections_of_both_passwords() {
+fn permission_changes_reach_open_connections_of_both_passwords() {
     let home = with_user("--prefix shop:");
     home.client("--login one.login ping --timeout 30s").expect(0).says("answers in");
     home.client("--login one.login ping other").expect(1).complains("not permitted");
@@ -100,7 +100,7 @@ fn new_rights_reach_open_connections_of_both_passwords() {
 }
 
 #[test]
-fn the_cluster_key_comes_before_the_variables_for_clients() {
+fn cluster_key_takes_precedence_over_client_variables() {
     let home = with_user("--read-only");
     let with = |variable, file, words: &[&str]| {
         until_answered(command(store_program(), home.cwd(), words).env(variable, file))
@@ -126,7 +126,7 @@ fn the_cluster_key_comes_before_the_variables_for_clients() {
 }
 
 #[test]
-fn a_login_as_default_before_there_are_users_counts_afterwards() {
+fn login_as_default_stays_valid_when_that_user_is_added() {
     let home = Background::new();
     home.up(1);
     let logins = ["AUTH default secret", "HELLO 2 AUTH default secret", "AUTH default wrong"];

@@ -51,7 +51,7 @@ impl Viewer {
 }
 
 #[test]
-fn a_terminal_shows_the_cluster_until_somebody_leaves() {
+fn watch_shows_the_cluster_and_restores_the_terminal_on_exit() {
     const GREEN: &str = "\x1b[32m";
     let home = Background::new();
     home.up(2);
@@ -70,7 +70,7 @@ fn a_terminal_shows_the_cluster_until_somebody_leaves() {
 }
 
 #[test]
-fn without_a_terminal_it_is_plain_text_again_and_again() {
+fn watch_prints_plain_text_repeatedly_without_a_terminal() {
     let home = Background::new();
     home.up(1);
     let mut watch = command(store_program(), home.cwd(), &["status", "--watch"]);

@@ -66,7 +66,7 @@ fn number(item: Option<&Found>) -> i64 {
 }
 
 #[test]
-fn a_listing_and_its_events_are_exact_while_clients_write_and_leaders_die() {
+fn listing_and_events_stay_exact_across_writes_and_failovers() {
     // Between them are more items than one page has.
     const FIRST: &str = "k/a";
     const LAST: &str = "k/z";

@@ -46,7 +46,7 @@ fn up_serves_and_down_leaves_no_process() {
 }
 
 #[test]
-fn nodes_whose_folder_was_deleted_are_found_and_stopped() {
+fn down_stops_nodes_whose_directory_was_deleted() {
     let home = Background::new();
     home.up(1);
     std::fs::remove_dir_all(home.home()).unwrap();
@@ -58,7 +58,7 @@ fn nodes_whose_folder_was_deleted_are_found_and_stopped() {
 }
 
 #[test]
-fn nodes_may_listen_elsewhere_than_others_reach_them() {
+fn listen_address_may_differ_from_advertised_address() {
     let home = Background::new();
     let (ip, cport, sport) = (home.lb.ip(), free_port(), free_port());
     let place = |cport, sport| {
@@ -85,7 +85,7 @@ fn nodes_may_listen_elsewhere_than_others_reach_them() {
 }
 
 #[test]
-fn the_files_of_all_servers_print_the_same() {
+fn log_and_keystore_output_is_identical_on_all_servers() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let mut connection = cluster.connect(&leader);
@@ -127,7 +127,7 @@ fn the_client_goes_through_the_load_balancer() {
 }
 
 #[test]
-fn a_load_balancer_that_dies_and_returns_finds_its_cluster_again() {
+fn restarted_load_balancer_rejoins_its_cluster() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     cluster.kill_lb();
@@ -139,7 +139,7 @@ fn a_load_balancer_that_dies_and_returns_finds_its_cluster_again() {
 }
 
 #[test]
-fn a_memory_limit_refuses_what_does_not_fit_and_is_kept_over_a_restart() {
+fn memory_limit_rejects_writes_and_survives_a_restart() {
     const FULL: &str = "SERVER_ERROR out of memory storing object";
     let mut cluster = TestCluster::empty(1);
     cluster.start_lb();
@@ -212,7 +212,7 @@ fn fixed_cluster(config: &str, clients: &[u16], shape: &str) {
 }
 
 #[test]
-fn a_fixed_cluster_runs_from_the_first_shape_of_the_configuration() {
+fn fixed_cluster_starts_from_first_config_format() {
     let peers: Vec<_> = (0..3).map(|_| free_port()).collect();
     let clients: Vec<_> = (0..3).map(|_| free_port()).collect();
     let servers: Vec<_> = (0..3)
@@ -230,7 +230,7 @@ fn a_fixed_cluster_runs_from_the_first_shape_of_the_configuration() {
 }
 
 #[test]
-fn a_fixed_cluster_runs_from_the_second_shape_of_the_configuration() {
+fn fixed_cluster_starts_from_second_config_format() {
     // Clients are found 1000 ports up.
     let (peers, clients): (Vec<_>, Vec<_>) = (0..3).map(|_| free_pair()).unzip();
     let servers: Vec<_> =

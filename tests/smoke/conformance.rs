@@ -140,7 +140,7 @@ fn libmemcached_finds_nothing_wrong(cluster: &TestCluster) {
 }
 
 #[test]
-fn our_client_works_with_a_memcached_that_is_not_ours() {
+fn client_library_works_with_real_memcached() {
     let Some(stock) = Stock::start() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -164,7 +164,7 @@ fn our_client_works_with_a_memcached_that_is_not_ours() {
 
 /// The answers that are asked of us are those of the original.
 #[test]
-fn the_transcript_is_that_of_memcached() {
+fn expected_transcript_matches_real_memcached() {
     let Some(stock) = Stock::start() else { return };
     let mut connection = Connection::open(stock.address).unwrap();
     for (request, answer) in TRANSCRIPT {

@@ -28,7 +28,7 @@ fn flip(path: &Path, offset: u64) {
 }
 
 #[test]
-fn log_and_keystore_have_ranges_json_and_follow() {
+fn log_and_keystore_support_ranges_json_and_follow() {
     let mut cluster = TestCluster::start(1);
     let mut server = cluster.connect("srv-1");
     for number in 1..=5 {
@@ -85,7 +85,7 @@ fn log_and_keystore_have_ranges_json_and_follow() {
 }
 
 #[test]
-fn verify_says_what_is_well_and_what_is_not() {
+fn verify_distinguishes_healthy_from_damaged_files() {
     let mut cluster = TestCluster::start(1);
     let mut server = cluster.connect("srv-1");
     for number in 0..100 {
@@ -145,7 +145,7 @@ fn verify_says_what_is_well_and_what_is_not() {
 }
 
 #[test]
-fn a_backup_becomes_a_new_cluster() {
+fn restore_creates_a_new_cluster_from_a_backup() {
     let home = Background::new();
     home.up(1);
     home.client("set hello world").expect(0);
@@ -246,7 +246,7 @@ fn bad_backups(home: &Background, good: &Path) {
 }
 
 #[test]
-fn a_backup_holds_what_was_acknowledged_whoever_leads() {
+fn backup_contains_acknowledged_writes_under_any_leader() {
     let mut cluster = TestCluster::start(3);
     let load = Load::start(cluster.lb_client(), 2);
     let ports = format!("--lbport {}", cluster.lb_client().port());
@@ -291,7 +291,7 @@ fn a_backup_holds_what_was_acknowledged_whoever_leads() {
 }
 
 #[test]
-fn a_survivor_goes_on_alone() {
+fn recover_creates_a_cluster_from_one_survivor() {
     let home = Background::new();
     home.up(3);
     home.client("set hello world").expect(0);
@@ -322,7 +322,7 @@ fn a_survivor_goes_on_alone() {
 }
 
 #[test]
-fn what_is_left_of_a_damaged_survivor_goes_on() {
+fn recover_keeps_the_intact_data_of_a_damaged_survivor() {
     let home = Background::new();
     home.up(1);
     for number in 1..=20 {
@@ -356,7 +356,7 @@ fn what_is_left_of_a_damaged_survivor_goes_on() {
 }
 
 #[test]
-fn a_server_of_a_fixed_cluster_is_backed_up_too() {
+fn backup_works_on_a_fixed_cluster() {
     let home = Background::new();
     let (port, client_port) = free_pair();
     let config = format!("{{\"Ser\": {{\"1\": \"127.0.0.1:{port}\"}}}}");

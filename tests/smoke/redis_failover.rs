@@ -11,7 +11,7 @@ use support::{Stop, eventually};
 const CLIENTS: u64 = 4;
 
 #[test]
-fn a_failover_is_only_a_pause() {
+fn failover_preserves_redis_connections_and_transactions() {
     let mut cluster = TestCluster::start(3);
     let lb = cluster.lb_client();
     let [mut kept, mut changed, mut queued] = [(); 3].map(|()| Redis::open(lb).unwrap());

@@ -36,7 +36,7 @@ fn has(home: &Background, name: &str, text: &str) -> bool {
 }
 
 #[test]
-fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
+fn rdb_is_loaded_at_startup_and_written_on_save_and_shutdown() {
     let home = Background::new();
     write(&home, "d/my.rdb", SNAPSHOT);
     let flags = "--dir d --dbfilename my.rdb";
@@ -88,7 +88,7 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
 }
 
 #[test]
-fn an_aof_is_loaded_whole_or_not_at_all() {
+fn aof_is_loaded_completely_or_not_at_all() {
     let home = Background::new();
     write(&home, "dump.rdb", "this one is not read");
     write(
@@ -130,7 +130,7 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
 }
 
 #[test]
-fn files_beside_a_store_are_reported_kept_and_migrated() {
+fn redis_files_next_to_a_store_are_reported_kept_and_migrated() {
     let home = Background::new();
     start(&home, "").1.expect(&[("SET ann 1", "+OK")]);
     // Format 5 has none.

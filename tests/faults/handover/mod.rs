@@ -38,7 +38,7 @@ fn wait_for(client: &mut Redis, line: &str, wanted: &str) {
 }
 
 #[test]
-fn connections_outlast_a_restart_with_all_that_they_have_chosen() {
+fn connections_keep_their_state_across_a_restart() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "ada:one\nbob:two:shop/").unwrap();
     up(&home, "--auth-file users --unix-socket s --threads 2 --http 5080");
@@ -95,7 +95,7 @@ fn connections_outlast_a_restart_with_all_that_they_have_chosen() {
 }
 
 #[test]
-fn a_stop_waits_for_a_transaction_but_not_for_ever() {
+fn stop_waits_a_bounded_time_for_open_transactions() {
     let home = Background::new();
     up(&home, "");
     let [mut prompt, mut stuck, mut waiter, mut piped] =
@@ -118,7 +118,7 @@ fn a_stop_waits_for_a_transaction_but_not_for_ever() {
 }
 
 #[test]
-fn clients_wait_at_the_socket_of_a_supervisor() {
+fn socket_activation_queues_clients_until_the_node_starts() {
     let home = Background::new();
     up(&home, "");
     home.store("stop lb-1").expect(0);
@@ -139,7 +139,7 @@ fn clients_wait_at_the_socket_of_a_supervisor() {
 }
 
 #[test]
-fn no_cache_outlasts_a_restart() {
+fn restart_invalidates_client_side_caches() {
     let home = Background::new();
     up(&home, "");
     let open = || Redis::open(home.lb).unwrap();
@@ -169,7 +169,7 @@ fn no_cache_outlasts_a_restart() {
 }
 
 #[test]
-fn each_other_state_outlasts_a_restart_or_ends_with_its_connection() {
+fn other_connection_state_survives_a_restart_or_disconnects() {
     let home = Background::new();
     up(&home, "");
     let [mut muted, mut skipping, mut monitor, mut pattern, mut shard, mut watcher, mut other] =

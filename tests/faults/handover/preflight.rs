@@ -11,7 +11,7 @@ use transport::ClusterKey;
 use super::{at, up};
 
 #[test]
-fn everything_is_checked_before_anything_stops() {
+fn restart_validates_options_before_stopping_any_node() {
     let home = Background::new();
     up(&home, "--http 5080 --unix-socket own");
     let save = |name: &str, text: &str| fs::write(home.cwd().join(name), text).unwrap();

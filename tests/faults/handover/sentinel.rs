@@ -162,7 +162,7 @@ fn without_sentinel_ports_cluster_clients_get_one_master() {
 }
 
 #[test]
-fn a_killed_master_is_replaced_and_missed_until_it_is_removed() {
+fn killed_master_is_replaced_and_reported_missing_until_removed() {
     let home = Background::new();
     let ip = home.lb.ip();
     up(&home, "--sentinel-port 26379");
@@ -201,7 +201,7 @@ fn a_killed_master_is_replaced_and_missed_until_it_is_removed() {
 }
 
 #[test]
-fn a_sentinel_has_the_users_of_the_client_port_and_no_data() {
+fn sentinel_port_shares_client_users_and_serves_no_data() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "ada:one\nbob:two:shop/:r").unwrap();
     up(&home, "--sentinel-port 26379 --auth-file users");

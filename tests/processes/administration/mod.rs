@@ -103,7 +103,7 @@ fn changes_can_be_followed(admin: &Admin<'_>) {
 }
 
 #[test]
-fn administrators_read_items_and_give_orders() {
+fn admin_api_reads_items_and_runs_cluster_operations() {
     let (cluster, [lb, server]) = start();
     for key in ["user/1", "user/2", "zebra"] {
         cluster.client(&format!("set {key} blue")).expect(0);
@@ -180,7 +180,7 @@ fn a_backup_is_written_on_request() {
 }
 
 #[test]
-fn nobody_administers_without_the_token() {
+fn admin_api_rejects_requests_without_the_token() {
     let (cluster, [lb, _]) = start();
     let right = Admin { at: lb, token: TOKEN };
     let paths = [
@@ -246,7 +246,7 @@ fn nobody_administers_without_the_token() {
 }
 
 #[test]
-fn what_is_logged_can_be_changed() {
+fn admin_api_changes_the_log_level() {
     let (cluster, nodes) = start();
     for (at, node) in nodes.into_iter().zip(["lb-1", "srv-1"]) {
         let admin = Admin { at, token: TOKEN };
@@ -266,7 +266,7 @@ fn what_is_logged_can_be_changed() {
 }
 
 #[test]
-fn verbosity_changes_what_is_logged_unless_the_user_is_limited() {
+fn verbosity_changes_the_log_level_unless_the_user_is_restricted() {
     let mut cluster = TestCluster::empty(1);
     fs::write(cluster.cwd().join("users"), "admin:secret\nteam:secret:team/\n").unwrap();
     cluster.start_lb_with(&format!("--auth-file {}", cluster.cwd().join("users").display()));
@@ -294,7 +294,7 @@ fn verbosity_changes_what_is_logged_unless_the_user_is_limited() {
 }
 
 #[test]
-fn a_token_that_could_be_guessed_starts_no_node() {
+fn node_refuses_to_start_with_a_weak_token() {
     let cluster = TestCluster::empty(1);
     fs::write(cluster.cwd().join("token"), "secret").unwrap();
     let refused = cluster.store("addlb --cport 0 --sport 0 --http-token-file token");
@@ -359,7 +359,7 @@ impl Proxy {
 }
 
 #[test]
-fn a_proxy_with_tls_serves_the_dashboard_under_its_name() {
+fn dashboard_works_behind_a_tls_proxy() {
     if !has(&["nginx", "curl"], "the dashboard behind a proxy") {
         return;
     }

@@ -12,7 +12,7 @@ use support::resp::{Redis, ask_all};
 use support::{eventually, http};
 
 #[test]
-fn users_have_the_same_rights_as_in_memcacheds_protocol() {
+fn users_have_the_same_permissions_in_both_protocols() {
     let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw1:shop/:rw\nreader:pw2::r\n")
@@ -64,7 +64,7 @@ fn a_prefix_holds_everywhere(shop: &mut Redis) {
 }
 
 #[test]
-fn redis_clients_use_every_entrance_and_are_seen_there() {
+fn redis_clients_are_served_and_reported_on_every_listener() {
     let home = Background::new();
     let options = "-s lb.sock --proxy-protocol 127.0.0.0/8 --log-slow 1ns";
     home.store(&format!("up --servers 1 --ip {} {options}", home.lb.ip())).expect(0);

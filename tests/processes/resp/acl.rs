@@ -45,7 +45,7 @@ fn by_library(client: &mut Connection, db: u8, words: &[&str]) -> String {
 }
 
 #[test]
-fn rules_hold_at_every_node_and_after_a_failover() {
+fn acl_rules_apply_at_every_node_and_after_a_failover() {
     let mut cluster = TestCluster::start(3);
     let (nodes, leader) = (cluster.nodes(), cluster.wait_for_leader(PATIENCE));
     let mut admin = Redis::open(cluster.lb_client()).unwrap();
@@ -107,7 +107,7 @@ fn rules_hold_at_every_node_and_after_a_failover() {
 }
 
 #[test]
-fn open_connections_follow_their_user_at_once() {
+fn acl_changes_apply_to_open_connections_immediately() {
     let cluster = TestCluster::start(2);
     let node = cluster.lb_client();
     let mut admin = Redis::open(node).unwrap();
@@ -148,7 +148,7 @@ fn open_connections_follow_their_user_at_once() {
 }
 
 #[test]
-fn a_user_with_a_prefix_keeps_it_under_acl_commands() {
+fn acl_commands_preserve_a_user_prefix() {
     let cluster = TestCluster::start(1);
     fs::write(cluster.cwd().join("pw"), "pw").unwrap();
     cluster.store("user add admin --password-file pw").expect(0);
@@ -173,7 +173,7 @@ fn a_user_with_a_prefix_keeps_it_under_acl_commands() {
 }
 
 #[test]
-fn redis_conf_has_users_and_renames_commands() {
+fn redis_conf_defines_users_and_renames_commands() {
     let home = Background::new();
     let renames = "rename-command FLUSHDB \"\"\nrename-command KEYS list\nrename-command DEBUG ''";
     let conf = |rule| {
@@ -232,7 +232,7 @@ fn an_acl_file_is_loaded_and_saved() {
 }
 
 #[test]
-fn no_line_of_a_file_turns_requirepass_off() {
+fn acl_file_cannot_disable_requirepass() {
     let home = Background::new();
     fs::write(home.cwd().join("users.acl"), "user default on nopass ~* &* +@all").unwrap();
     let (_up, mut client) = start(&home, "aclfile users.acl\nrequirepass pw");

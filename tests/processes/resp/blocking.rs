@@ -23,7 +23,7 @@ pub(super) fn blocked(node: SocketAddr, lines: &str) -> Redis {
 }
 
 #[test]
-fn waiters_are_served_at_every_node_and_outlast_a_lost_majority() {
+fn blocked_clients_are_served_at_every_node_and_survive_quorum_loss() {
     let mut cluster = TestCluster::start(3);
     let mut producer = Redis::open(cluster.lb_client()).unwrap();
     for node in cluster.nodes() {

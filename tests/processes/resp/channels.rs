@@ -45,7 +45,7 @@ fn messages_reach_the_subscribers_of_all_nodes() {
 }
 
 #[test]
-fn users_hear_only_their_prefix() {
+fn users_receive_only_messages_within_their_prefix() {
     let home = Background::new();
     write_certificates(&home);
     let users = home.cwd().join("users");
@@ -119,7 +119,7 @@ fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_only_received() {
 
 /// This is how Celery waits for one result after another.
 #[test]
-fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
+fn read_does_not_overtake_a_subscribe_that_follows_an_unsubscribe() {
     let home = Background::new();
     home.store(&format!("up --servers 1 --ip {} --threads 3", home.lb.ip())).expect(0);
     // The first connections stay on the loop's thread, and the listener goes to a worker.
@@ -139,7 +139,7 @@ fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
 }
 
 #[test]
-fn a_prefix_gives_no_way_to_the_notifications_or_addresses_of_others() {
+fn prefixed_user_cannot_access_notifications_or_client_addresses() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "default:pw\nlow:pw:_:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);

@@ -186,7 +186,7 @@ fn the_limit_for_subscribers_can_be_raised() {
 }
 
 #[test]
-fn the_soft_limit_disconnects_only_after_its_time() {
+fn soft_limit_disconnects_only_after_its_duration() {
     at_both(|node, admin| {
         set(admin, "client-output-buffer-limit", "normal 0 1mb 100000");
         let mut client = stalled(node, "HGETALL big");
@@ -252,7 +252,7 @@ fn config_checks_and_shows_the_limits_as_valkey_does() {
 }
 
 #[test]
-fn the_classes_of_the_file_survive_config_set_rewrite_and_restarts() {
+fn output_limit_classes_survive_config_set_rewrite_and_restarts() {
     let home = Background::new();
     let conf = "client-output-buffer-limit normal 8mb 0 0 replica 1 1 1\n\
                 client-output-buffer-limit pubsub 3 2 1";
@@ -273,7 +273,7 @@ fn the_classes_of_the_file_survive_config_set_rewrite_and_restarts() {
 }
 
 #[test]
-fn limits_lose_no_popped_job() {
+fn client_limits_never_drop_a_popped_element() {
     let cluster = TestCluster::start(3);
     let node = cluster.lb_client();
     let admin = &mut administrator(node);

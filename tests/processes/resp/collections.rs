@@ -30,7 +30,7 @@ fn assert_whole(node: SocketAddr, members: usize) {
 }
 
 #[test]
-fn a_large_sorted_set_outlasts_a_killed_leader_a_snapshot_and_a_backup() {
+fn large_sorted_set_survives_failover_snapshot_and_backup() {
     let members = std::env::var("STORE_MEMBERS").map_or(20_000, |it| it.parse().unwrap());
     let mut cluster = TestCluster::start_with(3, "--checkpoint-after 64k --dead-after 0");
     let client = &mut Redis::open(cluster.lb_client()).unwrap();
@@ -74,7 +74,7 @@ fn a_large_sorted_set_outlasts_a_killed_leader_a_snapshot_and_a_backup() {
 }
 
 #[test]
-fn a_queue_drains_from_a_full_store() {
+fn queue_can_be_drained_when_the_store_is_full() {
     let cluster = TestCluster::start_with(1, "-m 2");
     let client = &mut Redis::open(cluster.lb_client()).unwrap();
     let job = "j".repeat(10_000);

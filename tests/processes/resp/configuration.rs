@@ -32,7 +32,7 @@ fn await_finding(home: &Background, id: &str, is_there: bool) {
 }
 
 #[test]
-fn a_rewrite_keeps_the_comments_and_holds_without_the_stores_files() {
+fn config_rewrite_keeps_comments_and_applies_without_the_data_files() {
     for flags in ["redis.conf", "redis.conf --memory-only"] {
         let home = Background::new();
         let conf = "# Ours\nmaxclients 50\n\n# Old\nuser u on >pw ~* +@all\n";
@@ -59,7 +59,7 @@ fn a_rewrite_keeps_the_comments_and_holds_without_the_stores_files() {
 }
 
 #[test]
-fn a_configuration_from_a_pipe_holds_in_the_background_and_after_a_restart() {
+fn piped_configuration_applies_to_a_daemon_and_after_a_restart() {
     for source in ["-", "/dev/stdin", "/dev/fd/3 3<&0"] {
         let home = Background::new();
         let (ip, port) = (home.lb.ip(), home.lb.port());
@@ -95,7 +95,7 @@ fn save_points_from_a_client_write_the_snapshot() {
 }
 
 #[test]
-fn the_password_of_a_start_outlasts_a_client_and_a_backup_and_is_hidden() {
+fn startup_password_is_hidden_and_overrides_clients_and_backups() {
     let home = Background::new();
     let (mut host, mut admin) = start_with(&home, "--requirepass first");
     let shown = fs::read_to_string(format!("/proc/{}/cmdline", host.process.id())).unwrap();
@@ -151,7 +151,7 @@ fn a_value_that_overrides_the_file_is_reported_until_it_is_rewritten() {
 }
 
 #[test]
-fn a_save_reaches_the_file_of_each_host_or_names_the_one_that_is_down() {
+fn config_save_updates_every_host_or_names_the_host_that_is_down() {
     let home = Background::new();
     let ips = [own_ip(), own_ip(), own_ip()];
     let write = |ip, name: &str, text: &str| {
@@ -205,7 +205,7 @@ fn a_save_reaches_the_file_of_each_host_or_names_the_one_that_is_down() {
 }
 
 #[test]
-fn our_own_doors_need_the_permissions_for_what_they_show_and_do() {
+fn store_specific_commands_require_the_matching_permissions() {
     let home = Background::new();
     let conf = "rename-command FLUSHALL \"\"
         user streams on >pw ~* +@stream
@@ -225,7 +225,7 @@ fn our_own_doors_need_the_permissions_for_what_they_show_and_do() {
 }
 
 #[test]
-fn a_declared_database_that_the_store_lacks_closes_the_connection() {
+fn selecting_a_declared_but_unsupported_database_disconnects() {
     let home = Background::new();
     let (host, mut client) = start(&home, "databases 1000\nappendonly true\nhash-nonsense 1");
     host.says("line 3: hash-nonsense: it is ignored");
@@ -237,7 +237,7 @@ fn a_declared_database_that_the_store_lacks_closes_the_connection() {
 }
 
 #[test]
-fn a_refused_replica_and_a_way_around_certificates_are_findings() {
+fn refused_replica_and_open_plain_port_are_reported() {
     let home = Background::new();
     write_certificates(&home);
     let conf =

@@ -24,7 +24,7 @@ fn await_spin(client: &mut Redis, shown: &str) {
 }
 
 #[test]
-fn functions_outlive_flushes_leaders_and_restarts() {
+fn functions_survive_flushes_failovers_and_restarts() {
     let mut cluster = TestCluster::start(3);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     assert_eq!(load(&mut client, SHOP), "shop");
@@ -50,7 +50,7 @@ fn functions_outlive_flushes_leaders_and_restarts() {
 }
 
 #[test]
-fn a_library_that_is_refused_leaves_the_old_one() {
+fn rejected_library_does_not_replace_the_old_one() {
     let cluster = TestCluster::start(1);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     // It is too long for a turn of the loop.
@@ -67,7 +67,7 @@ fn a_library_that_is_refused_leaves_the_old_one() {
 }
 
 #[test]
-fn a_function_has_its_callers_rights_and_only_full_rights_change_it() {
+fn functions_run_as_the_caller_and_need_full_permissions_to_change() {
     let home = Background::new();
     std::fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\nreader:pw::r\n")
         .unwrap();

@@ -27,7 +27,7 @@ pub(super) fn large_requests_and_replies(node: SocketAddr) {
 }
 
 #[test]
-fn the_memory_limit_decides_for_all_writes_or_none() {
+fn memory_limit_accepts_or_rejects_a_transaction_atomically() {
     let cluster = TestCluster::start_with(1, "-m 2");
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     let value = "v".repeat(800_000);

@@ -21,7 +21,7 @@ fn seen(monitor: &mut Redis, count: usize) -> String {
 }
 
 #[test]
-fn a_monitor_sees_what_its_user_may_see_and_no_password() {
+fn monitor_respects_permissions_and_hides_passwords() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\nshop:pw:s?/:rw\nreader:pw::r\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
@@ -60,7 +60,7 @@ fn a_monitor_sees_what_its_user_may_see_and_no_password() {
 }
 
 #[test]
-fn monitors_are_few_and_one_that_does_not_read_is_closed() {
+fn monitors_are_limited_and_disconnected_if_they_do_not_read() {
     let cluster = TestCluster::start(1);
     let open = || Redis::open(cluster.lb_client()).unwrap();
     let mut client = open();

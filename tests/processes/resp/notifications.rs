@@ -5,7 +5,7 @@ use support::eventually;
 use support::resp::Redis;
 
 #[test]
-fn each_session_expires_once_through_a_failover() {
+fn each_expiry_is_notified_once_across_a_failover() {
     let mut cluster = TestCluster::start(3);
     let [mut client, mut subscriber] = [(); 2].map(|()| Redis::open(cluster.lb_client()).unwrap());
     client.expect(&[

@@ -43,7 +43,7 @@ fn save_returns_once_a_checkpoint_has_the_earlier_writes() {
 }
 
 #[test]
-fn info_and_lastsave_tell_of_a_checkpoint_and_of_its_failure() {
+fn info_and_lastsave_report_checkpoint_success_and_failure() {
     let cluster = TestCluster::start(1);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     let started = client.ask("LASTSAVE");
@@ -61,7 +61,7 @@ fn info_and_lastsave_tell_of_a_checkpoint_and_of_its_failure() {
 }
 
 #[test]
-fn tools_find_large_keys_hot_keys_and_the_memory() {
+fn tools_report_large_keys_hot_keys_and_memory_use() {
     let cluster = TestCluster::start(1);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     ask_all(&mut client, &("INCR hot; ".repeat(200) + "SETRANGE large 99999 x; SAVE"));
@@ -93,7 +93,7 @@ fn tools_find_large_keys_hot_keys_and_the_memory() {
 }
 
 #[test]
-fn cluster_is_answered_only_with_the_setting() {
+fn cluster_commands_work_only_when_enabled() {
     let cluster = TestCluster::start(1);
     let nodes = [cluster.lb_client(), cluster.client_address("srv-1")];
     let mut clients = nodes.map(|node| Redis::open(node).unwrap());

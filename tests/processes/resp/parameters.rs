@@ -9,7 +9,7 @@ use support::resp::Redis;
 use super::acl::{play, start};
 
 #[test]
-fn config_set_overrides_the_file_until_that_changes() {
+fn config_set_overrides_the_file_until_the_file_changes() {
     let home = Background::new();
     let conf = "requirepass one\nmaxmemory 8mb\nhash-max-ziplist-value 1kb\nsave 60 1\nsave 5 100\ndatabases 12\nmasterauth x\ntimeout 900";
     let (mut up, mut client) = start(&home, conf);
@@ -49,7 +49,7 @@ fn config_set_overrides_the_file_until_that_changes() {
 }
 
 #[test]
-fn the_last_database_passes_through_rediss_snapshot() {
+fn highest_database_survives_an_rdb_round_trip() {
     let home = Background::new();
     let (mut up, mut client) = start(&home, "databases 256");
     play(&mut client, "SELECT 16; SET k a; SELECT 255; SET k b; SAVE -> +OK; +OK; +OK; +OK; +OK");

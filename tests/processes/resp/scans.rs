@@ -149,7 +149,7 @@ fn scans_include_keys_whose_writes_are_not_applied_yet() {
 }
 
 #[test]
-fn a_script_that_scans_and_writes_in_turns_sees_its_own_keys() {
+fn script_that_alternates_scans_and_writes_sees_its_own_keys() {
     let cluster = TestCluster::start(1);
     let client = &mut Redis::open(cluster.lb_client()).unwrap();
     fill(client);

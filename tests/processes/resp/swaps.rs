@@ -14,7 +14,7 @@ const FILL: &str = "for n = 1, 1000 do
 end";
 
 #[test]
-fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
+fn large_swap_is_atomic_wakes_waiters_and_survives_a_restart() {
     let mut cluster = TestCluster::start(3);
     let lb = cluster.lb_client();
     let [mut zero, mut one] = [lb; 2].map(|node| Redis::open(node).unwrap());
@@ -67,7 +67,7 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
 }
 
 #[test]
-fn high_databases_have_waiters_watches_and_notifications() {
+fn high_databases_support_blocking_watch_and_notifications() {
     let cluster = TestCluster::start(1);
     let lb = cluster.lb_client();
     let [mut writer, mut waiter, mut watcher] = [lb; 3].map(|node| {

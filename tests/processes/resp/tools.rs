@@ -126,7 +126,7 @@ fn the_exporter_has_no_complaint(cluster: &TestCluster, node: SocketAddr) {
 }
 
 #[test]
-fn statistics_count_errors_and_begin_anew_at_a_reset() {
+fn statistics_count_errors_and_are_cleared_by_resetstat() {
     let cluster = TestCluster::start(1);
     for node in [cluster.lb_client(), cluster.client_address("srv-1")] {
         let mut client = Redis::open(node).unwrap();
@@ -156,7 +156,7 @@ fn statistics_count_errors_and_begin_anew_at_a_reset() {
 }
 
 #[test]
-fn users_see_and_kill_by_their_rights() {
+fn listing_and_killing_clients_respects_permissions() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\ndefault:pw:shop/:rw\nreader:pw::r\n").unwrap();
     let ip = home.lb.ip();
@@ -234,7 +234,7 @@ fn figure(client: &mut Redis, name: &str) -> u64 {
 }
 
 #[test]
-fn info_and_memory_follow_what_happens() {
+fn info_and_memory_reflect_activity() {
     let cluster = TestCluster::start(1);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     let mut asker = Redis::open(cluster.lb_client()).unwrap();

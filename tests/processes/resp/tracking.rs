@@ -119,7 +119,7 @@ fn evictions_and_changes_without_a_history_invalidate() {
 }
 
 #[test]
-fn users_hear_of_their_own_keys_by_redirection() {
+fn redirected_invalidations_cover_only_permitted_keys() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
@@ -154,7 +154,7 @@ fn users_hear_of_their_own_keys_by_redirection() {
 }
 
 #[test]
-fn a_client_whose_write_is_stuck_in_an_outage_loses_its_cache() {
+fn write_blocked_by_an_outage_invalidates_the_client_cache() {
     let mut cluster = TestCluster::start(1);
     let mut client = tracking(cluster.lb_client(), "on");
     client.expect(&[("GET a", "nil")]);
