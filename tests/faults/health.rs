@@ -1,5 +1,6 @@
-//! Bad states of real clusters. Each is the same finding in `store status`, `store doctor`, the
-//! dashboard, the metrics and `/health/cluster`, and ends when its advice is followed.
+//! Tests unhealthy states of real clusters. Each must appear as the same finding in `store status`,
+//! `store doctor`, the dashboard, the metrics and `/health/cluster`, and must clear once its advice
+//! is followed.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

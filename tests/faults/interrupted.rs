@@ -1,8 +1,9 @@
-//! Commands that are killed during their work. The next command finishes it, or says what to do.
-//! No node runs unnoticed, and no empty cluster is founded where data exist.
+//! Tests commands that are killed partway through. The next command must finish the work or explain
+//! what to do. No node may be left running unnoticed, and no empty cluster may be created where
+//! data exists.
 //!
-//! Each command is killed one step further each time, until it gets to its end.
-//! `STORE_KILL_EVERY=1` leaves out no step.
+//! Each command is killed at a later step each time, until it completes. `STORE_KILL_EVERY=1` tests
+//! every step.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

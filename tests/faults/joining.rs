@@ -1,6 +1,6 @@
-//! Joins during which the load balancer or the leader is killed, and repeated and simultaneous
-//! registrations. Each server becomes a member once, as a voter. One that has lost its disk
-//! replaces its former self.
+//! Tests joins during which the load balancer or leader is killed, as well as repeated and
+//! concurrent registrations. Each server must become a voting member exactly once. A server that
+//! has lost its disk replaces its previous membership.
 
 use nix::sys::signal::Signal;
 use support::background::Background;

@@ -1,8 +1,8 @@
-//! `kill -9` again and again, of one server or of all three, under the [workload](crate::workload).
-//! After every round, each server holds exactly what its clients were told. Checkpoints are
-//! frequent, so that kills also hit them, and starts read them.
+//! Repeatedly kills one or all three servers with `kill -9` under the [workload](crate::workload).
+//! After every round, each server's data must match the replies that clients received. Checkpoints
+//! are frequent, so that kills interrupt them and restarts read them.
 //!
-//! `STORE_KILL_ROUNDS=500` plays more rounds, and `STORE_KILL_SEED=3` others.
+//! `STORE_KILL_ROUNDS=500` runs more rounds, and `STORE_KILL_SEED=3` selects different ones.
 
 use std::time::Duration;
 

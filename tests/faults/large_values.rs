@@ -1,4 +1,4 @@
-//! Strings, elements and messages that exceed a frame, with default settings.
+//! Tests strings, elements and messages that are larger than a frame, with default settings.
 
 use model::limits::MAX_FRAME_BYTES;
 use support::cluster::{PATIENCE, TestCluster};

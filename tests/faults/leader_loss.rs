@@ -1,5 +1,5 @@
-//! Clients see no error when the leader is killed, freezes, stops or hands over. The simulator
-//! checks the length of their pause (`outages.rs`), and `benches/pauses` measures it.
+//! Tests that clients see no errors when the leader is killed, freezes, stops or hands over. The
+//! simulator checks the length of the pause (`outages.rs`), and `benches/pauses` measures it.
 
 use std::time::Duration;
 

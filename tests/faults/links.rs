@@ -1,9 +1,8 @@
-//! Servers behind bad networks: where packets overtake each other, values of 100 kB and 1 MiB are
-//! stored in time, and a server that returns gets its snapshot. Clients of a leader that is cut
-//! off find the next one.
+//! Tests servers on bad networks. When packets are reordered, values of 100 kB and 1 MiB must be
+//! stored in time, and a returning server must receive its snapshot. Clients of an isolated leader
+//! must find the next leader.
 //!
-//! Each server has a network namespace of its own. This needs root, `ip`, `nft` and
-//! `/dev/net/tun`.
+//! Each server has its own network namespace. This requires root, `ip`, `nft` and `/dev/net/tun`.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

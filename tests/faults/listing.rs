@@ -1,4 +1,5 @@
-//! `client load`, `dump` and `list` finish while leaders stop and die, and end if nothing is left.
+//! Tests that `client load`, `dump` and `list` finish while leaders stop and die, and fail instead
+//! of hanging if the whole cluster is lost.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -1,4 +1,5 @@
-//! A host is found where it runs, and other machines reach it only where its user says.
+//! Tests that commands find the host running on this machine, and that other machines can reach it
+//! only at the addresses that the user configured.
 
 use support::background::Background;
 use support::foreground::Foreground;

@@ -1,5 +1,6 @@
-//! `client lock` as a wrapper: no process of the command is left when the lock passes on, however
-//! the holder ends. Signals, the terminal and the standard streams work as with `flock` and `timeout`.
+//! Tests `client lock` as a command wrapper. However the holder exits, no process of its command
+//! may remain when the lock passes to the next holder. Signals, the terminal and the standard
+//! streams must behave as with `flock` and `timeout`.
 
 use std::fs;
 use std::io::{self, Write};

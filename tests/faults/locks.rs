@@ -1,7 +1,6 @@
-//! `client lock`: one command at a time while leaders are killed and items are flushed,
-//! with tokens that grow. A holder
-//! that is killed loses the lock and its command. Signals and exit codes are passed on; more of that
-//! is in `locked_commands.rs`.
+//! Tests that `client lock` runs one command at a time, with increasing tokens, while leaders are
+//! killed and items are flushed. Killing a holder releases the lock and terminates its command.
+//! Signals and exit codes are forwarded, which `locked_commands.rs` covers in more detail.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! One of three hosts keeps its vote through an absence beyond the default of `--dead-after`.
+//! Tests that one of three hosts keeps its vote when it is down for longer than the default
+//! `--dead-after`.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Requests and replies that exceed a frame, and waits that exceed a deadline, between real nodes.
+//! Tests requests and replies larger than a frame, and waits longer than a deadline, between real
+//! nodes.
 
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FRAME_BYTES};
 

@@ -1,4 +1,4 @@
-//! Transactions, scripts and replies of the sizes that ordinary programs have.
+//! Tests large transactions, scripts and replies, at sizes that ordinary applications use.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;

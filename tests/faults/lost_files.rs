@@ -1,6 +1,6 @@
-//! Stopped servers whose files are lost, cut or older than they were. A server that has lost its
-//! last segment elects no leader. No acknowledged write is lost, because the others supply what is
-//! missing, and `verify` names the files.
+//! Tests stopped servers whose files are lost, truncated or rolled back. A server that has lost its
+//! last log segment must not help elect a leader. The other servers supply the missing data, so no
+//! acknowledged write is lost, and `verify` names the affected files.
 
 use std::fs;
 use std::path::{Path, PathBuf};

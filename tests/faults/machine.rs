@@ -1,6 +1,7 @@
-//! A machine that lacks something. Output that nobody reads delays nobody, not even the restart
-//! after a panic. A file that may not grow ends no node. Clients do not take the open files that a
-//! node needs. A log that was moved away is begun anew.
+//! Tests nodes on a machine with limited resources. Output that nobody reads must not block
+//! anything, not even the restart after a panic. A file size limit must not terminate a node, and
+//! clients must not use up the file descriptors that it needs. A log file that was moved away is
+//! created again.
 
 use std::fs;
 use std::io::{self, PipeReader, PipeWriter, Write};

@@ -1,5 +1,6 @@
-//! Real processes under faults and load: crashes, bad disks, bad networks and bad clients. They are
-//! a release build with default settings, so the machine must have no other work.
+//! Tests real processes under load and faults: crashes, bad disks, bad networks and misbehaving
+//! clients. The processes are release builds with default settings, so the machine must be
+//! otherwise idle.
 //!
 //! ```text
 //! cargo build-shipped

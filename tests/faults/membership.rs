@@ -1,7 +1,7 @@
-//! Servers come and go for good. Learners become voters; seven servers join and five die, but two
-//! voters always remain. Removed servers return with their data, a server finds a cluster whose
-//! other members were all replaced, and all servers may move. `removesrv` and `transfer` refuse
-//! what would harm.
+//! Tests permanent membership changes. Learners become voters. Seven servers join and five die, but
+//! two voters always remain. Removed servers return with their data, a server finds its cluster
+//! after all other members were replaced, and all servers can change address. `removesrv` and
+//! `transfer` refuse unsafe operations.
 
 use std::time::Duration;
 

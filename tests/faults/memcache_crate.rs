@@ -1,4 +1,5 @@
-//! The crate `memcache`, in text and binary: at every node, while leaders die, and without a majority.
+//! Tests the `memcache` crate with the text and binary protocols: at every node, while leaders die,
+//! and without a majority.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Clients count with `incr` while leaders are killed: a plain one through the load balancer and
-//! through a follower, and our own library at the leader. There is no error, and every number
-//! comes once.
+//! Increments a counter with `incr` while leaders are killed: with a plain client through the load
+//! balancer and through a follower, and with our client library at the leader. There must be no
+//! errors, and every number must be returned exactly once.
 //!
-//! `STORE_INCRS=1000 cargo test --test faults once:: -- --nocapture` counts further.
+//! `STORE_INCRS=1000 cargo test --test faults once:: -- --nocapture` runs more increments.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

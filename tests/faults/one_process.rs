@@ -1,4 +1,4 @@
-//! `store redis-server` as one process, alone and on three hosts.
+//! Tests `store redis-server` running as a single process, on one host and on three.
 
 mod disks;
 

@@ -1,4 +1,4 @@
-//! Options that several tests share.
+//! Helpers shared by several tests for reading options from the environment and running seeds.
 
 use std::ops::Range;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! Commands and advice on one host of several. Each host is a folder with a loopback address.
+//! Tests commands and their advice on one of several hosts. Each host is simulated by a directory
+//! and a loopback address.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! An outage doubles and loses nothing that a killed Redis would not.
+//! Tests that an outage duplicates or loses nothing that a killed Redis would not.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};

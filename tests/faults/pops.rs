@@ -1,7 +1,9 @@
-//! The element of a blocking pop reaches its client, or comes back, or is kept in doubt.
+//! Tests that the element of a blocking pop is delivered to its client, returned to its key, or
+//! kept as in doubt.
 //!
-//! In most tests, eight pops wait at the leader behind a script, which runs until its time is up. They
-//! take their elements after that, whatever has become of their clients and their load balancer.
+//! In most tests, eight pops wait at the leader behind a script that runs until its time limit.
+//! They then take their elements, regardless of what has happened to their clients and load
+//! balancer.
 
 use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpStream};

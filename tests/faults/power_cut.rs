@@ -1,12 +1,13 @@
-//! The power fails while `store` works: at any sync or rename of any of its processes.
+//! Simulates a power cut at any sync or rename of any `store` process.
 //!
-//! `journal.c` records what the commands of a story and their nodes do to their files. From that,
-//! the test builds the disk as a power cut at one moment could leave it: everything that was
-//! synced, and any part of the rest. On that disk, `store up` must bring back a cluster that
-//! holds exactly what the [workload](crate::workload) was told until that moment.
+//! `journal.c` records the file operations of a *story*, which is a sequence of commands, and of
+//! the nodes that they start. From that record, the test builds a disk image that a power cut could
+//! have left: everything that was synced, and any part of the rest. On that disk, `store up` must
+//! start a cluster whose data matches the replies that the [workload](crate::workload) had
+//! received.
 //!
-//! `STORE_POWER_CUTS=500` tries more moments of each story, `STORE_POWER_CUTS=all` all of them.
-//! `STORE_POWER_CUT_SEED` chooses others.
+//! `STORE_POWER_CUTS=500` tests more points in each story, and `STORE_POWER_CUTS=all` tests all of
+//! them. `STORE_POWER_CUT_SEED` selects different points.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

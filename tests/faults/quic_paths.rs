@@ -1,5 +1,5 @@
-//! QUIC links over bad paths, whose relay runs on real time. Each test takes a fraction of the time
-//! that it is given here, on a machine that has nothing else to do.
+//! Tests QUIC links over bad network paths, simulated by a relay that runs in real time. On an idle
+//! machine, each test needs only a fraction of its time limit.
 
 use std::net::UdpSocket;
 use std::sync::Arc;

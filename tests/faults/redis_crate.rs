@@ -1,6 +1,7 @@
-//! The crate `redis`, as it is, counts through the load balancer while leaders are killed: with
-//! INCR, WATCH, MULTI and a script, in RESP2 and RESP3 at once. There is no error, and each number
-//! comes once. `tests/clients/run_redis` has the clients of other languages.
+//! Increments counters with the unmodified `redis` crate through the load balancer while leaders
+//! are killed. It uses `INCR`, `WATCH`, `MULTI` and a script, in RESP2 and RESP3 concurrently.
+//! There must be no errors, and each number must be returned exactly once.
+//! `tests/clients/run_redis` covers clients in other languages.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

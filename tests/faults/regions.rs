@@ -1,4 +1,5 @@
-//! Standbys in a distant region, under BullMQ: a planned move, and the loss of the first region.
+//! Tests standbys in a remote region under a BullMQ workload: a planned switchover, and the loss of
+//! the primary region.
 
 use std::ops::Range;
 use std::process::Command;

@@ -1,9 +1,10 @@
-//! A load balancer that is cut off from the leader alone. No client sees an error, counters are
-//! exact, and no other leader is elected. Meanwhile the leader dies, a server joins, and followers
-//! pass on `removesrv` and `transfer`. The logs of all three nodes name a slow request the same.
+//! Tests a load balancer that is cut off from the leader only. Clients must see no errors, counters
+//! must stay exact, and no other leader may be elected. During the partition, the tests also kill
+//! the leader, add a server, and send `removesrv` and `transfer` through followers. All three nodes
+//! must log a slow request with the same trace ID.
 //!
-//! The test puts a relay between each server and the load balancer, and cuts it. That needs no
-//! root.
+//! The partition is made by cutting a relay between each server and the load balancer, so root is
+//! not required.
 
 use std::time::{Duration, Instant};
 

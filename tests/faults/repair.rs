@@ -1,7 +1,7 @@
-//! Servers that have lost their log or their identity join as new ones, and set aside what is
-//! left. `addsrv` says what a start repairs. No empty or torn file in a node's folder keeps `up`
-//! from bringing the cluster back. A repaired server holds all writes of the
-//! [workload](crate::workload).
+//! Tests automatic repair at startup. A server that has lost its log or identity joins as a new
+//! server and sets its remaining files aside. `addsrv` reports what a start repairs. No empty or
+//! torn file in a node's directory may prevent `up` from restarting the cluster. A repaired server
+//! must hold all writes of the [workload](crate::workload).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! Recoveries that should not have happened, on hosts that reach only each other's UDP ports 5001 and 6001.
+//! Tests mistaken recoveries, which create a rival copy of a cluster that is still running. The
+//! hosts can reach only each other's UDP ports 5001 and 6001.
 
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -1,7 +1,7 @@
-//! Commands through the load balancer get the leader's answers, in order, and reads are
-//! linearizable under every policy. A leader that stops causes no error, a killed one only a
-//! pause, and no acknowledged `set` is lost. Requests wait while there is no leader, and a load
-//! balancer that stops answers them.
+//! Tests request routing through the load balancer. Commands must get the leader's replies in
+//! order, and reads must be linearizable under every policy. Stopping a leader causes no error,
+//! killing it causes only a pause, and no acknowledged `set` is lost. Requests wait while there is
+//! no leader, and a stopping load balancer replies to those it has read.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
-//! A leader that stands still for nine tenths of the time, or whose disk is slow or hangs, hands
-//! over once. No client sees an error, and `status` names the cause. Slow requests and
-//! clients are logged with what they have waited for. The simulator checks the delays in virtual
-//! time: `tests/simulator/src/slow.rs`.
+//! Tests that a leader hands over exactly once if it is suspended 90% of the time, or if its disk
+//! is slow or hung. Clients must see no errors, and `status` must report the cause. Slow requests
+//! and clients are logged with what they waited for. `tests/simulator/src/slow.rs` checks the
+//! delays in virtual time.
 
 use std::fs;
 use std::thread::{self};

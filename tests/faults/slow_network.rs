@@ -1,5 +1,5 @@
-//! A leader whose messages take 100 ms longer hands over, and `status` names the cause. Needs
-//! root, as `links.rs` does.
+//! Tests that a leader whose messages are delayed by 100 ms hands over, and that `status` reports
+//! the cause. Like `links.rs`, this requires root.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! New servers, and those that were away for long, receive the checkpoint, even if the receiver or
-//! the sender is killed in the middle. Then they hold all writes of the
-//! [workload](crate::workload), and all keystores print the same.
+//! Tests that new servers and long-absent servers receive the checkpoint, even if the receiver or
+//! sender is killed during the transfer. Afterwards they must hold all writes of the
+//! [workload](crate::workload), and all keystores must print the same contents.
 
 use std::path::PathBuf;
 

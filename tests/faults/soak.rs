@@ -1,11 +1,13 @@
-//! Many clients that read or send slowly, pipeline, ask for a thousand keys or vanish, beside one
-//! that behaves well. There is no election, memory is bounded, and no file stays open.
+//! Runs one well-behaved client alongside many that read or send slowly, pipeline, request a
+//! thousand keys, or disappear. There must be no election, memory must stay bounded, and no file
+//! descriptor may leak.
 //!
-//! `STORE_SOAK_SECONDS=3600 STORE_SOAK_CLIENTS=2000` plays an hour with two thousand of them, and
-//! then a minute of the same at a memcached, to compare. With `STORE_SOAK_STEP_MS=4000`, each
-//! client pauses for four seconds between its steps, so that these clients do not keep two cores
-//! busy. With `STORE_SOAK_HELD_BACK=1`, the slow senders keep their last byte, so their requests stay
-//! half sent. Otherwise they finish, and the good client's sets wait behind theirs in the log.
+//! `STORE_SOAK_SECONDS=3600 STORE_SOAK_CLIENTS=2000` runs for an hour with two thousand such
+//! clients, then for a minute against memcached for comparison. With `STORE_SOAK_STEP_MS=4000`,
+//! each client pauses for four seconds between steps, so that the clients do not saturate two
+//! cores. With `STORE_SOAK_HELD_BACK=1`, slow senders withhold their last byte, so their requests
+//! stay incomplete. Otherwise they finish, and the well-behaved client's sets queue behind theirs
+//! in the log.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};

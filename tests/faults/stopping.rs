@@ -1,5 +1,6 @@
-//! SIGTERM ends a server within seconds in any state: while it waits for others, fetches a
-//! snapshot, returns, leads, or reads a disk that hangs. So does a client's `shutdown`, if allowed.
+//! Tests that SIGTERM stops a server within seconds in any state: waiting for peers, fetching a
+//! snapshot, rejoining, leading, or reading from a hung disk. A client's `shutdown` command also
+//! stops it, if enabled.
 
 use std::process::Command;
 

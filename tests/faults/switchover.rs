@@ -1,4 +1,4 @@
-//! A switchover with an operator's slips.
+//! Tests switchovers in which the operator makes mistakes.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

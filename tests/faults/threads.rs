@@ -1,4 +1,4 @@
-//! Nodes with several threads serve a crowd exactly, also while the leader dies.
+//! Tests that multi-threaded nodes serve many clients correctly, even when the leader dies.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 

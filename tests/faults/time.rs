@@ -1,7 +1,8 @@
-//! Items expire at their deadline, to the millisecond: also after a restart, a restore, with full
-//! disks, and with a clock that is wrong. A cluster that is ahead gets back by `store reset-time`.
+//! Tests that items expire at their deadline to the millisecond, including after a restart or
+//! restore, with full disks, and with a wrong clock. `store reset-time` corrects a cluster whose
+//! time is ahead.
 //!
-//! No test depends on speed: each read is judged by when it began and when it ended.
+//! No test depends on speed, because each read is judged by its start and end times.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Three hosts of `store redis-server` with a password keep three sound voters: through old and lost
-//! volumes, and restarts.
+//! Tests that three password-protected `store redis-server` hosts keep three healthy voters across
+//! rolled-back volumes, lost volumes and restarts.
 
 use std::fs;
 use std::net::Ipv4Addr;

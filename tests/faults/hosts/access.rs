@@ -1,4 +1,5 @@
-//! How clients reach the hosts: addresses, TLS and logins, as the operator has last told them.
+//! Tracks how clients reach the hosts: the addresses, TLS settings and logins that the operator
+//! most recently configured.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpStream};

@@ -1,5 +1,5 @@
-//! The clients of a run: one for each host, and one that follows the sentinels. They note all replies
-//! in the [`Ledger`], and retry nothing.
+//! The clients of a run: one per host, and one that follows the sentinels. They record every reply
+//! in the [`Ledger`] and never retry.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

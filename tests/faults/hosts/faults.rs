@@ -1,4 +1,5 @@
-//! Faults of single hosts, each of which ends by itself. They go on while the operator works.
+//! Temporary faults of individual hosts. They stay active while the operator works, and each ends
+//! on its own.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! The commands of the hosts, as the guides and the chart have them. A setup only leaves options
-//! out, or gives them its own values.
+//! Builds the hosts' command lines from the guides and the Helm chart. A setup may only omit
+//! options or substitute its own values.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! One host: its program, its process, and what that prints.
+//! Manages one host's program and process, and captures the output.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;

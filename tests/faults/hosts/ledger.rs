@@ -1,7 +1,8 @@
-//! What clients were told, and whether it is true.
+//! Records the replies that clients received and checks them for consistency.
 //!
-//! All clients append to one list. The reply to `RPUSH` is the place of its element, so the list
-//! shows whether a write was lost, doubled or reordered, and two rivals would give out one place.
+//! All clients append to one list. `RPUSH` replies with the position of the new element, so the
+//! list reveals lost, duplicated and reordered writes. Two rival clusters would return the same
+//! position twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! Chaos on the hosts of the guides: `store redis-server`, with its faults and its operator.
+//! Chaos tests for `store redis-server` hosts set up as in the guides, combining faults with
+//! operator actions.
 //!
-//! A seed draws a [setup](plan::Setup) and some [steps](plan::Step). Each host is a network
-//! namespace with a volume of its own, and runs the guide's command with default settings. Clients
-//! of all hosts write and read meanwhile.
+//! A seed selects a [setup](plan::Setup) and some [steps](plan::Step). Each host is a network
+//! namespace with its own volume, and runs the guide's command with default settings. Clients of
+//! all hosts read and write throughout. *Rivals* are clusters that diverged through a recovery.
 //!
 //! | when | what must hold |
 //! | --- | --- |
@@ -13,8 +14,8 @@
 //! | after each step | every host serves, the intended ones vote, and all name one master |
 //! | | the cluster is healthy, or the advice of its findings makes it so. Then any one host may fail |
 //!
-//! A failure prints its seed and its steps, and keeps the output of all hosts. The seed repeats the
-//! steps, but not their timing. It needs root.
+//! A failure prints its seed and steps, and keeps the output of all hosts. The seed reproduces the
+//! steps, but not their timing. The test requires root.
 //!
 //! | variable | meaning |
 //! | --- | --- |

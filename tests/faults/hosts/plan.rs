@@ -1,4 +1,4 @@
-//! What a seed draws: a setup, and its steps.
+//! Derives a setup and a sequence of steps from a seed.
 
 use crate::nemesis::dice::Dice;
 

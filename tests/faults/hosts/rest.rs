@@ -1,4 +1,4 @@
-//! What must hold once a step and its faults are over.
+//! Checks the invariants that must hold after a step and its faults have ended.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! One run, and the operator's ways to act and to wait in it. During every wait, faults end when
-//! they are due, and the rules that always hold are checked.
+//! The state of one run, with helpers for the operator's actions and waits. Every wait also ends
+//! the faults that are due and checks the invariants that must always hold.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The hosts of a run, with their network, names and certificates, and a timeline of what happens.
+//! The hosts of a run, with their network, names and certificates, and a timeline of events.
 
 use std::fs;
 use std::net::Ipv4Addr;

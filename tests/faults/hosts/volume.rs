@@ -1,4 +1,5 @@
-//! A host's volume: a file system of its own, which can be slow, full, copied, or lose power.
+//! A host's volume: a separate file system that can be slowed down, filled, copied, or subjected to
+//! a power cut.
 
 use std::fs;
 use std::path::{Path, PathBuf};

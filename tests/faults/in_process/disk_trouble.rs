@@ -1,4 +1,4 @@
-//! Disks that are full, slow or broken, under servers that run.
+//! Tests running servers whose disks become full, slow or broken.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Replicas of the crate `embed`. A leader that stalls steps down, and fails the waiting commands.
+//! Tests replicas of the `embed` crate. A leader that stalls steps down and fails its pending
+//! commands.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

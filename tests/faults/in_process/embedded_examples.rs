@@ -1,4 +1,5 @@
-//! The scenarios of the examples of the crate `embed`, in short. Their deadlines are 1 and 2 s.
+//! Runs shortened versions of the `embed` crate's example scenarios. Their deadlines are 1 s and 2
+//! s.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The folders of three replicas that the release b67f1a9 has written open, whole. See
-//! `tests/released/README.md`.
+//! Tests that the directories of three replicas written by release b67f1a9 open with all their
+//! data. See `tests/released/README.md`.
 
 use std::fs;
 use std::path::Path;

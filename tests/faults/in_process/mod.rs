@@ -1,7 +1,8 @@
-//! Whole servers in this process, each on a thread and a folder of its own,
-//! whose disks can be made full, slow or broken.
+//! Runs complete servers inside the test process. Each has its own thread and directory, and its
+//! disk can be made full, slow or broken.
 //!
-//! They run on real time. A stall would move leadership, end requests, or count as trouble.
+//! The servers use real time, so a stall of the machine could move leadership, time out requests,
+//! or be reported as a health problem.
 
 mod disk_trouble;
 mod embedded;

@@ -1,4 +1,4 @@
-//! Servers whose files are damaged while they are down, or under way.
+//! Tests servers whose files are damaged while they are stopped or running.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Cases that no seed draws, and the usual ones with their exact results.
+//! Fixed scenarios for a single host: cases that no seed generates, and common cases with their
+//! exact results.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};

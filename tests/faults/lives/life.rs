@@ -1,4 +1,5 @@
-//! The steps of a life, and the comparison at each start.
+//! The steps of a *life*, a random sequence of operator actions applied to both the store and
+//! Valkey, and the comparison of the two at each start.
 
 use std::fs;
 

@@ -1,5 +1,6 @@
-//! A single host that has lost a part of its data directory serves all its data, or refuses to start
-//! and names commands that work. It never waits for a leader, and never serves older data unasked.
+//! Tests a single host that has lost part of its data directory. It must either serve all its data,
+//! or refuse to start and suggest commands that work. It must never wait for a leader or serve
+//! older data without being asked to.
 
 use std::sync::Mutex;
 use std::thread;

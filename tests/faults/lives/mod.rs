@@ -1,13 +1,16 @@
-//! One host beside Valkey. A seed draws a redis.conf and an operator's steps, and both sides play them.
+//! Compares a single host with Valkey. A seed generates a `redis.conf` and a sequence of operator
+//! steps (a *life*), which both sides run. The following must hold:
 //!
-//! - A Valkey on our side's files finds data at least as fresh as on its own, or refuses to start.
-//! - The store serves those data. Or it serves its own, and says so.
-//! - It gives up its own data only after a clean stop or by a command, and says how to get them back.
+//! - Valkey started on the store's files finds data at least as recent as in its own files, or
+//!   refuses to start.
+//! - The store serves that same data, or serves its own data and reports that.
+//! - The store discards its own data only after a clean stop or on command, and explains how to get
+//!   the data back.
 //! - A file that is put in place after a clean stop is served.
-//! - After a loss in its directory, it serves all its data or refuses to start.
-//! - Logins and settings are Valkey's, or the store says that clients have overridden them.
-//! - The command that a message names does what the message says.
-//! - The files of another Redis in the same folder do not change.
+//! - After losing part of its directory, the store serves all its data or refuses to start.
+//! - Logins and settings match Valkey's, or the store reports that clients have overridden them.
+//! - A command suggested by a message does what the message says.
+//! - The files of another Redis in the same directory are not changed.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -18,7 +21,7 @@
 //! | `restores` | backups that are copied in, and the way back from a wrong one |
 //! | `stops` | stops after a full disk and other trouble |
 //!
-//! `STORE_LIVES_SEED` and `STORE_LIVES_RUNS` choose the seeds.
+//! `STORE_LIVES_SEED` and `STORE_LIVES_RUNS` select the seeds.
 
 mod inputs;
 mod life;

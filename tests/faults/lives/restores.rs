@@ -1,4 +1,4 @@
-//! Backups that are copied into the volume, and the way back from a wrong one.
+//! Tests copying a backup into the volume, and undoing the restore of a wrong backup.
 
 use support::process::run;
 use support::stock::VALKEY;

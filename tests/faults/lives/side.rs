@@ -1,4 +1,4 @@
-//! A volume with its redis.conf, and the server that runs on it.
+//! One side of the comparison: a volume with its `redis.conf`, and the server that runs on it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A stop that exits with status 0 has written Redis's files, whatever has happened before.
+//! Tests that a stop that exits with status 0 has always written Redis's files, regardless of
+//! earlier failures.
 
 use std::fs::File;
 

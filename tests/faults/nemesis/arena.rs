@@ -1,5 +1,5 @@
-//! The load balancers and servers under test, in the foreground. If the machine lets tests make
-//! networks, each has one of its own.
+//! Runs the load balancers and servers under test as foreground processes. Each gets its own
+//! network namespace if the machine permits that.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Clients that send requests all the time. Each has a pool of connections to one node, in both
-//! protocols, and notes its requests and the answers.
+//! Clients that send requests continuously and record them with their replies. Each has a pool of
+//! connections to one node, in both protocols.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Random numbers from a seed.
+//! A seeded random number generator.
 
 use std::time::Duration;
 

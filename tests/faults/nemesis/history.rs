@@ -1,4 +1,4 @@
-//! The requests and answers, with their times by one clock.
+//! Records requests and replies, timestamped by a single clock.
 
 use std::fmt;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! The faults with their times.
+//! Records the injected faults and their times.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! Chooses and injects the faults, by a seed.
+//! Chooses faults from a seed and injects them.
 //!
-//! There are three independent tracks of faults, which meet in all combinations: the network, the
-//! processes, and the operator's orders. Each fault ends some time later, except the loss of a
-//! disk. So a disk is lost, or a server removed, only if every server is a voter. Before that,
-//! there is a moment without new faults; right after it, all faults are possible.
+//! Faults run on three independent tracks, which overlap in every combination: the network, the
+//! processes, and operator commands. Every fault is temporary except the loss of a disk. A disk is
+//! therefore lost, or a server removed, only while every server is a voter. A short period without
+//! new faults precedes that event, and any fault may immediately follow it.
 
 pub(crate) mod arena;
 pub(crate) mod clients;

@@ -1,4 +1,4 @@
-//! Checks whether the answers for a key are linearizable.
+//! Checks whether the history of a key is linearizable.
 
 use std::collections::{BTreeMap, HashMap};
 

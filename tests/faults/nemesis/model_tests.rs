@@ -1,4 +1,4 @@
-//! The checks against histories that are known to be good or bad.
+//! Tests the history checks against histories that are known to be valid or invalid.
 
 use super::history::{Action, Answer, Op, Protocol};
 use super::model::{check, check_counter};

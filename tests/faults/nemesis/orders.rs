@@ -1,5 +1,5 @@
-//! The operator's orders, one at a time: servers join, leave, lose their disk and return, and
-//! leadership is handed over.
+//! Runs operator commands one at a time: servers join, leave, lose their disk and return, and
+//! leadership is transferred.
 
 use std::io::Read;
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,5 @@
-//! Times in which the machine stood still, or had no time for this process. The store does not
-//! answer for pauses in them.
+//! Detects periods in which the machine stalled or did not schedule this process. Pauses during
+//! those periods are not blamed on the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

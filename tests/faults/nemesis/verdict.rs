@@ -1,4 +1,4 @@
-//! Checks whether every promise was kept, and collects the evidence.
+//! Checks every guarantee after a run, and collects evidence of violations.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Hosts whose disks hang, are small, or are full.
+//! Tests hosts whose disks are hung, small or full.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

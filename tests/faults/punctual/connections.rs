@@ -1,5 +1,5 @@
-//! Connections that outlast an idle timeout, or the restart of their load balancer. A node that
-//! stops has two seconds to hand them over.
+//! Tests connections that survive an idle timeout or a restart of their load balancer. A stopping
+//! node has two seconds to hand them over.
 
 use std::net::SocketAddr;
 use std::{fs, thread};

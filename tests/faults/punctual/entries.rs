@@ -1,4 +1,4 @@
-//! How many entries of the log the commands of Redis's clients take.
+//! Tests how many log entries Redis commands produce.
 
 use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster};

@@ -1,5 +1,6 @@
-//! What holds only while no process stalls, because a short timer of the product would rightly
-//! change the outcome. `processes` has the other tests of these subjects.
+//! Tests behavior that holds only while no process stalls, because a short timer in the product
+//! would legitimately change the outcome. The other tests of these features are in the `processes`
+//! suite.
 
 // `processes` waits until the findings are right. Here the first ones count.
 #[path = "../../processes/doctor.rs"]

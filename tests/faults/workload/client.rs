@@ -1,4 +1,4 @@
-//! Sends requests in either protocol, and tells what became of them. It never repeats one.
+//! Sends requests in either protocol and classifies their outcomes. A request is never retried.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};

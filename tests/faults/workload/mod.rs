@@ -1,4 +1,4 @@
-//! Writes of every kind in both protocols, and an exact check of what they leave behind.
+//! A workload of writes of every kind in both protocols, with an exact check of the resulting data.
 //!
 //! ```text
 //! let mut workload = Workload::start(&servers);
@@ -6,10 +6,10 @@
 //! workload.check(&servers).unwrap();
 //! ```
 //!
-//! Writes come in *sequences*. A sequence has one [kind](kinds), one writer and keys of its own. So
-//! each reply, and the content of its keys, follow from the number of its writes. It ends with the
-//! first write that is not acknowledged, and its writer goes on with new keys. After `n`
-//! acknowledged writes, the keys must hold:
+//! Writes are grouped into *sequences*. A sequence has one [kind](kinds), one writer and its own
+//! keys, so the number of writes determines each reply and the contents of the keys. A sequence
+//! ends at the first unacknowledged write, and its writer continues with new keys. After `n`
+//! acknowledged writes, the keys must hold the following:
 //!
 //! | the next write | content |
 //! | --- | --- |

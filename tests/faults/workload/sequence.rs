@@ -1,4 +1,4 @@
-//! What a writer was told, and the check that a node holds exactly that.
+//! Records the replies that a writer received, and checks that a node's data matches them exactly.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The check finds what it is meant to find, and the writes take the paths that they are meant to.
+//! Tests that the workload's check detects the faults it should, and that its writes exercise the
+//! intended code paths.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpListener};

@@ -1,4 +1,4 @@
-//! A client that sends the kinds of writes in turn, one write at a time.
+//! A client that cycles through the kinds of writes, sending one write at a time.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What `XREAD` tells, and what it refuses.
+//! Tests which events `XREAD` reports and which requests it rejects.
 
 use std::net::SocketAddr;
 

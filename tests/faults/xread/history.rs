@@ -1,4 +1,4 @@
-//! How far back a watch can resume: after restarts and snapshots, and in a small history.
+//! Tests how far back a watch can resume after restarts and snapshots, and with a small history.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Watches as Redis's clients see them: `XREAD` and `XINFO STREAM`.
+//! Tests watches through the Redis commands `XREAD` and `XINFO STREAM`.
 
 mod events;
 mod history;

@@ -1,4 +1,4 @@
-//! `XREAD BLOCK`: what wakes it, and what a waiting client costs.
+//! Tests what wakes up `XREAD BLOCK`, and which resources a waiting client uses.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Steps in which machines fail, and the operator only starts them again.
+//! Steps in which machines fail and the operator only restarts them.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The first start of the hosts.
+//! Steps that start the hosts for the first time.
 
 use support::releases::Programs;
 

@@ -1,4 +1,4 @@
-//! The steps of a run. Each begins on a healthy cluster, and leaves all its hosts running.
+//! The steps of a run. Each starts with a healthy cluster and leaves all its hosts running.
 
 mod failures;
 mod founding;

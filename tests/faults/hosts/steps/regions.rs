@@ -1,4 +1,4 @@
-//! Steps with standbys: planned moves, and recoveries that are needed or not.
+//! Steps that involve standbys: planned switchovers, and both necessary and mistaken recoveries.
 
 use std::collections::BTreeSet;
 

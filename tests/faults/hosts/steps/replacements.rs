@@ -1,4 +1,4 @@
-//! Steps in which a host loses its data, or gets older ones.
+//! Steps in which a host loses its data or is rolled back to older data.
 
 use crate::hosts::run::{Run, ensure, without};
 

@@ -1,4 +1,4 @@
-//! An operator's everyday steps: restarts, upgrades and logins.
+//! Routine operator steps: restarts, upgrades and login changes.
 
 use std::time::{Duration, Instant};
 

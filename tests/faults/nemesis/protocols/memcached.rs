@@ -1,4 +1,4 @@
-//! Actions and answers in memcached's text protocol.
+//! Encodes actions and decodes replies in memcached's text protocol.
 
 use std::io;
 

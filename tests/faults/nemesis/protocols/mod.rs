@@ -1,4 +1,4 @@
-//! The same actions in both protocols, so that one model explains all answers.
+//! Sends the same actions in either protocol, so that a single model can check all replies.
 
 pub(super) mod memcached;
 mod redis;

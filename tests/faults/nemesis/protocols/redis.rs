@@ -1,4 +1,5 @@
-//! Actions and answers in Redis's protocol. Scripts stand in where no command means the same.
+//! Encodes actions and decodes replies in the Redis protocol. Actions without an equivalent command
+//! use scripts.
 
 use std::io;
 

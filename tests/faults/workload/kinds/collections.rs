@@ -1,4 +1,5 @@
-//! Collections of each type. Each holds a [`window`] of numbered elements.
+//! Workload writes for each collection type. Each collection holds a [`window`] of numbered
+//! elements.
 
 use std::ops::Range;
 

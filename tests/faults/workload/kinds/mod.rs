@@ -1,7 +1,8 @@
-//! The kinds of writes. Each is an endless sequence whose keys stay small enough to be read whole.
+//! Defines the kinds of writes. Each kind is an endless sequence whose keys stay small enough to be
+//! read in full.
 //!
-//! No two states of a sequence are equal. A write that removes or replaces something shows by its
-//! reply that it was there, so later writes cannot hide a lost one.
+//! No two states of a sequence are equal. When a write removes or replaces something, its reply
+//! proves that the old value was present, so later writes cannot hide a lost write.
 
 pub(super) mod collections;
 pub(super) mod strings;

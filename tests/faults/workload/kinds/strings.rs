@@ -1,4 +1,4 @@
-//! Strings and counters, in both protocols.
+//! Workload writes for strings and counters, in both protocols.
 
 use super::Request::{Command, Memcached};
 use super::{Change, Kind, Read, Write, change, integer, window};

@@ -1,4 +1,4 @@
-//! Writes to several keys, which a fault could tear.
+//! Workload writes that span several keys, which a fault could leave partially applied.
 
 use super::{Kind, Read, Request, Write, array, integer, multi};
 
