@@ -119,7 +119,7 @@ impl Watched {
 }
 
 #[test]
-fn a_dead_server_is_a_problem_until_fewer_voters_are_accepted() {
+fn dead_server_is_reported_until_fewer_voters_are_configured() {
     let mut it = Watched::start(3, "");
     it.is_well("fewer-voters");
     let leader = it.cluster.wait_for_leader(PATIENCE);
@@ -137,7 +137,7 @@ fn a_dead_server_is_a_problem_until_fewer_voters_are_accepted() {
 }
 
 #[test]
-fn a_full_store_is_a_problem_until_there_is_room() {
+fn full_store_is_reported_until_memory_is_available() {
     let it = Watched::start(1, "-m 1");
     it.is_well("store-full");
     let fill = || {
@@ -157,7 +157,7 @@ fn a_full_store_is_a_problem_until_there_is_room() {
 }
 
 #[test]
-fn an_expired_certificate_is_a_problem_until_it_is_replaced() {
+fn expired_certificate_is_reported_until_replaced() {
     let mut it = Watched::start(1, "");
     let file = it.cluster.cwd().join("port.pem");
     let write = |year| {
@@ -192,7 +192,7 @@ fn an_expired_certificate_is_a_problem_until_it_is_replaced() {
 }
 
 #[test]
-fn certificates_of_clients_are_named_before_and_after_their_end() {
+fn client_certificates_are_reported_before_and_after_expiry() {
     let mut it = Watched::start(1, "");
     let dir = it.cluster.cwd().to_owned();
     let mut params = CertificateParams::default();
@@ -221,7 +221,7 @@ fn certificates_of_clients_are_named_before_and_after_their_end() {
 }
 
 #[test]
-fn a_node_without_the_required_certificate_is_a_problem() {
+fn node_without_the_required_certificate_is_reported() {
     let mut it = Watched::start(2, "");
     let file = it.cluster.cwd().join("port.pem");
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -235,7 +235,7 @@ fn a_node_without_the_required_certificate_is_a_problem() {
 }
 
 #[test]
-fn backups_that_fail_are_a_problem() {
+fn failing_backups_are_reported() {
     let place = tempfile::tempdir().unwrap();
     let backups = place.path().join("backups");
     let it = Watched::start(1, &format!("--backup-every 1s --backup-to {}", backups.display()));
@@ -250,7 +250,7 @@ fn backups_that_fail_are_a_problem() {
 
 /// The load balancer gets files of both versions of cgroups, and a read-only key, as in a pod.
 #[test]
-fn a_container_near_its_memory_limit_is_a_problem_and_its_secret_is_none() {
+fn doctor_reports_container_memory_pressure_but_accepts_its_secret() {
     let mut it = Watched::start(1, "");
     let script = "cd \"$0\" && cp store-data/cluster.key secret && chmod 440 secret && \
         mount --bind secret store-data/cluster.key && \

@@ -52,7 +52,7 @@ fn found(home: &Background, servers: usize) {
 }
 
 #[test]
-fn up_and_down() {
+fn interrupted_up_and_down_can_be_completed() {
     let home = Background::new();
     found(&home, 2);
     down(&home);
@@ -102,7 +102,7 @@ fn remove(home: &Background, name: &str) {
 }
 
 #[test]
-fn what_changes_a_cluster_that_runs() {
+fn interrupted_commands_on_a_running_cluster_can_be_completed() {
     let home = Background::new();
     found(&home, 3);
     let says = |finished: &Finished, texts: &[&str]| {
@@ -157,7 +157,7 @@ fn holds_everything(home: &Background, name: &str) {
 }
 
 #[test]
-fn new_clusters_from_old_data() {
+fn interrupted_restore_and_recover_keep_the_data() {
     let home = Background::new();
     found(&home, 3);
     home.store("backup a.backup").expect(0);

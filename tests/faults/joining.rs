@@ -39,7 +39,7 @@ fn three() -> (TestCluster, String, [String; 2]) {
 }
 
 #[test]
-fn a_join_outlives_the_load_balancer() {
+fn join_survives_a_load_balancer_crash() {
     let (mut cluster, leader, [one, two]) = three();
     let all = [leader.as_str(), &one, &two];
     freeze(&mut cluster, &all);
@@ -53,7 +53,7 @@ fn a_join_outlives_the_load_balancer() {
 }
 
 #[test]
-fn a_join_outlives_the_leader() {
+fn join_survives_a_leader_crash() {
     let (mut cluster, leader, [one, two]) = three();
     // Only the leader has the entry of the admission.
     freeze(&mut cluster, &[&one, &two]);
@@ -81,7 +81,7 @@ fn a_join_outlives_the_leader() {
 }
 
 #[test]
-fn a_server_that_registers_twice_is_the_same_server() {
+fn server_that_registers_twice_keeps_its_id() {
     let (mut cluster, leader, [one, two]) = three();
     let all = [leader.as_str(), &one, &two];
     freeze(&mut cluster, &all);
@@ -103,7 +103,7 @@ fn a_server_that_registers_twice_is_the_same_server() {
 }
 
 #[test]
-fn servers_that_join_at_once_all_join() {
+fn concurrent_joins_all_succeed() {
     let home = Background::new();
     home.up(2);
     std::thread::scope(|scope| {
@@ -132,7 +132,7 @@ fn servers_that_join_at_once_all_join() {
 }
 
 #[test]
-fn a_join_that_takes_long_goes_on_without_its_command() {
+fn slow_join_continues_after_addsrv_exits() {
     let home = Background::new();
     home.up(2);
     let status = home.store("status --json").expect(0).out;
@@ -192,7 +192,7 @@ fn two_load_balancers_register_a_server_once() {
 }
 
 #[test]
-fn a_server_that_lost_its_disk_takes_the_place_of_its_former_self() {
+fn server_that_lost_its_disk_replaces_its_old_membership() {
     let (mut cluster, leader, [lost, other]) = three();
     let address = cluster.client_address(&lost);
     let ports = {

@@ -17,7 +17,7 @@ use crate::workload::Workload;
 const ROUNDS_PER_WORKLOAD: u64 = 50;
 
 #[test]
-fn nothing_acknowledged_is_lost_however_often_servers_are_killed() {
+fn repeated_kills_lose_no_acknowledged_write() {
     let mut dice = Dice::new(variable("STORE_KILL_SEED", 1));
     let mut trio = Trio::start_with(FREQUENT_CHECKPOINTS);
     let servers = trio.addresses();

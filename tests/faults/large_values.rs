@@ -19,7 +19,7 @@ fn expect(client: &mut Redis, value: &str, (line, wanted): (&str, &str)) {
 }
 
 #[test]
-fn each_type_outlasts_a_failover_and_reaches_a_new_server() {
+fn large_values_survive_a_failover_and_reach_a_new_server() {
     let (mut cluster, value) = (TestCluster::start(3), value());
     let mut clients = cluster.nodes().map(|node| Redis::open(node).unwrap());
     let writes = [
@@ -72,7 +72,7 @@ fn a_job_is_pushed_and_popped_once_while_leaders_die() {
 }
 
 #[test]
-fn subscribers_at_all_nodes_get_more_than_the_ring_usually_holds() {
+fn subscribers_receive_messages_that_exceed_the_usual_ring_size() {
     let (cluster, value) = (TestCluster::start(3), value());
     let subscribers = cluster.nodes().map(|node| subscriber(node, "news"));
     let mut client = Redis::open(cluster.lb_client()).unwrap();
@@ -89,7 +89,7 @@ fn subscribers_at_all_nodes_get_more_than_the_ring_usually_holds() {
 }
 
 #[test]
-fn an_item_size_that_is_set_limits_redis_clients_even_if_it_is_the_default() {
+fn explicit_default_item_size_limits_redis_clients() {
     let cluster = TestCluster::start_nodes(1, "", "--max-item-size 1m");
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     eventually("the cluster has adopted the option", PATIENCE, || {

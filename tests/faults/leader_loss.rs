@@ -30,7 +30,7 @@ fn clients_of_a_leader_that_hands_over_or_stops_see_no_error() {
 
 /// The timeouts are so long that only the end of the connection can cause an election.
 #[test]
-fn the_end_of_a_process_is_noticed_and_silence_is_not_taken_for_it() {
+fn process_exit_triggers_an_election_but_silence_does_not() {
     const PATIENT: &str = "--election-timeout 100s..200s";
     let mut cluster = TestCluster::start_with(3, PATIENT);
     let leader = cluster.wait_for_leader(PATIENCE);

@@ -31,7 +31,7 @@ fn set_at_leader(addresses: &[SocketAddr; SERVERS], key: &str, value: &str) -> R
 }
 
 #[test]
-fn large_values_cross_a_network_in_which_packets_overtake_each_other() {
+fn large_values_are_stored_despite_packet_reordering() {
     let Some(network) = Network::create_or_skip(SERVERS, "a network that reorders") else { return };
     let ms = Duration::from_millis;
     let path = Path { delay: ms(5), jitter: ms(45), mtu: 1500, ..Path::CLEAR };
@@ -53,7 +53,7 @@ fn large_values_cross_a_network_in_which_packets_overtake_each_other() {
 }
 
 #[test]
-fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
+fn snapshot_is_transferred_despite_packet_reordering() {
     let Some(network) = Network::create_or_skip(SERVERS, "a snapshot over such a network") else {
         return;
     };
@@ -84,7 +84,7 @@ fn a_snapshot_crosses_a_network_in_which_packets_overtake_each_other() {
 
 /// QUIC marks its packets for ECN, and the datagrams beside it have no mark.
 #[test]
-fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
+fn writes_continue_when_a_path_drops_only_non_quic_datagrams() {
     let Some(network) = Network::create_or_skip(SERVERS, "a path that filters") else { return };
     let trio = Trio::start_in(&network, [0, 1, 2].map(|host| network.places()[host].ip), "");
     let mut client = Connection::open(trio.addresses()[leader_among(&trio.addresses())]).unwrap();
@@ -106,7 +106,7 @@ fn writes_go_on_when_a_path_begins_to_drop_only_datagrams() {
 
 /// With such timeouts, the leader keeps its place without a majority.
 #[test]
-fn a_cluster_that_cannot_commit_says_so() {
+fn status_reports_stalled_writes() {
     let mut cluster = TestCluster::start_with(2, "--election-timeout 100s..200s");
     let (leader, followers) = cluster.freeze_followers();
     let mut client = cluster.connect(&leader);

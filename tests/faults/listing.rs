@@ -99,7 +99,7 @@ fn long_commands_finish_across_failovers_and_never_hang() {
 }
 
 #[test]
-fn a_load_outlasts_a_server_that_stalls_for_longer_than_other_commands_wait() {
+fn load_survives_a_stall_that_times_out_other_commands() {
     let mut cluster = TestCluster::start(1);
     let server = cluster.server("srv-1").pid();
     let mut load = Running::start(client(&cluster, &["load", "-"]).stdin(Stdio::piped()));

@@ -9,7 +9,7 @@ use support::process::{command, run, store_program};
 use support::resp::Redis;
 
 #[test]
-fn commands_find_the_only_host_but_never_guess_what_to_destroy() {
+fn commands_find_the_only_host_unless_they_are_destructive() {
     let Some(network) = Namespace::private_loopback() else { return };
     let home = Background::new();
     let types = |line| network.types(home.cwd(), line);
@@ -48,7 +48,7 @@ fn commands_find_the_only_host_but_never_guess_what_to_destroy() {
 }
 
 #[test]
-fn other_machines_get_data_only_at_the_named_port_and_loopback_stays() {
+fn remote_clients_use_only_the_configured_port_and_loopback_works() {
     let Some(network) = Network::create_or_skip(1, "the ports of a host") else { return };
     let place = &network.places()[0];
     for flags in ["--bind 0.0.0.0 --protected-mode no", "--ip IP", "--join IP"] {

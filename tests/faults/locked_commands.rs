@@ -200,7 +200,7 @@ fn no_process_is_left_for_the_next_holder() {
 }
 
 #[test]
-fn a_lost_lock_ends_all_processes_after_a_warning() {
+fn losing_the_lock_terminates_all_processes_after_a_warning() {
     let Some(mut cluster) = cluster() else { return };
     let script = format!("trap ': > warned' TERM; {FAMILY}");
     let jobs = ["deleted", "away", "stuck"].map(|name| Job::new(&cluster, name));
@@ -247,7 +247,7 @@ fn processes_that_outlive_the_command_keep_the_lock() {
 }
 
 #[test]
-fn each_signal_arrives_once_and_the_command_may_go_on() {
+fn each_signal_is_forwarded_once_and_the_command_may_continue() {
     let Some(cluster) = cluster() else { return };
     let script = "for name in INT HUP TERM USR1; do trap \"echo $name >> got\" $name; done
         : > got; : > ready; while [ -e ready ]; do sleep 0.05; done 2> /dev/null";
@@ -278,7 +278,7 @@ fn each_signal_arrives_once_and_the_command_may_go_on() {
 }
 
 #[test]
-fn a_shell_controls_the_job() {
+fn shell_job_control_works_on_a_locked_command() {
     let Some(cluster) = cluster() else { return };
     let job = Job::new(&cluster, "job");
     let scripts = [
@@ -359,7 +359,7 @@ fn deaf_streams() -> ([Stdio; 3], io::PipeReader) {
 }
 
 #[test]
-fn a_failed_message_decides_nothing() {
+fn unwritable_stderr_does_not_change_the_outcome() {
     let Some(cluster) = cluster() else { return };
     let job = Job::new(&cluster, "job");
     // Those who wait for a dead client at the head of the queue have time to say so.

@@ -80,7 +80,7 @@ fn one_command_runs_at_a_time_while_leaders_are_killed() {
 }
 
 #[test]
-fn a_killed_holder_takes_its_command_along_and_the_next_one_gets_the_lock() {
+fn killing_the_holder_ends_its_command_and_frees_the_lock() {
     let cluster = TestCluster::start(1);
     let (mut holder, pid) =
         start(&cluster, "--ttl 6s", "echo $STORE_LOCK_TOKEN >> tokens; READY; exec sleep 1000");
@@ -96,7 +96,7 @@ fn a_killed_holder_takes_its_command_along_and_the_next_one_gets_the_lock() {
 }
 
 #[test]
-fn the_command_gets_signals_and_gives_the_exit_code() {
+fn lock_forwards_signals_and_the_exit_code() {
     let cluster = TestCluster::start(1);
     run(&cluster, "", "exit 7").expect(7);
     run(&cluster, "", "kill -9 $$").expect(137);
@@ -126,7 +126,7 @@ fn the_command_gets_signals_and_gives_the_exit_code() {
 }
 
 #[test]
-fn a_lock_has_one_holder_while_everything_else_is_removed() {
+fn lock_stays_held_while_other_items_are_removed() {
     let mut cluster = TestCluster::start_with(1, "-m 1 --evict lru");
     let script = "echo $STORE_LOCK_TOKEN >> tokens; READY; while [ -e tokens ]; do sleep 0.1; done";
     let (mut holder, _) = start(&cluster, "--ttl 10m", script);
@@ -174,7 +174,7 @@ fn is_gone(store: &mut Connection) -> Result<(), String> {
 }
 
 #[test]
-fn a_lock_takes_a_store() {
+fn lock_does_not_run_the_command_if_the_store_is_unreachable() {
     let here = tempfile::TempDir::new().unwrap();
     let began =
         finish(&mut command(client_program(), here.path(), &["lock", "job", "--", "touch", "ran"]));

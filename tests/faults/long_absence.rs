@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::voters::Hosts;
 
 #[test]
-fn a_host_that_was_down_for_33_seconds_makes_a_majority_again() {
+fn host_keeps_its_vote_after_33_seconds_of_downtime() {
     let (mut hosts, [a, b, c]) = Hosts::start();
     hosts.kill(c);
     std::thread::sleep(Duration::from_secs(33));

@@ -7,7 +7,7 @@ use support::cluster::TestCluster;
 use support::resp::{Redis, ask_all};
 
 #[test]
-fn more_than_a_frame_passes_a_follower_and_a_load_balancer() {
+fn messages_larger_than_a_frame_pass_through_forwarders() {
     let cluster = TestCluster::start(3);
     let keys = (0..=MAX_FRAME_BYTES / DEFAULT_MAX_VALUE_BYTES).map(|number| format!("k{number}"));
     let keys: Vec<_> = keys.collect();
@@ -29,7 +29,7 @@ fn more_than_a_frame_passes_a_follower_and_a_load_balancer() {
 }
 
 #[test]
-fn forwarders_wait_for_a_script_that_outlasts_their_deadline() {
+fn forwarders_wait_for_a_script_that_exceeds_their_deadline() {
     let cluster = TestCluster::start(3);
     // This is processor time. On a busy machine, two scripts of 5 s could outlast the test's patience.
     cluster.store("config set script-time 3s").expect(0);

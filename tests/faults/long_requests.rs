@@ -32,7 +32,7 @@ fn large_transactions_and_replies_pass_through_every_node() {
 }
 
 #[test]
-fn long_scripts_take_effect_and_outlast_a_restart() {
+fn long_scripts_take_effect_and_survive_a_restart() {
     let mut cluster = TestCluster::start(1);
     let client = &mut Redis::open(cluster.lb_client()).unwrap();
     let mut eval = |script: &str| client.call(&["EVAL", script, "0"]);
@@ -94,7 +94,7 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
 }
 
 #[test]
-fn any_node_kills_an_endless_script() {
+fn script_kill_works_from_any_node() {
     let cluster = TestCluster::start(3);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";

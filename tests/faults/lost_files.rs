@@ -51,7 +51,7 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn who_lost_the_segment_that_it_wrote_elects_nobody() {
+fn server_that_lost_its_last_segment_elects_no_leader() {
     let (mut cluster, leader, [behind, lossy]) = three();
     store(&cluster, &leader, 0..1_500);
     cluster.kill9(behind);
@@ -134,7 +134,7 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn a_server_that_lost_files_votes_again_as_who_it_was_or_as_a_new_one() {
+fn server_that_lost_files_rejoins_with_its_old_or_a_new_id() {
     let (mut cluster, leader, [name, _]) = three();
     store(&cluster, &leader, 0..100);
     // It answers only once it has the entries, too. Otherwise it would lose nothing with its files.

@@ -104,7 +104,7 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 #[test]
-fn a_log_that_takes_nothing_holds_nobody_up() {
+fn blocked_log_output_does_not_block_the_node() {
     let (reader, writer) = full_pipe();
     let mut single = Single::new();
     let mut command = single.command();
@@ -125,7 +125,7 @@ fn a_log_that_takes_nothing_holds_nobody_up() {
 }
 
 #[test]
-fn logs_that_take_nothing_keep_no_cluster_from_electing() {
+fn blocked_log_output_does_not_prevent_elections() {
     let (reader, writer) = full_pipe();
     let pipe = format!("/proc/{}/fd/{}", std::process::id(), writer.as_raw_fd());
     let unread = ["sh", "-c", "exec \"$@\" 2>\"$0\"", &pipe].map(str::to_owned);
@@ -144,7 +144,7 @@ fn logs_that_take_nothing_keep_no_cluster_from_electing() {
 }
 
 #[test]
-fn a_log_that_takes_nothing_keeps_no_panic_from_its_restart() {
+fn blocked_log_output_does_not_prevent_a_restart_after_a_panic() {
     let (reader, writer) = full_pipe();
     let (mut single, errors) = (Single::new(), Errors::build());
     let mut command = single.command();
@@ -167,7 +167,7 @@ fn a_log_that_takes_nothing_keeps_no_panic_from_its_restart() {
 }
 
 #[test]
-fn clients_leave_a_node_the_files_that_it_needs() {
+fn clients_cannot_exhaust_file_descriptors() {
     let mut single = Single::new();
     let mut command = single.command_within("-n 192");
     let log = fs::File::create(single.home.cwd().join("server.log")).unwrap();
@@ -200,7 +200,7 @@ fn clients_leave_a_node_the_files_that_it_needs() {
 }
 
 #[test]
-fn a_file_that_may_not_grow_ends_no_node() {
+fn file_size_limit_does_not_terminate_the_node() {
     let mut single = Single::new();
     let mut command = single.command_within("-f 4096");
     command.stderr(Stdio::null());
@@ -215,14 +215,14 @@ fn a_file_that_may_not_grow_ends_no_node() {
 }
 
 #[test]
-fn what_cannot_work_is_said_at_once() {
+fn unusable_environment_is_reported_at_startup() {
     let single = Single::new();
     finish(&mut single.command_within("-n 64")).expect(2).complains("ulimit -n");
     finish(single.command().env("STORE_LOG", "loud")).expect(2).complains("STORE_LOG=loud");
 }
 
 #[test]
-fn a_log_that_was_moved_away_is_begun_anew() {
+fn sighup_recreates_a_moved_log_file() {
     let home = Background::new();
     home.up(1);
     let folder = home.home().join("srv-1");
@@ -238,7 +238,7 @@ fn a_log_that_was_moved_away_is_begun_anew() {
 }
 
 #[test]
-fn a_log_does_not_grow_without_end() {
+fn log_file_is_rotated_at_its_size_limit() {
     const MOST_BYTES: u64 = 16 << 20;
     let home = Background::new();
     home.up(1);
@@ -254,7 +254,7 @@ fn a_log_does_not_grow_without_end() {
 
 /// The kernel stops a process for a moment whenever that table grows.
 #[test]
-fn the_table_of_descriptors_has_room_for_all_clients_from_the_start() {
+fn descriptor_table_is_preallocated_at_startup() {
     let mut single = Single::new();
     single.start(single.command());
     let pid = single.child.as_ref().unwrap().id();

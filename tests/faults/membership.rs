@@ -37,7 +37,7 @@ fn a_server_that_joins_becomes_a_voter() {
 }
 
 #[test]
-fn leadership_goes_where_an_operator_wants_it() {
+fn transfer_moves_leadership_to_the_requested_server() {
     let cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let target = cluster.running().into_iter().find(|name| *name != leader).unwrap();
@@ -57,7 +57,7 @@ fn leadership_goes_where_an_operator_wants_it() {
 }
 
 #[test]
-fn an_operator_removes_servers_as_long_as_that_is_safe() {
+fn removesrv_removes_servers_only_while_that_is_safe() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let others: Vec<_> = cluster.running().into_iter().filter(|name| *name != leader).collect();
@@ -88,7 +88,7 @@ fn an_operator_removes_servers_as_long_as_that_is_safe() {
 }
 
 #[test]
-fn one_that_was_removed_comes_back_with_its_data() {
+fn removed_server_rejoins_with_its_data() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 1s");
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("before", "1").unwrap(), "STORED");
@@ -131,7 +131,7 @@ fn one_that_was_removed_comes_back_with_its_data() {
 /// The command to remove it ends once its process has: nothing is in the way of the
 /// next one.
 #[test]
-fn one_is_removed_and_brought_back_by_two_commands_in_a_row() {
+fn addsrv_works_immediately_after_removesrv() {
     let home = Background::new();
     home.up(3);
     let stats =
@@ -161,7 +161,7 @@ fn one_is_removed_and_brought_back_by_two_commands_in_a_row() {
 /// The server hangs during its removal, then the leader and the load balancer change. Nevertheless,
 /// the server is not admitted again until it is started again.
 #[test]
-fn one_that_hangs_at_its_removal_stops_when_it_goes_on() {
+fn server_removed_while_suspended_exits_when_resumed() {
     let mut cluster = TestCluster::start_with(4, "--dead-after 0");
     let all = ["srv-1", "srv-2", "srv-3", "srv-4"];
     cluster.wait_for_servers(4);
@@ -197,7 +197,7 @@ fn one_that_hangs_at_its_removal_stops_when_it_goes_on() {
 
 /// The old membership on its disk has no current member.
 #[test]
-fn one_that_was_away_while_all_others_were_replaced_is_found_by_them() {
+fn absent_server_rejoins_after_all_other_members_were_replaced() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 0");
     let id = |cluster: &TestCluster| cluster.stat("server.srv-1.id");
     let before = id(&cluster);
@@ -230,7 +230,7 @@ fn one_that_was_away_while_all_others_were_replaced_is_found_by_them() {
 
 /// A server that was lost, and another one of its name elsewhere.
 #[test]
-fn of_two_members_of_one_name_the_right_one_is_removed() {
+fn removesrv_distinguishes_two_members_with_the_same_name() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 0");
     let lost = cluster.stat("server.srv-3.id");
     cluster.kill9("srv-3");
@@ -259,7 +259,7 @@ fn of_two_members_of_one_name_the_right_one_is_removed() {
 
 /// As with containers: no server is at its old address.
 #[test]
-fn all_come_back_at_other_addresses() {
+fn cluster_recovers_when_all_servers_change_address() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("before", "1").unwrap(), "STORED");
@@ -301,7 +301,7 @@ fn all_come_back_at_other_addresses() {
 }
 
 #[test]
-fn seven_join_and_five_die_one_after_another_and_two_go_on() {
+fn two_servers_keep_serving_after_five_of_seven_die_in_turn() {
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb();
     let mut all: Vec<String> = Vec::new();

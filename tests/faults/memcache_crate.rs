@@ -102,7 +102,7 @@ fn a_third_party_client_sees_no_error_while_leaders_die() {
 }
 
 #[test]
-fn a_third_party_client_takes_no_failed_read_for_a_miss() {
+fn third_party_client_reports_a_failed_read_as_an_error_not_a_miss() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let clients = PROTOCOLS.map(|protocol| third_party(cluster.lb_client(), protocol));

@@ -62,7 +62,7 @@ fn expect(cluster: &mut TestCluster, number: u64) {
 }
 
 #[test]
-fn through_the_load_balancer() {
+fn incr_applies_once_through_the_load_balancer() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("n", "0").unwrap(), "STORED");
@@ -83,7 +83,7 @@ fn through_the_load_balancer() {
 }
 
 #[test]
-fn by_the_client_library_at_the_leader() {
+fn incr_applies_once_with_the_client_library() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     assert_eq!(cluster.connect(&leader).set("n", "0").unwrap(), "STORED");
@@ -102,7 +102,7 @@ fn by_the_client_library_at_the_leader() {
 }
 
 #[test]
-fn through_a_server_that_does_not_lead() {
+fn incr_applies_once_through_a_follower() {
     const ROUNDS: u64 = 4;
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);

@@ -123,7 +123,7 @@ fn count_during(address: SocketAddr, faults: impl FnOnce()) {
 }
 
 #[test]
-fn alone_it_loses_nothing_to_kills_and_restarts() {
+fn single_host_loses_nothing_to_kills_and_restarts() {
     let home = Background::new();
     for prefix in [Vec::new(), slow_disk()] {
         let mut host = Host::new(&home, prefix);
@@ -138,7 +138,7 @@ fn alone_it_loses_nothing_to_kills_and_restarts() {
 }
 
 #[test]
-fn commands_of_all_kinds_keep_their_order_behind_a_write_that_waits_for_its_sync() {
+fn commands_stay_ordered_after_a_write_that_waits_for_its_sync() {
     let home = Background::new();
     let mut host = Host::new(&home, slow_disk());
     host.start().wait_until_ready();
@@ -263,7 +263,7 @@ fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
 }
 
 #[test]
-fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
+fn small_disk_accepts_overwrites_and_full_disk_accepts_deletes() {
     let home = Background::new();
     let mut host = Host::new(&home, Vec::new());
     let Some(disk) = SmallDisk::mount(host.dir().as_ref(), 128) else { return };
@@ -323,7 +323,7 @@ fn write_behind_slow_syncs(addresses: &[SocketAddr], errors: &Errors) {
 }
 
 #[test]
-fn a_slow_sync_makes_replies_late_unless_the_user_has_set_a_limit() {
+fn slow_sync_delays_replies_unless_a_limit_is_set() {
     let home = Background::new();
     let errors = Errors::build();
     let mut host = Host::new(&home, errors.prefix());
@@ -356,7 +356,7 @@ fn cpu_time(pid: u32) -> Duration {
 }
 
 #[test]
-fn after_a_start_sixteen_users_get_in_within_five_seconds() {
+fn sixteen_users_log_in_within_five_seconds_of_a_start() {
     let home = Background::new();
     let mut host = Host::new(&home, Vec::new());
     host.start().wait_until_ready();

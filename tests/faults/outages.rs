@@ -26,7 +26,7 @@ fn writer(node: SocketAddr, timeout: Duration) -> Redis {
 }
 
 #[test]
-fn a_write_that_its_client_repeats_after_a_timeout_runs_once() {
+fn write_retried_after_a_client_timeout_runs_once() {
     for (servers, restarts_leader) in [(3, false), (3, true), (5, false)] {
         let mut cluster = TestCluster::start(servers);
         let leader = cluster.wait_for_leader(PATIENCE);
@@ -56,7 +56,7 @@ fn a_write_that_its_client_repeats_after_a_timeout_runs_once() {
 }
 
 #[test]
-fn blocking_commands_whose_time_is_up_in_an_outage_take_nothing() {
+fn blocking_pops_that_time_out_during_an_outage_remove_nothing() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let nodes = [cluster.lb_client(), cluster.client_address(&leader)];

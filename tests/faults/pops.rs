@@ -75,7 +75,7 @@ fn wait_for_reply(client: &mut Redis, line: &str, wanted: &str) {
 }
 
 #[test]
-fn the_elements_of_clients_that_are_gone_come_back() {
+fn elements_popped_for_disconnected_clients_are_returned() {
     let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0");
     workers.truncate(3);
     let mut client = Redis::open(home.lb).unwrap();
@@ -105,7 +105,7 @@ fn a_late_reply_is_delivered_however_its_connection_ends() {
 }
 
 #[test]
-fn a_client_that_ends_its_input_gets_its_element_once() {
+fn client_that_half_closes_gets_its_element_once() {
     let home = Background::new();
     home.up(1);
     let mut client = Redis::open(home.lb).unwrap();
@@ -126,7 +126,7 @@ fn a_client_that_ends_its_input_gets_its_element_once() {
 }
 
 #[test]
-fn a_restart_of_the_load_balancer_costs_workers_nothing() {
+fn load_balancer_restart_delivers_all_pending_pops() {
     let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0");
     home.store("restart lb-1").expect(0);
     let mut replies: Vec<_> = workers.iter_mut().map(Redis::reply).collect();
@@ -136,7 +136,7 @@ fn a_restart_of_the_load_balancer_costs_workers_nothing() {
 }
 
 #[test]
-fn a_stop_says_what_it_has_left_and_the_next_start_settles_it() {
+fn stop_reports_unsettled_pops_and_the_next_start_settles_them() {
     let Held { home, workers: _workers, _script } = hold_pops(&["jobs"], "0");
     home.store("stop lb-1").expect(0).complains("their last blocking pops");
     home.store("start lb-1").expect(0);

@@ -220,7 +220,7 @@ fn a_cluster_comes_back_from_a_power_cut_at_any_moment() {
 }
 
 #[test]
-fn a_restore_that_a_power_cut_ends_is_done_again() {
+fn restore_can_be_repeated_after_a_power_cut() {
     let elsewhere = tempfile::tempdir().unwrap();
     let backup = elsewhere.path().join("backup");
     std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join(BACKUP), &backup).unwrap();
@@ -249,7 +249,7 @@ fn a_restore_that_a_power_cut_ends_is_done_again() {
 }
 
 #[test]
-fn in_the_place_of_redis_neither_its_data_nor_later_ones_are_lost() {
+fn redis_server_keeps_loaded_and_later_data_across_a_power_cut() {
     let snapshot = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&snapshot, SNAPSHOT).unwrap();
     let mut story = Story::begin();
@@ -276,7 +276,7 @@ fn in_the_place_of_redis_neither_its_data_nor_later_ones_are_lost() {
 }
 
 #[test]
-fn a_restore_in_the_place_of_redis_loses_neither_side_at_any_step() {
+fn interrupted_replacing_restore_loses_neither_old_nor_new_data() {
     let home = Background::new();
     let start = format!("redis-server --daemonize yes --bind {} --port 5002", home.lb.ip());
     home.store(&start).expect(0);

@@ -66,7 +66,7 @@ fn the_voters_move_to_the_other_region_and_back_while_jobs_run() {
 }
 
 #[test]
-fn a_standby_takes_over_from_a_lost_region_whose_servers_stop_when_they_return() {
+fn standby_replaces_a_lost_region_whose_servers_stop_on_return() {
     let Some(mut regions) = start(2) else { return };
     let jobs = Foreground::start(&mut bullmq(&regions, "fill", FIRST));
     jobs.says("added 100.");

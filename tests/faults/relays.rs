@@ -15,7 +15,7 @@ use support::wired::Wired;
 use support::{eventually, look_in_log};
 
 #[test]
-fn clients_of_a_load_balancer_that_does_not_see_the_leader_are_served() {
+fn load_balancer_cut_off_from_the_leader_serves_clients() {
     let wired = Wired::start();
     let leader = wired.cluster.wait_for_leader(PATIENCE);
     let load = Load::at(wired.cluster.lb_client(), 4, "load");
@@ -59,7 +59,7 @@ fn clients_of_a_load_balancer_that_does_not_see_the_leader_are_served() {
 }
 
 #[test]
-fn the_logs_of_all_nodes_give_a_slow_request_the_same_name() {
+fn all_nodes_log_a_slow_request_with_the_same_trace_id() {
     let wired = Wired::start_as(Vec::new(), "--log-slow 1ns");
     let leader = wired.cut_leader();
     let relay = wired.lb_stat("relay");
@@ -76,7 +76,7 @@ fn the_logs_of_all_nodes_give_a_slow_request_the_same_name() {
 }
 
 #[test]
-fn a_leader_that_is_lost_while_it_is_not_seen_is_followed_by_another() {
+fn failover_works_while_the_load_balancer_is_cut_off_from_the_leader() {
     let mut wired = Wired::start();
     let leader = wired.cut_leader();
     let mut client = Connection::open(wired.cluster.lb_client()).unwrap();
@@ -89,7 +89,7 @@ fn a_leader_that_is_lost_while_it_is_not_seen_is_followed_by_another() {
 }
 
 #[test]
-fn orders_go_by_a_server_that_follows() {
+fn admin_commands_are_relayed_through_a_follower() {
     let mut wired = Wired::start();
     let leader = wired.cut_leader();
     // A server that joins is admitted by the leader.

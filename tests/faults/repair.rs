@@ -76,7 +76,7 @@ fn write_and_check(workload: &mut Workload, home: &Background) {
 }
 
 #[test]
-fn a_command_that_starts_a_damaged_server_says_what_becomes_of_it() {
+fn addsrv_reports_the_repair_of_a_damaged_server() {
     let home = Background::new();
     home.up(3);
     let mut workload = Workload::start(&[home.lb]);
@@ -110,7 +110,7 @@ fn cut(path: &Path, parts: usize) {
 }
 
 #[test]
-fn no_empty_or_torn_file_keeps_up_from_bringing_the_cluster_back() {
+fn up_restarts_the_cluster_despite_empty_or_torn_files() {
     let home = Background::new();
     home.up(3);
     let mut workload = Workload::start(&[home.lb]);
@@ -142,7 +142,7 @@ fn open_to_others(paths: &[PathBuf]) -> Vec<&PathBuf> {
 }
 
 #[test]
-fn nobody_else_can_read_what_is_stored() {
+fn stored_files_are_not_readable_by_other_users() {
     let home = Background::new();
     home.up(3);
     home.store("backup everything").expect(0);

@@ -133,7 +133,7 @@ fn neither_a_rehearsal_nor_an_unused_copy_stops_production() {
 }
 
 #[test]
-fn a_copy_with_a_write_stays_and_reports_the_writes_that_it_lacks() {
+fn copy_with_a_write_survives_and_reports_the_writes_it_lacks() {
     let Some(mut regions) = start(1) else { return };
     write(&regions, 436, &[3]);
     regions.connect(CUT);
@@ -157,7 +157,7 @@ fn a_copy_with_a_write_stays_and_reports_the_writes_that_it_lacks() {
 }
 
 #[test]
-fn of_two_standbys_the_longer_log_is_recovered_and_only_one_copy_stays() {
+fn standby_with_the_longer_log_is_recovered_and_one_copy_survives() {
     let Some(mut regions) = start(2) else { return };
     write(&regions, 82, &[3]);
     stop(&mut regions, 3);

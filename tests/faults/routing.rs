@@ -120,7 +120,7 @@ fn nothing_is_refused_while_a_leader_stops() {
 }
 
 #[test]
-fn a_killed_leader_costs_a_pause_and_nothing_that_was_acknowledged() {
+fn killing_the_leader_loses_no_acknowledged_write() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let load = Load::at(cluster.lb_client(), 4, "load");
@@ -139,7 +139,7 @@ fn a_killed_leader_costs_a_pause_and_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn without_a_majority_requests_wait_and_then_are_told_so() {
+fn requests_wait_and_then_fail_without_a_majority() {
     let mut cluster = TestCluster::start(3);
     let leader = cluster.wait_for_leader(PATIENCE);
     let mut client = Connection::open(cluster.lb_client()).unwrap();
@@ -178,7 +178,7 @@ fn without_a_majority_requests_wait_and_then_are_told_so() {
 }
 
 #[test]
-fn a_load_balancer_that_stops_answers_what_it_has() {
+fn stopping_load_balancer_replies_to_requests_in_flight() {
     let mut cluster = TestCluster::start(3);
     let load = Load::at(cluster.lb_client(), 4, "load");
     std::thread::sleep(Duration::from_millis(300));

@@ -30,7 +30,7 @@ const MORE: u64 = 100;
 /// The others would wait so long for a silent leader that only the leader itself can end its
 /// leadership.
 #[test]
-fn a_starved_leader_hands_over_and_is_named() {
+fn cpu_starved_leader_hands_over_and_is_reported() {
     const PATIENT: &str = "--election-timeout 100s..200s";
     let mut cluster = TestCluster::start_with(3, PATIENT);
     let slow = cluster.wait_for_leader(PATIENCE);
@@ -57,12 +57,12 @@ fn a_starved_leader_hands_over_and_is_named() {
 }
 
 #[test]
-fn a_leader_with_a_slow_disk_hands_over_and_is_named() {
+fn leader_with_a_slow_disk_hands_over_and_is_reported() {
     slow_disk(500);
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_and_is_named() {
+fn leader_with_a_hung_disk_hands_over_and_is_reported() {
     slow_disk(120_000);
 }
 
@@ -95,7 +95,7 @@ fn slow_disk(sync_ms: i32) {
 
 /// The servers that do not lead stand still for a while, and a client for as long.
 #[test]
-fn what_takes_long_is_logged_with_what_it_waited_for() {
+fn slow_requests_and_clients_are_logged_with_the_cause() {
     const PAUSE: Duration = Duration::from_millis(500);
     const OPTIONS: &str = "--log-slow 200ms --log-format json";
     let mut cluster =

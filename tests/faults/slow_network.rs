@@ -22,7 +22,7 @@ fn stat(server: SocketAddr, name: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_leader_with_a_slow_network_hands_over_and_is_named() {
+fn leader_with_a_slow_network_hands_over_and_is_reported() {
     let Some(network) = Network::create_or_skip(SERVERS, "a slow network") else { return };
     let switch = network.connect(CLEAR).expect("a switch");
     let trio = Trio::start_in(&network, [0, 1, 2].map(|host| switch.address(host)), "");

@@ -129,7 +129,7 @@ fn a_new_server_is_sent_the_checkpoint() {
 }
 
 #[test]
-fn one_that_was_away_for_long_is_sent_the_checkpoint() {
+fn long_absent_server_receives_the_checkpoint() {
     let (mut cluster, mut workload) = cluster();
     let behind = leave_one_behind(&mut cluster, &mut workload);
     let come_back = || {
@@ -156,7 +156,7 @@ fn a_leader_does_not_keep_its_log_for_a_server_that_is_down() {
 }
 
 #[test]
-fn a_transfer_goes_on_where_it_broke_off() {
+fn interrupted_transfer_resumes() {
     let (mut cluster, mut workload) = cluster();
     add_ballast(&cluster);
     let behind = leave_one_behind(&mut cluster, &mut workload);
@@ -172,7 +172,7 @@ fn a_transfer_goes_on_where_it_broke_off() {
 }
 
 #[test]
-fn another_server_goes_on_when_the_sender_dies() {
+fn another_server_sends_the_snapshot_when_the_sender_dies() {
     let (mut cluster, mut workload) = cluster();
     add_ballast(&cluster);
     let behind = leave_one_behind(&mut cluster, &mut workload);

@@ -239,7 +239,7 @@ fn compare_with() -> Option<Stock> {
 }
 
 #[test]
-fn bad_manners_cost_others_neither_answers_nor_a_leader() {
+fn misbehaving_clients_cause_no_errors_for_others_and_no_election() {
     let time = Duration::from_secs(setting("STORE_SOAK_SECONDS", 8) as u64);
     let count = setting("STORE_SOAK_CLIENTS", 200);
     let is_short = std::env::var_os("STORE_SOAK_SECONDS").is_none();

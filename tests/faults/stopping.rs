@@ -36,7 +36,7 @@ fn ends(mut server: Process, when: &str) {
 /// The others have removed a server that hung, and would admit it again when it continues. But it
 /// was asked to stop.
 #[test]
-fn one_that_is_to_stop_does_not_come_back() {
+fn server_that_was_told_to_stop_does_not_rejoin() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 1s");
     let all = ["srv-1", "srv-2", "srv-3"];
     for _ in 0..3 {
@@ -61,7 +61,7 @@ fn one_that_is_to_stop_does_not_come_back() {
 }
 
 #[test]
-fn each_step_of_a_start_can_be_the_last() {
+fn sigterm_stops_a_server_at_every_stage_of_startup() {
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb();
     let mut waits = begin(&cluster, "srv-1", &ports());
@@ -122,7 +122,7 @@ fn each_step_of_a_start_can_be_the_last() {
 }
 
 #[test]
-fn clients_end_nodes_that_allow_it() {
+fn shutdown_command_stops_nodes_that_enable_it() {
     let mut cluster = TestCluster::empty(2);
     let users = cluster.cwd().join("users");
     std::fs::write(&users, "alice:secret\nreader:pw::r\nshop:pw:shop/\n").unwrap();

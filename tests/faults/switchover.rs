@@ -48,7 +48,7 @@ fn the_leader_finishes_a_switchover_whose_command_is_interrupted() {
 }
 
 #[test]
-fn a_server_that_serves_no_clients_gets_no_vote() {
+fn switchover_refuses_a_server_that_serves_no_clients() {
     let home = Background::new();
     write_certificates(&home);
     let ip = home.lb.ip();

@@ -8,7 +8,7 @@ use support::resp::Redis;
 use support::{Stop, eventually};
 
 #[test]
-fn clients_on_workers_get_each_number_once() {
+fn clients_on_worker_threads_get_each_counter_value_once() {
     let options = "--threads 3";
     let mut cluster = TestCluster::start_nodes(3, options, options);
     let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());

@@ -118,7 +118,7 @@ fn expect_time_to_be_right(at: SocketAddr) {
 }
 
 #[test]
-fn items_and_later_flushes_end_at_their_millisecond() {
+fn expiry_and_delayed_flush_are_accurate_to_the_millisecond() {
     let cluster = TestCluster::start(3);
     wait_for_format_2(&cluster);
     let lb = cluster.lb_client();
@@ -191,7 +191,7 @@ fn a_cluster_that_is_ahead_keeps_its_ttls_running_and_is_reset() {
 }
 
 #[test]
-fn a_cluster_without_a_load_balancer_takes_the_order_too() {
+fn reset_time_works_without_a_load_balancer() {
     let trio = Trio::start();
     let home = trio.folder(0).parent().unwrap().to_owned();
     run(store_program(), &home, &["reset-time", "--dir", "."]).expect(0).says("has the time");
@@ -199,7 +199,7 @@ fn a_cluster_without_a_load_balancer_takes_the_order_too() {
 }
 
 #[test]
-fn the_first_reads_after_a_restart_or_a_restore_miss_what_has_expired() {
+fn expired_items_are_gone_immediately_after_a_restart_or_restore() {
     let mut cluster = TestCluster::start(3);
     let keys = ["a", "b", "c", "d"];
     keys.iter().for_each(|key| store(cluster.lb_client(), key, 2));

@@ -87,7 +87,7 @@ impl Hosts {
 }
 
 #[test]
-fn a_volume_that_was_put_back_by_twenty_writes_is_turned_away() {
+fn volume_rolled_back_by_twenty_writes_is_rejected() {
     let (mut hosts, [leader, follower, other]) = Hosts::start();
     let copy = hosts.home.cwd().join("copy");
     hosts.write(follower, 1);
@@ -105,7 +105,7 @@ fn a_volume_that_was_put_back_by_twenty_writes_is_turned_away() {
 }
 
 #[test]
-fn restarted_followers_are_not_turned_away_by_a_leader_that_was_frozen() {
+fn leader_that_was_frozen_accepts_restarted_followers() {
     let (mut hosts, [leader, followers @ ..]) = Hosts::start();
     for follower in followers {
         hosts.kill(follower);
@@ -125,7 +125,7 @@ fn restarted_followers_are_not_turned_away_by_a_leader_that_was_frozen() {
 }
 
 #[test]
-fn a_host_with_a_new_volume_and_address_is_ready_once_any_other_may_fail() {
+fn replaced_host_is_ready_only_once_another_host_may_fail() {
     let (mut hosts, [leader, lost, other]) = Hosts::start();
     hosts.write(leader, 1);
     hosts.kill(lost);

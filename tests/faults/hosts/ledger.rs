@@ -86,7 +86,7 @@ impl Ledger {
 }
 
 #[test]
-fn lost_doubled_moved_and_refused_writes_are_found() {
+fn ledger_detects_lost_duplicated_reordered_and_refused_writes() {
     let mut ledger = Ledger { refused: [9].into(), ..Ledger::default() };
     ledger.acknowledge(7, 2);
     ledger.observe(3, 2);

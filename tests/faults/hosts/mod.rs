@@ -65,7 +65,7 @@ fn play(seed: u64, last_release: &Programs) {
 }
 
 #[test]
-fn hosts_survive_their_faults_and_their_operator() {
+fn hosts_survive_random_faults_and_operator_actions() {
     let what = "chaos on several hosts";
     // A network takes its thread along.
     let has_network = thread::spawn(|| Network::create_or_skip(1, what).is_some());

@@ -26,7 +26,7 @@ fn large(number: usize) -> String {
 }
 
 #[test]
-fn leadership_goes_to_a_server_that_has_room() {
+fn leadership_moves_to_a_server_with_disk_space() {
     let (trio, disks) = trio();
     let leader = trio.leader();
     let disk = &disks[leader as usize - 1];
@@ -50,7 +50,7 @@ fn leadership_goes_to_a_server_that_has_room() {
 }
 
 #[test]
-fn without_room_anywhere_writes_are_refused_and_reads_go_on() {
+fn writes_are_refused_and_reads_continue_when_all_disks_are_full() {
     let (trio, disks) = trio();
     let leader = trio.leader();
     let mut client = trio.connect(leader);
@@ -73,7 +73,7 @@ fn without_room_anywhere_writes_are_refused_and_reads_go_on() {
 }
 
 #[test]
-fn a_leader_with_room_refuses_writes_while_no_follower_has_any() {
+fn leader_refuses_writes_while_all_follower_disks_are_full() {
     let (trio, disks) = trio();
     let leader = trio.leader();
     let mut client = trio.connect(leader);
@@ -91,7 +91,7 @@ fn a_leader_with_room_refuses_writes_while_no_follower_has_any() {
 }
 
 #[test]
-fn on_read_only_disks_writes_are_refused_and_reads_go_on() {
+fn writes_are_refused_and_reads_continue_on_read_only_disks() {
     let (trio, disks) = trio();
     let leader = trio.leader();
     let mut client = trio.connect(leader);
@@ -141,21 +141,21 @@ fn time_of_most(slow: impl Fn(u64) -> u64, by: Duration) -> Duration {
 }
 
 #[test]
-fn a_leader_whose_disk_is_slow_commits_by_its_followers() {
+fn slow_leader_disk_does_not_delay_commits() {
     let by = Duration::from_millis(400);
     let most = time_of_most(|leader| leader, by);
     assert!(most < by / 2, "{most:?}");
 }
 
 #[test]
-fn a_follower_whose_disk_is_slow_is_not_waited_for() {
+fn slow_follower_disk_does_not_delay_commits() {
     let by = Duration::from_millis(400);
     let most = time_of_most(|leader| others(leader)[0], by);
     assert!(most < by / 2, "{most:?}");
 }
 
 #[test]
-fn a_failed_sync_ends_the_server_and_a_start_recovers() {
+fn failed_sync_stops_the_server_and_a_restart_recovers() {
     let (mut trio, disks) = trio();
     let leader = trio.leader();
     for broken in [others(leader)[0], leader] {
@@ -188,7 +188,7 @@ const WAITS: [(Errno, &str, &str); 10] = [
 ];
 
 #[test]
-fn whatever_keeps_the_log_from_being_written_has_its_name_and_heals() {
+fn each_log_write_error_is_reported_by_name_and_clears() {
     let (trio, disks) = trio();
     let mut client = trio.connect(trio.leader());
     assert_eq!(client.set("key", "value"), "STORED");

@@ -95,7 +95,7 @@ fn lost_entries_are_fetched_from_the_others() {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_made_anew_from_the_log() {
+fn damaged_checkpoint_is_rebuilt_from_the_log() {
     let (mut trio, id) = filled(1 << 40, 20);
     trio.stop(id);
     let checkpoint = trio.home(id).join("keystore-file");
@@ -125,7 +125,7 @@ fn a_lost_checkpoint_is_sent_again_when_the_log_is_too_short() {
 }
 
 #[test]
-fn a_checkpoint_that_turns_out_damaged_is_not_sent() {
+fn leader_does_not_send_a_damaged_checkpoint() {
     let (mut trio, id) = filled(SMALL, 20);
     let leader = trio.leader();
     trio.stop(id);
@@ -167,7 +167,7 @@ fn a_damaged_old_entry_is_replaced_by_a_snapshot() {
 }
 
 #[test]
-fn data_that_differ_are_fetched_anew() {
+fn refetch_marker_makes_a_server_fetch_all_data_again() {
     let (mut trio, id) = filled(SMALL, 200);
     trio.stop(id);
     fs::write(trio.home(id).join("refetch"), "a test").unwrap();
@@ -178,7 +178,7 @@ fn data_that_differ_are_fetched_anew() {
 }
 
 #[test]
-fn a_server_without_its_log_ends_and_names_the_way_out() {
+fn server_without_its_log_exits_with_recovery_advice() {
     let (mut trio, id) = filled(1 << 40, 5);
     trio.stop(id);
     fs::remove_dir_all(trio.home(id).join("log-file")).unwrap();

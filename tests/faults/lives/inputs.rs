@@ -17,7 +17,7 @@ const COPY: &str = "cp volume/dump.rdb copy";
 const PUT_BACK: &str = "cp copy volume/dump.rdb";
 
 #[test]
-fn a_snapshot_that_is_put_back_is_served_or_one_command_away() {
+fn restored_snapshot_is_served_directly_or_after_the_advised_command() {
     after_a_write(STORE, "", |side| {
         side.play("SAVE; ACL SETUSER ann on >her-secret");
         side.types(COPY);
@@ -44,7 +44,7 @@ fn a_snapshot_that_is_put_back_is_served_or_one_command_away() {
 }
 
 #[test]
-fn valkey_refuses_after_a_kill_and_store_down_leaves_its_later_files() {
+fn valkey_refuses_after_a_kill_and_store_down_keeps_newer_files() {
     after_a_write(STORE, "appendonly yes", |side| {
         side.end(End::Kill);
         assert!(side.start(&stock(VALKEY)).unwrap_err().contains("run-store-down"));
@@ -58,7 +58,7 @@ fn valkey_refuses_after_a_kill_and_store_down_leaves_its_later_files() {
 }
 
 #[test]
-fn what_the_predecessor_could_not_load_is_a_finding() {
+fn data_that_the_previous_server_cannot_load_is_reported() {
     after_a_write(&stock(VALKEY), "", |side| {
         side.end(End::Stop);
         serves(side, &[1]);
@@ -74,7 +74,7 @@ fn what_the_predecessor_could_not_load_is_a_finding() {
 }
 
 #[test]
-fn a_copy_whose_files_do_not_fit_names_the_command_for_its_snapshot() {
+fn inconsistent_copy_advises_restoring_its_snapshot() {
     for lost in ["*-file", "log-file"] {
         after_a_write(STORE, "appendonly yes", |side| {
             side.play("SAVE; BGREWRITEAOF");
@@ -90,7 +90,7 @@ fn a_copy_whose_files_do_not_fit_names_the_command_for_its_snapshot() {
 }
 
 #[test]
-fn a_tar_of_a_busy_volume_starts_or_names_the_command_for_its_snapshot() {
+fn tar_of_a_busy_volume_starts_or_advises_restoring_its_snapshot() {
     after_a_write(STORE, "", |side| {
         let value = "v".repeat(500_000);
         let mut writer = side.connect();
@@ -120,7 +120,7 @@ fn a_tar_of_a_busy_volume_starts_or_names_the_command_for_its_snapshot() {
 }
 
 #[test]
-fn the_files_of_redis_cli_are_loaded_and_replaced() {
+fn rdb_files_fetched_by_valkey_cli_are_loaded_and_replaced() {
     after_a_write(&stock(VALKEY), "repl-diskless-sync-delay 0", |side| {
         let fetch = format!(
             "{} -h {} --rdb",
@@ -142,7 +142,7 @@ fn the_files_of_redis_cli_are_loaded_and_replaced() {
 }
 
 #[test]
-fn long_keys_go_there_and_back() {
+fn long_keys_survive_a_round_trip_with_valkey() {
     let key = "k".repeat(64 * 1024);
     after_a_write(&stock(VALKEY), "appendonly yes", |side| {
         side.play(&format!("SET {key} 1; DEL {key}"));
@@ -155,7 +155,7 @@ fn long_keys_go_there_and_back() {
 }
 
 #[test]
-fn it_loads_and_refuses_what_valkey_does() {
+fn store_accepts_and_rejects_the_same_files_as_valkey() {
     let snapshot = |keys: usize, end: &[u8]| {
         [&b"REDIS0009\xfe\0"[..], &b"\0\x01a\x011".repeat(keys), b"\xff", end].concat()
     };
@@ -197,7 +197,7 @@ fn it_loads_and_refuses_what_valkey_does() {
 }
 
 #[test]
-fn it_runs_and_restores_on_a_share() {
+fn store_runs_and_restores_on_a_network_share() {
     let store = format!("env LD_PRELOAD={} {STORE}", support::preload::library("share").display());
     after_a_write(&stock(VALKEY), "appendonly yes", |side| {
         for (job, program) in (2..).zip([&store, &store, &stock(VALKEY), &store]) {
@@ -212,7 +212,7 @@ fn it_runs_and_restores_on_a_share() {
 }
 
 #[test]
-fn ping_says_loading_until_the_data_are_durable() {
+fn ping_replies_loading_until_the_data_is_durable() {
     after_a_write(&stock(VALKEY), "", |side| {
         side.end(End::Stop);
         let errors = Errors::build();

@@ -94,7 +94,7 @@ fn combined() -> Vec<String> {
 }
 
 #[test]
-fn after_a_kill_no_loss_drops_a_write_unasked() {
+fn file_loss_after_a_kill_never_silently_drops_a_write() {
     after_a_write(STORE, "", |side| {
         side.play("SAVE");
         side.write(2);
@@ -107,7 +107,7 @@ fn after_a_kill_no_loss_drops_a_write_unasked() {
 }
 
 #[test]
-fn after_a_clean_stop_every_loss_leaves_a_way_to_all_data() {
+fn all_data_is_recoverable_after_a_clean_stop_and_any_file_loss() {
     let directives = "appendonly yes\nrequirepass first-secret";
     after_a_write(STORE, directives, |side| {
         side.write(2);
@@ -119,7 +119,7 @@ fn after_a_clean_stop_every_loss_leaves_a_way_to_all_data() {
 }
 
 #[test]
-fn without_a_snapshot_a_refusal_still_names_a_command_that_works() {
+fn refusal_without_a_snapshot_advises_a_working_command() {
     after_a_write(STORE, "", |side| {
         side.play("SAVE");
         side.write(2);
@@ -132,7 +132,7 @@ fn without_a_snapshot_a_refusal_still_names_a_command_that_works() {
 }
 
 #[test]
-fn a_host_without_its_server_refuses_until_the_directory_is_back() {
+fn host_refuses_to_start_until_its_server_directory_is_back() {
     after_a_write(STORE, "", |side| {
         side.end(End::Stop);
         side.types("mv volume/store-data/srv-1 . && echo damaged > bad.rdb");

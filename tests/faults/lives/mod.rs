@@ -35,7 +35,7 @@ use support::stock::VALKEY;
 use crate::options::{failing_seeds, variable};
 
 #[test]
-fn a_host_is_operated_as_valkey_is() {
+fn a_host_behaves_like_valkey_under_random_operator_steps() {
     if !support::has(&[VALKEY], "lives beside Valkey") {
         return;
     }

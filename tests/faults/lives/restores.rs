@@ -13,7 +13,7 @@ fn way_back(said: &str) -> String {
 }
 
 #[test]
-fn without_save_points_a_backup_that_is_copied_in_after_a_clean_stop_is_served() {
+fn without_save_points_backup_copied_in_after_clean_stop_is_served() {
     for author in [STORE, &stock(VALKEY)] {
         after_a_write(author, "save \"\"\nrepl-diskless-sync-delay 0", |side| {
             side.fetch_backup(&side.path("backup.rdb"));
@@ -33,7 +33,7 @@ fn without_save_points_a_backup_that_is_copied_in_after_a_clean_stop_is_served()
 }
 
 #[test]
-fn without_save_points_a_backup_does_not_replace_writes_since_the_last_clean_stop() {
+fn without_save_points_backup_does_not_replace_writes_after_a_kill() {
     after_a_write(STORE, "save \"\"", |side| {
         side.fetch_backup(&side.path("backup.rdb"));
         side.end(End::Stop);

@@ -98,7 +98,7 @@ fn an_increment_that_took_effect_twice_is_found() {
 }
 
 #[test]
-fn what_is_not_known_may_have_taken_effect_or_not() {
+fn write_with_unknown_outcome_may_or_may_not_take_effect() {
     let then = |reads: [&str; 2]| {
         let mut ops = vec![
             (set("a"), 1, 2, Answer::Stored),
@@ -117,7 +117,7 @@ fn what_is_not_known_may_have_taken_effect_or_not() {
 }
 
 #[test]
-fn what_was_refused_must_not_take_effect() {
+fn refused_write_must_not_take_effect() {
     let ops = |seen: &str| {
         vec![
             (set("a"), 1, 2, Answer::Stored),
@@ -130,7 +130,7 @@ fn what_was_refused_must_not_take_effect() {
 }
 
 #[test]
-fn a_token_names_one_value() {
+fn cas_token_must_identify_one_value() {
     let ops = |second: &str| {
         history(vec![
             (set("a"), 1, 2, Answer::Stored),
@@ -144,7 +144,7 @@ fn a_token_names_one_value() {
 }
 
 #[test]
-fn a_counter_counts_every_number_once() {
+fn counter_must_return_each_number_once() {
     let count = |ops: &[(u64, u64, Answer)], last| {
         let ops: Vec<_> = ops.to_vec();
         let incr = |(call, ret, answer)| (Action::Incr(1), call, ret, answer);

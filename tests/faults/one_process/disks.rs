@@ -53,7 +53,7 @@ fn check_calls(home: &Background, used: &[&str]) {
 }
 
 #[test]
-fn the_shared_thread_of_a_single_host_uses_no_file() {
+fn shared_thread_of_a_single_host_does_no_file_io() {
     let home = Background::new();
     write_certificates(&home);
     let mut host = Host::new(&home, recording(&home));
@@ -88,7 +88,7 @@ fn the_shared_thread_of_a_single_host_uses_no_file() {
 }
 
 #[test]
-fn the_shared_threads_of_three_hosts_use_no_file() {
+fn shared_threads_of_three_hosts_do_no_file_io() {
     let home = Background::new();
     let mut hosts = [(); 3].map(|()| Host::new(&home, recording(&home)));
     // Small disks keep little of their logs, so an absent host soon needs a snapshot.
@@ -103,7 +103,7 @@ fn the_shared_threads_of_three_hosts_use_no_file() {
 }
 
 #[test]
-fn a_host_whose_disk_hangs_answers_at_once() {
+fn host_with_a_hung_disk_replies_promptly() {
     let home = Background::new();
     let errors = Errors::build();
     let mut hosts = [(); 3].map(|()| Host::new(&home, errors.prefix()));

@@ -9,7 +9,7 @@ use support::certificates::{with_tls, write_certificates};
 use support::resp::{Redis, ask_all, await_count};
 
 #[test]
-fn subscribers_are_never_idle() {
+fn idle_timeout_does_not_apply_to_subscribers() {
     let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\n").unwrap();
@@ -32,7 +32,7 @@ fn subscribers_are_never_idle() {
 }
 
 #[test]
-fn subscribers_miss_and_repeat_no_message_when_their_load_balancer_restarts() {
+fn load_balancer_restart_neither_drops_nor_repeats_messages() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\n").unwrap();
     let up = format!("up --servers 1 --ip {} --auth-file users --threads 3", home.lb.ip());
@@ -78,7 +78,7 @@ fn subscribers_miss_and_repeat_no_message_when_their_load_balancer_restarts() {
 }
 
 #[test]
-fn a_client_loses_its_cache_and_tracks_on_when_its_load_balancer_restarts() {
+fn load_balancer_restart_invalidates_the_cache_and_keeps_tracking() {
     const EVERYTHING: &str = ">[invalidate, nil]";
     let home = Background::new();
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();

@@ -46,7 +46,7 @@ fn logged_by(cluster: &TestCluster, client: &mut Redis, work: impl Fn(&mut Redis
 }
 
 #[test]
-fn what_changes_nothing_is_not_logged() {
+fn commands_that_change_nothing_are_not_logged() {
     let cluster = TestCluster::start_undisturbed(3, "");
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]), "lib");
@@ -70,7 +70,7 @@ fn what_changes_nothing_is_not_logged() {
 }
 
 #[test]
-fn a_pipeline_is_one_entry_that_outlasts_a_restart() {
+fn pipeline_is_one_log_entry_and_survives_a_restart() {
     let mut cluster = TestCluster::start_undisturbed(3, "");
     for node in cluster.nodes() {
         let logged = logged_by(&cluster, &mut Redis::open(node).unwrap(), |client| {

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 /// The commands wait a second for a server's answer, and another one for its disk.
 #[test]
-fn what_is_acknowledged_is_printed_at_once_on_every_server() {
+fn log_and_keystore_show_acknowledged_writes_on_every_server() {
     let cluster = TestCluster::start(3);
     let mut leader = cluster.connect(&cluster.wait_for_leader(PATIENCE));
     for round in 0..10 {
@@ -34,7 +34,7 @@ fn what_is_acknowledged_is_printed_at_once_on_every_server() {
 
 /// A waiter loses its turn if it does not take the free lock within a second.
 #[test]
-fn more_waiters_than_connections_take_turns() {
+fn lock_waiters_take_turns_even_if_they_outnumber_connections() {
     let cluster = TestCluster::start(1);
     let options = Options { connections: 4, ..Options::default() };
     let store = Cluster::new(vec![cluster.lb_client()], Options::default()).another(options);

@@ -51,7 +51,7 @@ fn passes(client: &mut Client, sequence: &Sequence) -> [bool; 3] {
 }
 
 #[test]
-fn a_lost_write_fails_the_check_and_so_does_a_refused_one_that_took_effect() {
+fn check_detects_lost_writes_and_applied_refused_writes() {
     let (_cluster, mut client) = single_server();
     for mut sequence in KINDS.map(Sequence::new) {
         for _ in 0..ROUNDS_FOR_ALL_COMMANDS {
@@ -145,7 +145,7 @@ fn outcome_of_multi(sent: &str) -> Result<String, Failure> {
 }
 
 #[test]
-fn errors_and_closed_connections_have_their_outcomes() {
+fn errors_and_closed_connections_are_classified_correctly() {
     let at_exec = |sent: &str| outcome_of_multi(&format!("+OK\r\n+QUEUED\r\n{sent}"));
     for sent in ["-TRYAGAIN no leader, not executed\r\n", "-LOADING no leader\r\n"] {
         assert!(matches!(at_exec(sent), Err(Failure::Refused(_))), "{sent}");

@@ -15,7 +15,7 @@ const LATE: &str = "4102444800000";
 const DEADLINE: &str = "4102444800001";
 
 #[test]
-fn every_node_tells_the_same_events() {
+fn every_node_reports_the_same_events() {
     let cluster = trio("");
     let (nodes, lb) = (all_nodes(&cluster), cluster.lb_client());
     let mut client = Redis::open(lb).unwrap();

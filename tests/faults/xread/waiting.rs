@@ -16,7 +16,7 @@ fn blocked(node: SocketAddr, streams: &str) -> Redis {
 }
 
 #[test]
-fn blocked_reads_cost_little_and_outlast_their_leader() {
+fn blocked_reads_use_few_resources_and_survive_a_failover() {
     let mut cluster = trio("");
     let leader = cluster.wait_for_leader(PATIENCE);
     let follower = cluster.running().into_iter().find(|name| *name != leader).unwrap();
