@@ -1,4 +1,4 @@
-//! A real API server of Kubernetes with its etcd, on loopback.
+//! Runs a real Kubernetes API server and its etcd on loopback.
 
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr, TcpStream};

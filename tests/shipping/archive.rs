@@ -1,9 +1,11 @@
-//! What `packaging/release` makes. The archive is unpacked in an empty folder, with its checksums,
-//! manual pages and completions. Its programs become the image of the Containerfile, without its
-//! base. Single nodes and the default command run there as first processes and as an ordinary user,
-//! elect, store, and end on SIGTERM. Needs root. `tests/packages/image` has the real image.
+//! Tests the output of `packaging/release`. The archive is unpacked into an empty directory, and
+//! its checksums, manual pages and completions are checked. Its programs are assembled into the
+//! Containerfile's image, without the base image. Single nodes and the default command run there as
+//! PID 1 and as an unprivileged user. They must elect a leader, store data, and exit on SIGTERM.
+//! This requires root. `tests/packages/image` tests the real image.
 //!
-//! The programs are those under test, with their shared libraries. To try a real release:
+//! By default, the archive contains the programs under test, with their shared libraries. To test a
+//! real release, run:
 //!
 //! ```text
 //! packaging/release && STORE_RELEASE=target/package cargo test --test shipping archive::

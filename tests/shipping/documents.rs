@@ -1,4 +1,4 @@
-//! The commands in README.md and `docs/` work as they are printed, and print what the page shows.
+//! Tests that the commands in `README.md` and `docs/` work as written and print the output shown.
 //!
 //! ```text
 //! $ client get greeting          # a comment
@@ -6,9 +6,10 @@
 //! # apt install FILE             a command of root
 //! ```
 //!
-//! Each page is played from its beginning to its end, in an empty folder and a network of its own.
-//! Most begin with a host at the default addresses. [`ELSEWHERE`] lists the commands that are
-//! left out. `several_hosts.rs` plays those whose comment names a host, and all guides in a row.
+//! Each page runs from start to finish in an empty directory and its own network. Most pages begin
+//! with a host at the default addresses. [`ELSEWHERE`] lists the commands that are skipped.
+//! `several_hosts.rs` runs the commands whose comment names a host, and runs all guides in
+//! sequence.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,5 +1,5 @@
-//! Runs the manual's recipes for Valkey GLIDE with the real client, on three hosts that are started
-//! as in `docs/high-availability.md`. It needs `tests/clients/install python`.
+//! Runs the manual's recipes for Valkey GLIDE with the real client, against three hosts started as
+//! in `docs/high-availability.md`. Requires `tests/clients/install python`.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! Every command that a message advises works as it is printed: in folders with a blank and a quote
-//! in their names, on default ports and on others.
+//! Tests that every command suggested by a message works exactly as printed, in directories whose
+//! names contain a space and a quote, and on both default and custom ports.
 
 use std::cell::RefCell;
 

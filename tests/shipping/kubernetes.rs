@@ -1,6 +1,7 @@
-//! The manifests of `packaging/kubernetes`, played without a cluster, and the commands of
-//! `docs/reference/nodes.md`. Load balancers and servers are replaced, their number changes, names lead
-//! to other addresses, and a volume is lost, while clients write without an error. Needs root, `ip` and `nft`.
+//! Simulates the manifests in `packaging/kubernetes` without Kubernetes, and runs the commands from
+//! `docs/reference/nodes.md`. Load balancers and servers are replaced and scaled, names resolve to
+//! new addresses, and a volume is lost, while clients write without errors. Requires root, `ip` and
+//! `nft`.
 
 use std::collections::BTreeSet;
 use std::fs;

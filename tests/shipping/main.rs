@@ -1,5 +1,5 @@
-//! A release build among the things around it: earlier releases, packages, Kubernetes, the manual,
-//! and other projects' servers. `.ci/install` installs those.
+//! Tests a release build against its environment: earlier releases, packages, Kubernetes, the
+//! manual, and third-party servers. `.ci/install` installs these dependencies.
 //!
 //! ```text
 //! cargo build-shipped

@@ -1,5 +1,5 @@
-//! Items on their way from one store to another, with flags and times: `store migrate` while the
-//! leader dies, `client dump` and `client load`.
+//! Tests copying items between stores with their flags and expiry times, using `store migrate`
+//! (including while the leader dies), `client dump` and `client load`.
 
 use std::fs;
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! Clients count without a loss while they move from a memcached to a cluster: `store migrate
-//! --serve`.
+//! Tests `store migrate --serve`, which must lose no increment while clients move from memcached to
+//! a cluster.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;

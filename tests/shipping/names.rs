@@ -1,6 +1,6 @@
-//! Host names with several addresses, and with others than before: servers follow their load
-//! balancer, and all servers of a fixed cluster move. Also a cluster over IPv6. Needs root, or
-//! namespaces for users.
+//! Tests host names that have several addresses or whose addresses change: servers follow their
+//! load balancer, and all servers of a fixed cluster move. Also tests a cluster over IPv6. Requires
+//! root or user namespaces.
 
 use std::fs;
 use std::net::SocketAddr;

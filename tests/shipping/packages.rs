@@ -1,6 +1,7 @@
-//! What `packaging/` makes. As root, the Debian package is installed, run, upgraded and purged
-//! under a systemd of its own, in a copy of this machine's root that vanishes. Also the compose
-//! file, and the bill of materials. `archive.rs` has the archive and the image.
+//! Tests the output of `packaging/`. The Debian package is installed, run, upgraded and purged as
+//! root, under a private systemd in a temporary copy of this machine's root file system. The
+//! Compose file and the bill of materials are also checked. `archive.rs` covers the archive and the
+//! image.
 
 use std::fs;
 use std::path::{Path, PathBuf};

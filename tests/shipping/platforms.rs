@@ -1,5 +1,5 @@
-//! What we give to Kubernetes and Prometheus, checked by their own programs where they are installed:
-//! the manifests by an API server, the alert rules and metrics by promtool.
+//! Validates our Kubernetes manifests with a real API server, and our alert rules and metrics with
+//! `promtool`, if those programs are installed.
 
 mod alerts;
 

@@ -1,4 +1,4 @@
-//! Databases and hashes in the tools: `client dump`, `load` and `bench`, and `store migrate` from a
+//! Tests databases and hashes in `client dump`, `load` and `bench`, and in `store migrate` from a
 //! real Redis.
 
 use support::collections;

@@ -1,5 +1,5 @@
-//! A program for the Rust API of each release still compiles, and works. The programs are in
-//! `tests/released/`. They compiled with their release, and never change.
+//! Tests that programs written for the Rust API of each release still compile and work. The
+//! programs are in `tests/released/`. They compiled against their release and must never change.
 
 #[path = "../released/a4e95f79/program.rs"]
 #[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]

@@ -1,6 +1,6 @@
-//! What each release has stored opens, whole: a data folder, a fixed cluster and a backup. The
-//! archives in `tests/released/` were written by the programs of those releases, at the default
-//! ports. So the clusters run in a network of their own.
+//! Tests that the data stored by each release opens completely: a data directory, a fixed cluster
+//! and a backup. The archives in `tests/released/` were written by those releases using the default
+//! ports, so the clusters run in their own network.
 
 mod format5;
 mod format6;

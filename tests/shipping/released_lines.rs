@@ -1,7 +1,9 @@
-//! The command lines of each release still work, and print what scripts read.
+//! Tests that the command lines of each release still work and print the output that scripts rely
+//! on.
 //!
-//! `tests/released/COMMIT/` has two scripts that passed with that release, and never change:
-//! `lines.txt` uses a cluster, and `options.txt` gives each command all options of its help.
+//! `tests/released/COMMIT/` contains two scripts that passed with that release and must never
+//! change. `lines.txt` operates a cluster, and `options.txt` passes each command every option in
+//! its help.
 //!
 //! | line | meaning |
 //! | --- | --- |
@@ -11,7 +13,8 @@
 //! | `> text` | a line of its output. `*` is any text, `%` a number, `{a,b}` one line for each |
 //! | `> .a.b = 1` | the same for a value in its JSON |
 //!
-//! To check new scripts against their release, set `STORE_RELEASED` to a folder with its programs.
+//! To check new scripts against their release, set `STORE_RELEASED` to a directory that contains
+//! its programs.
 
 use std::path::Path;
 

@@ -1,8 +1,8 @@
-//! A running cluster of a release, built from the git history, is upgraded server by server
-//! under load. It goes back once, while one server still runs the release. No write is lost or
-//! applied twice, and old and new servers agree on their data.
+//! Upgrades a running cluster of an earlier release, built from the Git history, one server at a
+//! time under load. The upgrade is rolled back once, while one server still runs the release. No
+//! write may be lost or applied twice, and old and new servers must agree on their data.
 //!
-//! The tests are in `last_release`, which the gate runs, and in `older_releases`.
+//! The tests are in `last_release`, which the CI gate runs, and in `older_releases`.
 
 mod collections;
 mod job_writer;

@@ -1,6 +1,6 @@
-//! Backups that the servers write by themselves. If one dies, another one takes over, and old
-//! backups are removed. A restore takes the newest one, or goes back to any moment since
-//! the oldest. The same with a bucket, if SeaweedFS is installed.
+//! Tests scheduled backups. If the server that writes them dies, another takes over, and old
+//! backups are pruned. A restore uses the newest backup, or goes back to any time since the oldest.
+//! The tests also cover an S3 bucket if SeaweedFS is installed.
 
 use std::fs;
 use std::path::{Path, PathBuf};

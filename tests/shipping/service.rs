@@ -1,5 +1,6 @@
-//! Nodes as services. systemd and haproxy learn when a node is ready, and why it is not. The
-//! units of `packaging/systemd` are valid, give away little, and start commands that exist.
+//! Tests nodes running as services. systemd and HAProxy must learn when a node is ready, or why it
+//! is not. The units in `packaging/systemd` must be valid and hardened, and must run commands that
+//! exist.
 
 mod ownership;
 

@@ -1,7 +1,7 @@
-//! A cluster on several hosts, made with the commands of `docs/high-availability.md`. A host that restarts
-//! starts only its own nodes.
+//! Tests a cluster on several hosts, set up with the commands from `docs/high-availability.md`. A
+//! host that restarts must start only its own nodes.
 //!
-//! Each host is a network namespace with a data folder. This needs root, `ip` and `nft`.
+//! Each host is a network namespace with a data directory. Requires root, `ip` and `nft`.
 
 mod guides;
 

@@ -1,5 +1,5 @@
-//! A slow request that passes three nodes is one trace at a collector. OpenTelemetry's variables
-//! say where and how it is sent.
+//! Tests that a slow request that passes through three nodes reaches a collector as one trace. The
+//! OpenTelemetry environment variables configure where and how it is sent.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

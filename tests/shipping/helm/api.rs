@@ -1,4 +1,5 @@
-//! Kubernetes's API through `kubectl proxy`. A `kubectl` for each look would take too much time.
+//! Accesses the Kubernetes API through `kubectl proxy`, because running `kubectl` for every query
+//! would be too slow.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};

@@ -1,5 +1,5 @@
-//! Kubernetes as a user of the chart sees it: a shell with `helm` and `kubectl`. The API server, the
-//! controllers and the scheduler are real. All of it runs in a network of its own.
+//! Provides Kubernetes as a user of the chart sees it: a shell with `helm` and `kubectl`. The API
+//! server, controllers and scheduler are real, and run in their own network.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

@@ -1,5 +1,6 @@
-//! A pod's container without an engine: a process with its own root, mounts and process ids, and
-//! with the user, variables and arguments of its manifest. This machine's /usr stands for the image.
+//! Simulates a pod's container without a container engine: a process with its own root, mounts and
+//! PID namespace, and with the user, environment and arguments from its manifest. This machine's
+//! `/usr` stands in for the image.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};

@@ -1,6 +1,6 @@
-//! Stands in for the kubelets, the pods' network and DNS. It runs the pods that the scheduler has
-//! placed, probes them, and reports to the API server. Where a kubelet would restart or kill a
-//! container, the test fails.
+//! Simulates the kubelets, the pod network and DNS. It runs the pods that the scheduler has placed,
+//! probes them, and reports to the API server. The test fails wherever a real kubelet would restart
+//! or kill a container.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs;

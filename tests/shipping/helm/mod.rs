@@ -1,5 +1,6 @@
-//! The chart in `packaging/helm/store`. Here are the tests that need only Helm. Those in `objects`
-//! give it to an API server. Those in `play` and `rolling_updates` install it, and run its pods.
+//! Tests the chart in `packaging/helm/store`. The tests in this file need only Helm. Those in
+//! `objects` submit the chart to an API server. Those in `play` and `rolling_updates` install it
+//! and run its pods.
 
 mod api;
 mod cluster;

@@ -1,5 +1,5 @@
-//! The chart's objects, as a real API server stores them. No pod runs, and nothing enforces a
-//! network policy.
+//! Tests the chart's objects as stored by a real API server. No pods run, and network policies are
+//! not enforced.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;

@@ -1,5 +1,5 @@
-//! The life of a release, mostly by the commands in the manual. Each pod starts at another address
-//! than it had before. Needs root, `ip` and `nft`.
+//! Tests the lifecycle of a Helm release, mostly with the commands from the manual. A pod gets a
+//! different address at each start. Requires root, `ip` and `nft`.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! The chart with the values of each earlier release, as `helm upgrade --reuse-values` passes them.
+//! Tests the chart with the values of each earlier release, as `helm upgrade --reuse-values` passes
+//! them.
 
 use std::fs;
 use std::path::{Path, PathBuf};

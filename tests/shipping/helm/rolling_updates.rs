@@ -1,6 +1,6 @@
-//! Rolling updates by the real StatefulSet controller while a pod is down, for the chart and for the
-//! plain manifests. With `podManagementPolicy: Parallel`, that controller deletes the pod with the
-//! highest number, whatever the state of the others.
+//! Tests rolling updates by the real StatefulSet controller while a pod is down, for both the chart
+//! and the plain manifests. With `podManagementPolicy: Parallel`, the controller deletes the
+//! highest-numbered pod regardless of the state of the others.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Old and odd encodings in RDB files.
+//! Tests old and unusual encodings in RDB files.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `store migrate --follow`.
+//! Tests `store migrate --follow` against real servers.
 
 use std::io::{Read, Write, copy, read_to_string};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

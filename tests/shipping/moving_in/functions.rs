@@ -1,4 +1,4 @@
-//! Libraries of functions, on each way into a cluster and out of it.
+//! Tests function libraries with each method of importing data into a cluster and exporting it.
 
 use super::follow::{Following, wait_for};
 use super::payloads::{ask_with, bulk};

@@ -1,8 +1,8 @@
-//! Moving in from real servers: their files, `DUMP` and `RESTORE`, and `store migrate --follow`.
-//! And moving out again.
+//! Tests migration from real Redis and Valkey servers through their files, `DUMP` and `RESTORE`,
+//! and `store migrate --follow`, as well as migration back to them.
 //!
-//! `STORE_TEST_REDIS` is the absolute path of another server, for `--follow` (from Redis 6.2 on)
-//! and `DUMP` (7.4).
+//! Set `STORE_TEST_REDIS` to the absolute path of another server to test it with `--follow` (Redis
+//! 6.2 or later) and `DUMP` (7.4).
 
 mod encodings;
 mod files;

@@ -1,4 +1,4 @@
-//! `DUMP` and `RESTORE` between a cluster and real servers.
+//! Tests `DUMP` and `RESTORE` between a cluster and real servers.
 
 use model::rdb::crc64;
 

@@ -1,4 +1,4 @@
-//! Sources of which no copy is whole and current, and `--check`.
+//! Tests `store migrate --check`, and sources from which no complete and current copy can be made.
 
 use std::fs;
 use std::io::Read;

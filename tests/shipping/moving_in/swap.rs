@@ -1,4 +1,5 @@
-//! `store redis-server` takes a real server's place, with the same folder and flags, and gives it back.
+//! Tests replacing a real server with `store redis-server`, using the same directory and flags, and
+//! swapping back.
 
 use std::net::SocketAddr;
 use std::path::Path;

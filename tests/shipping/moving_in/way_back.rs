@@ -1,4 +1,4 @@
-//! RDB files of a cluster, which real servers load.
+//! Tests that real servers can load the RDB files that a cluster writes.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,8 +1,9 @@
-//! The alerts of `docs/monitoring/alerts.yml` fire from the scrape of `docs/monitoring-and-alerts.md`, and only
-//! for the cluster that has the problem.
+//! Tests that the alerts in `docs/monitoring/alerts.yml` fire with the scrape configuration from
+//! `docs/monitoring-and-alerts.md`, and only for the affected cluster.
 //!
-//! `promtool` plays each alert in its real time, on a load balancer's own series with a few values
-//! changed. A real Prometheus, whose times are shortened, watches two clusters that lose nodes.
+//! `promtool` evaluates each alert with its real durations, on a load balancer's actual series with
+//! a few values changed. A real Prometheus with shortened durations monitors two clusters that lose
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

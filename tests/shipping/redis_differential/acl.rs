@@ -1,4 +1,5 @@
-//! Gives a user random ACL rules, here and in Valkey, and compares which commands it may run.
+//! Gives a user the same random ACL rules in the store and in Valkey, and compares which commands
+//! the user may run.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Pipelines of a subscriber, between which another client publishes. All bytes must be Redis's.
+//! Sends pipelines from a subscriber, with another client publishing between them. The output must
+//! match Redis byte for byte.
 
 use std::net::SocketAddr;
 

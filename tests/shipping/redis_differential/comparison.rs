@@ -1,4 +1,4 @@
-//! Sends commands to both sides, and compares their replies.
+//! Sends commands to both the store and the reference server, and compares their replies.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

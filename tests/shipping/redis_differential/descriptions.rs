@@ -1,4 +1,4 @@
-//! Compares what `COMMAND` says of each of our commands with what Valkey says of it.
+//! Compares the `COMMAND` output for each of our commands with Valkey's.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What the comparison needs to know about a family of commands.
+//! Describes a family of commands and how their replies are compared.
 
 use super::reply::Reply;
 use super::sides::Sides;

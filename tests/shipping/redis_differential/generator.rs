@@ -1,7 +1,7 @@
-//! Makes the commands of a round.
+//! Generates the commands of a round.
 //!
-//! A round is about one family, and sometimes a second one. In each of its stages, their keys are
-//! filled anew, two connections send random commands, and all that the keys hold is read.
+//! A round covers one family, and sometimes a second. In each stage of a round, the keys are
+//! refilled, two connections send random commands, and the keys are then read in full.
 
 use super::families::{self, keys, server};
 use super::family::Family;

@@ -1,4 +1,4 @@
-//! Generates the manual's tables of the commands that Valkey and Redis have, and we lack.
+//! Generates the manual's tables of Valkey and Redis commands that the store does not implement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,9 +1,10 @@
-//! Random commands, valid or not, that a cluster and Redis 7.4 must answer with the same bytes.
+//! Sends random commands, valid or not, to which a cluster and Redis 7.4 must reply identically.
 //!
-//! A round plays the commands of one family and one seed, in RESP2 or RESP3, with small or large
-//! collections, at a server or through a load balancer. Each file in `families/` has the commands
-//! of a family, and says what may differ.
-//! `STORE_DIFFERENTIAL_SECONDS=600` goes on with further seeds for ten minutes.
+//! A round runs the commands of one family for one seed, in RESP2 or RESP3, with small or large
+//! collections, at a server or through a load balancer. Each file in `families/` defines the
+//! commands of a family and the permitted differences.
+//!
+//! `STORE_DIFFERENTIAL_SECONDS=600` continues with further seeds for ten minutes.
 
 mod acl;
 mod channels;

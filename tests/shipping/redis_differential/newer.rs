@@ -1,4 +1,4 @@
-//! The commands that are compared with Valkey 9 or Redis 8, as Redis 7.4 lacks most of them.
+//! Compares commands with Valkey 9 or Redis 8, because Redis 7.4 lacks most of them.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! A reply, taken apart.
+//! Parses replies into a structure that can be compared.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The two servers that are compared.
+//! Connections to the two servers that are compared.
 
 use std::net::SocketAddr;
 

@@ -1,12 +1,13 @@
-//! Makes commands from templates, such as `hset KEY *40 ELEMENT VALUE |ELEMENT FLOAT`.
+//! Generates commands from templates such as `hset KEY *40 ELEMENT VALUE |ELEMENT FLOAT`.
 //!
-//! - A word in capitals is a placeholder: one of the family's [`Vocabulary`], or a common one.
-//! - What follows a `|` is an option. Some of the options are given, in any order.
-//! - `*40` repeats the words after it, up to the next option. Before the name, it repeats the
-//!   command. A round with large collections has up to 40 of them, another one up to 3.
+//! - An uppercase word is a placeholder, either from the family's [`Vocabulary`] or a common one.
+//! - A `|` starts an option. A command gets a subset of the options, in any order.
+//! - `*40` repeats the words after it, up to the next option. Before the command name, it repeats
+//!   the whole command. A round with large collections uses up to 40 repetitions, and other rounds
+//!   up to 3.
 //!
-//! No reply depends on how fast the test runs. A time is over or days away, and no two times that
-//! count from now are near each other.
+//! No reply depends on how fast the test runs. Every time is either in the past or days away, and
+//! no two relative times are close together.
 
 use support::dice::Dice;
 

@@ -1,5 +1,5 @@
-//! The folder `format5/` of the archives: large strings, functions, pops in doubt, swapped
-//! databases, RDB files, and the data of `store redis-server`.
+//! Tests the `format5/` directory of the archives: large strings, functions, pops with uncertain
+//! delivery, swapped databases, RDB files, and the data of `store redis-server`.
 
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! The folder `format6/` of the archives: high databases, ACLs, `CONFIG SET`, standbys, and stores
-//! that began with Redis's files.
+//! Tests the `format6/` directory of the archives: high-numbered databases, ACLs, `CONFIG SET`,
+//! standbys, and stores that were created from Redis's files.
 
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! The Redis commands of an `expected.json`, and their replies. `tests/released/README.md` has the
-//! notation.
+//! Parses and checks the Redis commands and replies in an `expected.json`.
+//! `tests/released/README.md` describes the notation.
 
 use std::io::{Seek, Write};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! A release's archive, and the comparison of nodes and files with its `expected.json`.
+//! Unpacks a release's archive, and compares nodes and files with its `expected.json`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,4 @@
-//! Buckets that fail, refuse, or hold other things as well.
+//! Tests backups and restores with S3 buckets that fail, deny access, or contain unrelated objects.
 
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};

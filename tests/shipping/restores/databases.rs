@@ -1,4 +1,5 @@
-//! Backups and restores keep what only Redis clients see, and the tools show it.
+//! Tests that backups and restores preserve data that only Redis clients can see, and that the
+//! tools display it.
 
 use serde_json::{Value, json};
 

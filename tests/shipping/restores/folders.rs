@@ -1,4 +1,5 @@
-//! Damaged and missing files, several clusters in one place, and how places are written.
+//! Tests restores with damaged or missing files, several clusters in one backup location, and the
+//! syntax of locations.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A restore gives the state that was asked for, or fails and leaves nothing.
+//! Tests that a restore either produces the requested state, or fails and leaves nothing behind.
 
 mod buckets;
 mod databases;

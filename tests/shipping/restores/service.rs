@@ -1,4 +1,4 @@
-//! A small service with the protocol of Amazon S3, on loopback, that fails when it is told to.
+//! A minimal Amazon S3 service on loopback, with fault injection.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};

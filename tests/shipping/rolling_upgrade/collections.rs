@@ -1,4 +1,4 @@
-//! Collections and channels stay away from the nodes of format 3.
+//! Checks that collections and channels are kept away from nodes of format 3.
 
 use std::net::SocketAddr;
 

@@ -1,9 +1,10 @@
-//! A producer and a worker that use format 5 during an upgrade: pipelines that share an entry, a
-//! function that the release has loaded, strings in chunks, and blocking pops with delivery tags.
+//! A producer and a worker that use format 5 features during an upgrade: pipelines that share a log
+//! entry, a function loaded by the old release, chunked strings, and blocking pops with delivery
+//! tags.
 //!
 //! In each round, the worker waits for a job. The producer's function pushes one, and appends the
-//! round's number to a large string, the ledger. Their node restarts, too, so a round may have no
-//! answer. Each has its own queue, and is never sent again.
+//! round number to a large string called the ledger. Their node also restarts, so a round may get
+//! no reply. Each round has its own queue and is never retried.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Upgrades from the last release. The gate runs these tests, so they build no other release.
+//! Tests upgrades from the latest release. The CI gate runs these tests, so they build no other
+//! release.
 
 use support::releases::LAST;
 

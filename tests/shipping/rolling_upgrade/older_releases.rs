@@ -1,4 +1,4 @@
-//! Upgrades from the releases before the last one. `.ci/release` runs these tests.
+//! Tests upgrades from the releases before the latest one. `.ci/release` runs these tests.
 
 use model::version::{ACLS, COLLECTIONS};
 use support::releases::{OLDER, Release};

@@ -1,5 +1,6 @@
-//! Blocking pops, consumer groups, channels and watches work between old and new nodes, from format 4 on.
-//! Clients wait at every node, the lead passes to the other program, and another node wakes them.
+//! Checks that blocking pops, consumer groups, channels and watches work between old and new nodes,
+//! from format 4 on. Clients wait at every node, leadership moves to the other version, and another
+//! node wakes them.
 
 use std::net::SocketAddr;
 

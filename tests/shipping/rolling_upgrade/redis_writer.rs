@@ -1,8 +1,8 @@
-//! A Redis client during an upgrade: transactions, a script that the release has loaded, and a watch.
-//! From format 4 on, each round also passes a job through a list.
+//! A Redis client that runs during an upgrade, using transactions, a script loaded by the old
+//! release, and a watch. From format 4 on, each round also passes a job through a list.
 //!
-//! Its own node restarts, too, so a round may have no answer. Each has its own keys, and is never
-//! sent again.
+//! The client's node also restarts, so a round may get no reply. Each round has its own keys and is
+//! never retried.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! `store restart` with the nodes of an earlier release.
+//! Checks `store restart` on nodes of an earlier release.
 
 use support::background::Background;
 use support::certificates::write_certificates;

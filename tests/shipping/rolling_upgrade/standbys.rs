@@ -1,4 +1,4 @@
-//! No node of a release without standbys gives one a vote.
+//! Checks that nodes of a release without standby support never make a standby a voter.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;

@@ -1,4 +1,5 @@
-//! No earlier program grants more because a user has two passwords, or new rights.
+//! Checks that earlier releases grant no extra access to a user who has two passwords or newer
+//! kinds of permissions.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;

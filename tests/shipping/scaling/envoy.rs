@@ -1,4 +1,4 @@
-//! Clusters of three hosts behind a real Envoy, with the configuration that we ship. It needs
+//! Tests three-host clusters behind a real Envoy, with the configuration that we ship. Requires
 //! `tests/clients/install envoy python node`.
 
 use std::fs;

@@ -1,4 +1,5 @@
-//! Several clusters behind a proxy, and `store rebalance`: what docs/reference/scaling.md promises.
+//! Tests the guarantees in `docs/reference/scaling.md` for several clusters behind a proxy and for
+//! `store rebalance`.
 
 mod commands;
 mod envoy;

@@ -1,4 +1,4 @@
-//! `store rebalance`, judged by where the real proxy looks for keys.
+//! Tests `store rebalance` by checking where the real proxy looks for each key.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! A real twemproxy, with the configuration that we ship.
+//! Runs a real twemproxy with the configuration that we ship.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

@@ -1,7 +1,7 @@
-//! A service runs as its own user, and its operator is root. Whichever command root runs on the
-//! service's directory, all files there must still belong to the service, and it must start again.
+//! Tests commands that root runs on the directory of a service that runs as another user. After any
+//! such command, all files must still belong to the service, and the service must start again.
 //!
-//! This needs root, `ip` and `nft`.
+//! Requires root, `ip` and `nft`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

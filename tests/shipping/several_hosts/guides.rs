@@ -1,6 +1,6 @@
-//! An operator follows all guides in the order of `docs/index.md`, on the same hosts and with the
-//! same data. `documents.rs` plays each page from a fresh start, so it cannot see a guide that
-//! breaks on what an earlier one has left.
+//! Follows all guides in the order of `docs/index.md`, on the same hosts and with the same data.
+//! `documents.rs` runs each page from a fresh start, so it cannot detect a guide that fails because
+//! of state left by an earlier one.
 
 use std::collections::BTreeMap;
 use std::path::Path;

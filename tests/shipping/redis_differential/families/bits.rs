@@ -1,4 +1,4 @@
-//! Strings as bits, and their common subsequences.
+//! Command templates for bit operations on strings and for longest common subsequences.
 
 use crate::redis_differential::family::{Difference, Family};
 use crate::redis_differential::template::{Filler, Vocabulary};

@@ -1,5 +1,6 @@
-//! Fields of hashes that expire. A deadline changes the order of a hash's fields, in another way on
-//! each side. So these hashes are no `KEY` of other families, which would compare that order.
+//! Command templates for hash field expiry. Setting a deadline reorders a hash's fields differently
+//! on each side. These hashes are therefore never used as a `KEY` by other families, which would
+//! compare the order.
 
 use super::keys::{TIMES_MS, TIMES_S};
 use crate::redis_differential::family::Family;

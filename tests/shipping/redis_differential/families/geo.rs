@@ -1,5 +1,6 @@
-//! Places. They lie in a few regions, so that searches of all sizes find some. No two are at the
-//! same distance from a center, because Redis leaves the order of those open.
+//! Command templates for geospatial indexes. The locations are concentrated in a few regions, so
+//! that searches of every size find some. No two are equally far from a center, because Redis does
+//! not define the order of ties.
 
 use crate::redis_differential::family::Family;
 use crate::redis_differential::template::{Filler, Vocabulary};

@@ -1,4 +1,4 @@
-//! Hashes. A small one keeps its fields in the order of their arrival.
+//! Command templates for hashes. A small hash keeps its fields in insertion order.
 
 use crate::redis_differential::family::{Compared, Family};
 use crate::redis_differential::template::Vocabulary;

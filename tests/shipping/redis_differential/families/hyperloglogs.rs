@@ -1,4 +1,5 @@
-//! HyperLogLogs. Their bytes are compared, except for the count that Redis's `PFCOUNT` caches.
+//! Command templates for HyperLogLogs. Their bytes are compared, except for the count that Redis's
+//! `PFCOUNT` caches.
 
 use crate::redis_differential::family::{Compared, Difference, Family};
 use crate::redis_differential::reply::Reply;

@@ -1,4 +1,4 @@
-//! The commands for keys of any type. Every round has some of them.
+//! Command templates for keys of any type. Every round includes some of them.
 
 use crate::redis_differential::family::{Compared, Difference, Family};
 use crate::redis_differential::reply::Reply;

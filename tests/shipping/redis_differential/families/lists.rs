@@ -1,4 +1,5 @@
-//! Lists. Outside of `MULTI` and scripts Redis really waits, so each valid timeout is short.
+//! Command templates for lists. Redis actually blocks outside of `MULTI` and scripts, so every
+//! valid timeout is short.
 
 use crate::redis_differential::family::{Compared, Difference, Family};
 use crate::redis_differential::reply::Reply;

@@ -1,4 +1,4 @@
-//! The families of commands. Each has a file, and a line in [`ALL`].
+//! The command families. Each has its own file and an entry in [`ALL`].
 
 mod bits;
 mod field_expiry;

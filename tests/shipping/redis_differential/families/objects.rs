@@ -1,4 +1,4 @@
-//! What tells about a key of any type, or moves it to another database.
+//! Command templates that inspect a key of any type or move it to another database.
 
 use crate::redis_differential::family::{Compared, Family};
 use crate::redis_differential::reply::Reply;

@@ -1,4 +1,5 @@
-//! The commands for the connection, the server and scripts. Every round has a few of them.
+//! Command templates for the connection, the server and scripts. Every round includes a few of
+//! them.
 
 use crate::redis_differential::family::{Difference, Family};
 use crate::redis_differential::sides::words;

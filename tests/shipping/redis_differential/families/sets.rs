@@ -1,5 +1,5 @@
-//! Sets. The order of a small one is compared only under the key `growing`, because in Redis it
-//! also depends on members that are gone.
+//! Command templates for sets. The order of a small set is compared only for the key `growing`,
+//! because in Redis the order also depends on removed members.
 
 use std::collections::BTreeSet;
 

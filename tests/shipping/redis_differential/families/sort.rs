@@ -1,5 +1,6 @@
-//! `SORT`. Redis leaves two orders open: that of a set with `BY nosort`, and that of equal weights
-//! with `BY` and `ALPHA`. So these commands get keys whose types no other command changes.
+//! Command templates for `SORT`. Redis does not define the order of a set with `BY nosort`, or of
+//! equal weights with `BY` and `ALPHA`. These commands therefore use keys whose types no other
+//! command changes.
 
 use crate::redis_differential::family::Family;
 use crate::redis_differential::template::Vocabulary;

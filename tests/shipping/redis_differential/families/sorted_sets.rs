@@ -1,6 +1,6 @@
-//! Sorted sets. Three keys are for special purposes: all scores in `lex` are equal, as ranges of
-//! members need; those in `whole` are integers, which `ZSCAN` prints alike at any size; and `plain`
-//! is a set.
+//! Command templates for sorted sets. Three keys have special purposes. All scores in `lex` are
+//! equal, as lexicographic ranges require. The scores in `whole` are integers, which `ZSCAN` prints
+//! identically at any size. `plain` is an ordinary set.
 
 use crate::redis_differential::family::{Compared, Family};
 use crate::redis_differential::template::{Filler, Vocabulary};

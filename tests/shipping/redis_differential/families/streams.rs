@@ -1,5 +1,5 @@
-//! Streams and their consumer groups. No id depends on the clock, and an entry is idle either for
-//! less than a round or for days.
+//! Command templates for streams and consumer groups. No ID depends on the clock, and an entry is
+//! idle either for less than a round or for days.
 
 use crate::redis_differential::family::{Compared, Difference, Family};
 use crate::redis_differential::reply::Reply;

@@ -1,4 +1,4 @@
-//! Strings and counters.
+//! Command templates for strings and counters.
 
 use crate::redis_differential::family::{Difference, Family};
 use crate::redis_differential::template::Vocabulary;
