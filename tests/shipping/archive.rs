@@ -242,7 +242,7 @@ fn a_release_runs_in_an_empty_container() {
 }
 
 #[test]
-fn the_image_takes_the_place_of_redis_and_returns_at_another_address() {
+fn image_replaces_redis_and_restarts_at_another_address() {
     let _place = beside_another();
     let Some(network) = Network::create_or_skip(2, "the image's default command") else { return };
     let dir = TempDir::new().unwrap();

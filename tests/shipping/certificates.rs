@@ -104,7 +104,7 @@ fn has(message: &str, text: &str) {
 }
 
 #[test]
-fn files_are_read_in_the_forms_that_people_have() {
+fn common_certificate_and_key_formats_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
     for make in [
@@ -163,7 +163,7 @@ fn a_file_in_another_form_is_converted_by_the_advised_command() {
 }
 
 #[test]
-fn a_wrong_file_is_named_for_what_it_is() {
+fn wrong_file_is_identified_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
     ca.sign("signed", "");
@@ -188,7 +188,7 @@ fn a_wrong_file_is_named_for_what_it_is() {
 }
 
 #[test]
-fn keys_that_are_not_supported_are_named_and_replaced_by_the_advised_command() {
+fn unsupported_keys_are_reported_and_the_advice_replaces_them() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
     let (mut at_port, mut at_node) = (String::new(), String::new());
@@ -232,7 +232,7 @@ fn flawed(ca: &Authority<'_>) -> Vec<(&'static str, &'static str, &'static str)>
 }
 
 #[test]
-fn a_port_warns_of_a_flawed_certificate_and_a_node_refuses_it() {
+fn flawed_certificate_warns_on_client_ports_and_fails_between_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
     for (cert, key, cause) in flawed(&ca) {
@@ -249,7 +249,7 @@ fn a_port_warns_of_a_flawed_certificate_and_a_node_refuses_it() {
 }
 
 #[test]
-fn a_refused_client_learns_why_and_the_log_says_it_once() {
+fn rejected_client_learns_why_and_logging_is_rate_limited() {
     let home = Background::new();
     let Some(ca) = Authority::new(home.cwd()) else { return };
     let ip = home.lb.ip();
@@ -276,7 +276,7 @@ fn a_refused_client_learns_why_and_the_log_says_it_once() {
 }
 
 #[test]
-fn a_certificate_may_have_the_typed_name_or_the_address() {
+fn certificate_may_match_the_given_name_or_the_address() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
     ca.issue("address", &format!("{P256} {LEAF} -addext subjectAltName=IP:127.0.0.1"));

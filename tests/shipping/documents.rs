@@ -260,7 +260,7 @@ fn the_commands_in_the_documents_work_as_printed() {
 /// Readers search the page for the text that they see. In its tables, `…` stands for a name or a
 /// number, and a first word in capitals is the code of an error.
 #[test]
-fn the_messages_of_troubleshooting_are_those_of_the_programs() {
+fn troubleshooting_messages_exist_in_the_source() {
     let mut sources = String::new();
     for file in support::tracked_files("*.rs") {
         if !file.to_string_lossy().contains("tests") {

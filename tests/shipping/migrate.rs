@@ -62,7 +62,7 @@ fn migrate(cluster: &TestCluster, from: &str, options: &str) -> std::process::Co
 }
 
 #[test]
-fn a_memcached_comes_over_while_the_leader_dies() {
+fn migrate_copies_a_memcached_while_the_leader_dies() {
     let Some(stock) = Stock::start() else { return };
     fill(&stock);
     let mut cluster = TestCluster::start(3);
@@ -118,7 +118,7 @@ fn sorted(text: &str) -> Vec<(&str, Option<u64>)> {
 }
 
 #[test]
-fn what_is_dumped_can_be_loaded() {
+fn dump_and_load_copy_items_between_memcached_servers() {
     let (Some(old), Some(new)) = (Stock::start(), Stock::start()) else { return };
     fill(&old);
     let here = tempfile::TempDir::new().unwrap();
@@ -143,7 +143,7 @@ fn what_is_dumped_can_be_loaded() {
 }
 
 #[test]
-fn a_cluster_takes_a_file_and_gives_it_back() {
+fn dump_returns_the_items_that_load_stored() {
     let cluster = TestCluster::start(1);
     cluster.wait_for_leader(PATIENCE);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();

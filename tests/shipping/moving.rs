@@ -171,7 +171,7 @@ fn no_write_is_lost_when_clients_move() {
 }
 
 #[test]
-fn a_flush_meets_all_copies_and_strangers_are_named() {
+fn flush_reaches_both_stores_and_direct_clients_are_reported() {
     let Some(stock) = Stock::start() else { return };
     Connection::open(stock.address).unwrap().set("old", "1").unwrap();
     let cluster = empty_cluster();
@@ -227,7 +227,7 @@ fn a_memcached_with_many_items_is_copied() {
 }
 
 #[test]
-fn evictions_are_named_before_the_switch() {
+fn evictions_are_reported_before_the_switch() {
     let Some(stock) = Stock::start() else { return };
     stock.fill(300, 10_000);
     let cluster = TestCluster::start_with(1, "-m 2 --evict lru");

@@ -23,7 +23,7 @@ fn run(namespace: &Namespace, cwd: &Path, program: &str, line: &str) -> Finished
 }
 
 #[test]
-fn a_load_balancer_is_followed_by_its_name() {
+fn servers_follow_a_load_balancer_name_to_its_new_address() {
     let home = Background::new();
     let hosts = home.cwd().join("hosts");
     // Nobody is at the first address.
@@ -65,7 +65,7 @@ fn a_load_balancer_is_followed_by_its_name() {
 
 /// All its servers move, and one gets the address that another one had.
 #[test]
-fn a_fixed_cluster_is_found_by_its_names() {
+fn fixed_cluster_follows_its_names_to_new_addresses() {
     let home = Background::new();
     let hosts = home.cwd().join("hosts");
     let (peer, client) = (free_port(), free_port());
@@ -135,7 +135,7 @@ fn a_cluster_serves_over_ipv6() {
 }
 
 #[test]
-fn a_server_of_the_other_ip_version_is_told_so() {
+fn addsrv_reports_an_ip_version_mismatch() {
     let home = Background::new();
     let ip = home.lb.ip();
     home.store(&format!("addlb --cip {ip} --sip {ip}")).expect(0);

@@ -66,7 +66,7 @@ fn the_debian_package_is_installed_upgraded_and_purged() {
 }
 
 #[test]
-fn the_debian_package_has_what_its_documents_link_to() {
+fn debian_package_contains_all_linked_documents() {
     if !support::has(&["dpkg-shlibdeps"], "the documents of the Debian package") {
         return;
     }
@@ -88,7 +88,7 @@ fn the_debian_package_has_what_its_documents_link_to() {
 }
 
 #[test]
-fn the_bill_of_materials_names_what_is_linked() {
+fn bill_of_materials_lists_the_linked_crates() {
     if !support::has(&["python3"], "the bill of materials") {
         return;
     }

@@ -190,7 +190,7 @@ fn fill(original: &Stock) -> String {
 }
 
 #[test]
-fn a_redis_comes_over_and_what_is_left_is_counted() {
+fn migrate_copies_a_redis_and_counts_skipped_items() {
     let options = ["--databases", "300", "--requirepass", "s3/cret"];
     let Some(original) = Stock::start_redis(&options) else { return };
     let cluster = empty_cluster("-I 64k");

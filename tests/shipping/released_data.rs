@@ -49,7 +49,7 @@ fn the_commands_read_the_files_of_each_release_and_change_nothing() {
 }
 
 #[test]
-fn the_data_folder_of_each_release_starts_again() {
+fn data_directory_of_each_release_starts_again() {
     each_release(|stored| {
         stored.types("store up").expect(0).says("restarted");
         stored.assert_served(5002, "up");
@@ -87,7 +87,7 @@ fn the_backup_of_each_release_is_restored() {
 }
 
 #[test]
-fn what_redis_clients_have_stored_opens_from_a_folder_a_backup_and_a_dump() {
+fn redis_data_loads_from_a_directory_a_backup_and_a_dump() {
     for release in releases::ALL.iter().filter(|it| it.format >= model::version::TRANSACTIONS) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("redis");
@@ -117,7 +117,7 @@ fn each_release_with_collections(test: impl Fn(&Stored, &Value)) {
 }
 
 #[test]
-fn collections_open_from_a_folder_and_take_further_writes() {
+fn collections_open_from_a_directory_and_accept_further_writes() {
     each_release_with_collections(|stored, expected| {
         let dir = "collections/store-data";
         // The second start reads what the first one has written.
@@ -163,7 +163,7 @@ fn collections_are_loaded_from_a_dump_and_from_the_payloads_of_dump() {
 
 /// `tests/released/README.md` says what happened to this cluster.
 #[test]
-fn a_crashed_cluster_of_format_0_comes_back_with_equal_servers() {
+fn crashed_format_0_cluster_restarts_with_identical_servers() {
     let Some(stored) = Stored::unpack("b67f1a9", "crashed.tar.gz") else { return };
     stored.types("store verify store-data").expect(0);
     // What one server has in its checkpoint, the other one has in its log.

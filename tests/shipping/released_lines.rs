@@ -182,7 +182,7 @@ fn the_options_of_ff031cad() {
 }
 
 #[test]
-fn a_step_fails_for_another_code_or_a_missing_line() {
+fn step_fails_on_a_wrong_exit_code_or_missing_line() {
     let home = Background::new();
     let passes = |script: &str| run(&steps(script)[0], &home).is_ok();
     assert!(passes("$ echo '{\"a\":[1,\"x\"],\"b\":[2]}'; exit 3\n? 3\n> .{a,b}.0 = %\n> *\"x\"*"));

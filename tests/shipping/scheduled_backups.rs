@@ -110,7 +110,7 @@ fn go_back(cluster: &TestCluster, place: &str, run: impl Fn(&str) -> Finished) {
 }
 
 #[test]
-fn the_log_beside_the_backups_leads_back_to_any_moment() {
+fn shipped_log_allows_a_restore_to_any_time() {
     let mut cluster = TestCluster::empty(1);
     cluster.start_lb();
     let ports = format!("--cport {} --sport {}", free_port(), free_port());
@@ -183,7 +183,7 @@ fn a_bucket_takes_backups_and_the_log() {
 }
 
 #[test]
-fn a_bucket_that_cannot_be_used_is_explained() {
+fn unusable_bucket_is_reported_with_the_reason() {
     let Some(bucket) = Bucket::start() else { return };
     let cluster = TestCluster::empty(1);
     for (to, variable, value, why) in [

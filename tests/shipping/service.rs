@@ -266,7 +266,7 @@ fn a_server_that_starts_on_a_full_disk_is_ready() {
 }
 
 #[test]
-fn a_restart_loop_fails_a_start_but_goes_on_after_it() {
+fn repeated_restarts_fail_startup_but_continue_once_started() {
     let mut cluster = TestCluster::start(1);
     let (errors, mut supervisor) = (Errors::build(), Supervisor::new());
     cluster.stop("srv-1");
@@ -307,7 +307,7 @@ fn units(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_units_are_valid_and_give_away_little() {
+fn systemd_units_are_valid_and_hardened() {
     let dir = TempDir::new().unwrap();
     let units = units(dir.path());
     if !support::has(&["systemd-analyze"], "a check of the systemd units") {

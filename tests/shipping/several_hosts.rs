@@ -109,7 +109,7 @@ impl Hosts {
 }
 
 #[test]
-fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts() {
+fn documented_multi_host_cluster_survives_host_restarts() {
     let Some(network) = Network::create_or_skip(3, "a cluster on several hosts") else { return };
     let hosts = Hosts { home: Background::new(), network };
     let [a, b, c] = [0, 1, 2].map(|host| hosts.ip(host));
@@ -156,7 +156,7 @@ fn page() -> [Vec<String>; 3] {
 }
 
 #[test]
-fn three_hosts_take_one_command_each_and_outlive_the_loss_of_one() {
+fn three_hosts_start_with_one_command_each_and_survive_a_loss() {
     let Some(hosts) = Hosts::with_tools() else { return };
     let mut running = BTreeMap::new();
     hosts.play(&page()[0], &mut running);
@@ -241,7 +241,7 @@ fn a_primary_with_replicas_and_sentinels_becomes_three_hosts() {
 }
 
 #[test]
-fn the_dashboard_is_closed_to_other_hosts_while_default_lacks_a_right() {
+fn dashboard_refuses_remote_access_while_default_user_is_restricted() {
     let Some(hosts) = Hosts::with_tools() else { return };
     hosts.types(0, "store addlb --cip 10.0.0.1 --sip 10.0.0.1 --expect 1").expect(0);
     hosts.types(0, "store addsrv --cip 10.0.0.1 --sip 10.0.0.1 --join 10.0.0.1").expect(0);

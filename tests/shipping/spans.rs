@@ -90,7 +90,7 @@ fn passwords_reach_the_collector_but_not_the_log() {
 }
 
 #[test]
-fn a_variable_for_other_programs_stops_no_node() {
+fn invalid_otlp_endpoint_only_causes_a_warning() {
     let cluster =
         after_a_slow_write(&[&format!("OTEL_EXPORTER_OTLP_ENDPOINT=127.0.0.1:{}", free_port())]);
     support::wait_for_log(&cluster.home().join("srv-1"), &["WARN", "OTEL_EXPORTER_OTLP_ENDPOINT"]);
@@ -139,7 +139,7 @@ fn a_request_that_passes_three_nodes_is_one_trace() {
 }
 
 #[test]
-fn spans_are_sent_again_only_if_the_collector_may_take_them_later() {
+fn spans_are_retried_only_after_retryable_errors() {
     for (status, is_repeated) in [(503, true), (429, true), (400, false)] {
         let (url, sent) = collector(status);
         let cluster = after_a_slow_write(&[&format!("OTEL_EXPORTER_OTLP_ENDPOINT={url}")]);

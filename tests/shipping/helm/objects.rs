@@ -79,7 +79,7 @@ fn an_upgrade_keeps_or_replaces_the_password_that_an_install_generated() {
 }
 
 #[test]
-fn the_network_policy_admits_the_hosts_and_what_the_values_name() {
+fn network_policy_admits_the_hosts_and_the_configured_peers() {
     let Some(server) = start() else { return };
     let secrets = "auth.enabled=false,clusterKey.existingSecret=own";
     apply(&server, secrets).expect(0);

@@ -111,7 +111,7 @@ fn drain(cluster: &Cluster) {
 }
 
 #[test]
-fn three_hosts_outlast_an_upgrade_a_drain_a_lost_volume_and_a_crash() {
+fn three_hosts_survive_upgrade_drain_volume_loss_and_crash() {
     with_cluster(IPV4, |cluster| {
         cluster.follow("Installing");
         cluster.wait_until_well(3);

@@ -14,7 +14,7 @@ fn file_of(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_stream_of_redis_6_gets_the_counts_of_valkey_whatever_length_it_claims() {
+fn redis_6_stream_gets_valkey_counts_regardless_of_claimed_length() {
     let Some(mut valkey) = Original::start(VALKEY, "") else { return };
     let theirs = &mut valkey.redis;
     let cluster = TestCluster::start(1);
@@ -37,7 +37,7 @@ fn a_stream_of_redis_6_gets_the_counts_of_valkey_whatever_length_it_claims() {
 }
 
 #[test]
-fn a_pass_that_skips_values_finds_all_damage_that_would_end_a_copy() {
+fn validation_pass_detects_all_damage_that_would_abort_a_copy() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     let theirs = &mut original.redis;
     let long = "abc".repeat(20);

@@ -17,7 +17,7 @@ fn load(cluster: &TestCluster, bytes: &[u8], options: &str) -> Finished {
 }
 
 #[test]
-fn the_files_of_each_version_have_what_their_commands_make() {
+fn rdb_files_of_each_version_load_the_expected_data() {
     let cluster = TestCluster::start(1);
     for name in ["redis-6.2", "redis-7.0", "redis-7.4", "redis-8.8", "valkey-9.1"] {
         let mut ours = emptied(&cluster);
@@ -38,7 +38,7 @@ fn the_files_of_each_version_have_what_their_commands_make() {
 }
 
 #[test]
-fn nothing_of_a_damaged_file_is_stored_and_what_is_left_is_named() {
+fn damaged_rdb_stores_nothing_and_skipped_items_are_reported() {
     let cluster = TestCluster::start_with(1, "-I 8k");
     let mut ours = emptied(&cluster);
     let sound = snapshot("redis-7.4");

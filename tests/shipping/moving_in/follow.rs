@@ -244,7 +244,7 @@ fn a_link_may_break_within_a_transaction() {
 }
 
 #[test]
-fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
+fn late_ttl_renewal_applies_and_a_lost_backlog_restarts_the_copy() {
     let Some(mut original) = Original::start(&redis_server(), "--repl-backlog-size 16kb") else {
         return;
     };
@@ -268,7 +268,7 @@ fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
 }
 
 #[test]
-fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
+fn inexact_copy_fails_and_resumes_expiry() {
     let Some(mut original) = Original::start(&redis_server(), "--databases 257") else { return };
     let cluster = TestCluster::start_with(1, "-I 1500k");
     let url = original.url();
@@ -295,7 +295,7 @@ fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
 }
 
 #[test]
-fn a_silent_move_is_a_finding_until_it_is_repaired_and_then_cannot_go_on() {
+fn stalled_migration_is_reported_and_cannot_resume_after_repair() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     let cluster = TestCluster::start(1);
     let mut ours = emptied(&cluster);
@@ -328,7 +328,7 @@ fn a_silent_move_is_a_finding_until_it_is_repaired_and_then_cannot_go_on() {
 }
 
 #[test]
-fn fields_that_expire_one_after_another_are_no_writes() {
+fn field_expirations_do_not_count_as_writes() {
     const FILL: &str = "for n = 1, 2000 do
         redis.call('hset', 'hash', n, string.rep('v', 400))
         redis.call('hpexpire', 'hash', 3 * n, 'fields', 1, n)
@@ -346,7 +346,7 @@ fn fields_that_expire_one_after_another_are_no_writes() {
 }
 
 #[test]
-fn values_beyond_the_item_size_arrive_in_each_way() {
+fn values_beyond_the_item_size_are_copied_by_every_method() {
     let Some(mut original) = Original::start(&redis_server(), "") else { return };
     let cluster = TestCluster::start(1);
     collections::fill_large(&mut original.redis);

@@ -59,7 +59,7 @@ fn copies_payloads_and_files_have_the_libraries() {
 }
 
 #[test]
-fn following_takes_each_change_of_the_libraries() {
+fn follow_replicates_every_library_change() {
     let Some(mut original) = Original::start(VALKEY, "--repl-backlog-size 16kb") else { return };
     let cluster = TestCluster::start(1);
     let url = original.url();

@@ -46,7 +46,7 @@ pub(super) fn ask_with(redis: &mut Redis, line: &str, payload: &[u8]) -> String 
 }
 
 #[test]
-fn all_types_go_in_and_out() {
+fn all_types_round_trip_through_dump_and_restore() {
     let cluster = TestCluster::start(1);
     let mut ours = emptied(&cluster);
     for program in [&redis_server(), VALKEY] {
@@ -104,7 +104,7 @@ fn options_and_bad_payloads_get_the_replies_of_redis() {
 
 /// Whatever is accepted must be a collection that a real Redis accepts from us.
 #[test]
-fn a_changed_payload_never_makes_a_malformed_item() {
+fn corrupted_payload_never_creates_a_malformed_item() {
     let options = "--sanitize-dump-payload yes --rdbcompression no";
     let Some(mut original) = Original::start("redis-server", options) else { return };
     let theirs = &mut original.redis;

@@ -11,7 +11,7 @@ use support::ports::free_port;
 use support::process::{command, finish, store_program};
 
 #[test]
-fn no_rights_let_a_flawed_copy_succeed() {
+fn flawed_copy_fails_regardless_of_source_permissions() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     let cluster = TestCluster::start(1);
     let mut ours = emptied(&cluster);
@@ -67,7 +67,7 @@ fn no_rights_let_a_flawed_copy_succeed() {
 }
 
 #[test]
-fn a_check_names_what_would_not_work_and_copies_nothing() {
+fn check_reports_incompatibilities_and_copies_nothing() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     let cluster = TestCluster::start_with(1, "-m 2 -I 1500k");
     let mut ours = emptied(&cluster);
@@ -93,7 +93,7 @@ fn a_check_names_what_would_not_work_and_copies_nothing() {
 }
 
 #[test]
-fn a_check_names_all_obstacles_of_a_move_and_costs_no_snapshot() {
+fn check_reports_all_obstacles_without_requesting_a_snapshot() {
     let cluster = TestCluster::start_with(1, "-m 64 --evict lru");
     let lb = cluster.lb_client().to_string();
     for (options, is_refused) in [
@@ -119,7 +119,7 @@ fn a_check_names_all_obstacles_of_a_move_and_costs_no_snapshot() {
 }
 
 #[test]
-fn keys_that_the_source_has_lost_fail_a_copy_and_other_data_do_not() {
+fn stale_keys_of_an_earlier_copy_fail_a_copy_but_other_data_does_not() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     let cluster = TestCluster::start(1);
     let file = original.folder.path().join("dump.rdb").display().to_string();
@@ -157,7 +157,7 @@ fn keys_that_the_source_has_lost_fail_a_copy_and_other_data_do_not() {
 }
 
 #[test]
-fn tls_tells_the_server_its_name() {
+fn migrate_sends_the_server_name_in_the_tls_handshake() {
     let cluster = TestCluster::start(1);
     let authority = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
     fs::write(cluster.cwd().join("ca.pem"), authority.cert.pem()).unwrap();

@@ -34,7 +34,7 @@ fn with<T>(home: &Background, program: &str, form: &str, work: impl FnOnce(&mut 
 }
 
 #[test]
-fn all_types_go_there_and_back() {
+fn all_types_survive_a_swap_in_both_directions() {
     for program in ["redis-server", VALKEY, REDIS_8] {
         if !support::has(&[program], "a swap") {
             continue;
@@ -76,7 +76,7 @@ fn all_types_go_there_and_back() {
 }
 
 #[test]
-fn an_aof_with_renamed_commands_goes_there_and_back() {
+fn aof_with_renamed_commands_survives_a_swap_in_both_directions() {
     // An empty name disables the command. Two spaces in a row make an empty argument.
     let renames = ["SELECT use --rename-command HPEXPIREAT expire-fields", "HPEXPIREAT "];
     for program in [VALKEY, REDIS_8].into_iter().filter(|it| support::has(&[it], "a swap")) {
@@ -145,7 +145,7 @@ fn waiting_jobs_of_bullmq_run_after_each_swap() {
 }
 
 #[test]
-fn a_load_that_is_killed_at_any_step_begins_again() {
+fn load_killed_at_any_step_restarts() {
     for step in 1.. {
         let home = Background::new();
         let snapshot = b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0";

@@ -84,7 +84,7 @@ fn redis_and_valkey_load_all_types_from_each_source() {
 }
 
 #[test]
-fn a_file_has_the_oldest_version_that_holds_its_data() {
+fn rdb_uses_the_oldest_version_that_can_hold_its_data() {
     if !has_tools() {
         return;
     }
@@ -132,7 +132,7 @@ fn a_file_of_functions_has_no_keys() {
 }
 
 #[test]
-fn only_a_user_with_all_rights_gets_a_file_and_no_replica_does() {
+fn rdb_requires_full_permissions_and_replicas_are_refused() {
     if !has_tools() {
         return;
     }
@@ -158,7 +158,7 @@ fn only_a_user_with_all_rights_gets_a_file_and_no_replica_does() {
 }
 
 #[test]
-fn a_file_is_of_one_moment_and_whole_or_its_client_fails() {
+fn rdb_is_a_complete_point_in_time_snapshot_or_the_client_fails() {
     if !has_tools() {
         return;
     }
@@ -202,7 +202,7 @@ fn a_file_is_of_one_moment_and_whole_or_its_client_fails() {
 }
 
 #[test]
-fn large_values_pass_through_payloads_the_shipped_log_a_backup_and_a_file() {
+fn large_values_survive_payloads_log_shipping_backup_and_rdb() {
     let Some(mut valkey) = Original::start(VALKEY, "") else { return };
     let place = tempfile::tempdir().unwrap();
     let place = place.path().display();

@@ -211,7 +211,7 @@ fn problems(well: &Series, of_node: &str) -> Vec<(&'static str, Series)> {
 }
 
 #[test]
-fn each_alert_fires_from_the_series_of_a_load_balancer_for_its_cluster_alone() {
+fn each_alert_fires_only_for_the_affected_cluster() {
     if !has(&["promtool"], "the alerts, played by promtool") {
         return;
     }
@@ -296,7 +296,7 @@ fn prometheus(dir: &Path, address: SocketAddr, targets: [SocketAddr; 2]) -> Runn
 }
 
 #[test]
-fn a_prometheus_that_watches_two_clusters_tells_which_has_lost_nodes() {
+fn prometheus_identifies_which_of_two_clusters_lost_nodes() {
     if !has(&["prometheus"], "the alerts in a real Prometheus") {
         return;
     }

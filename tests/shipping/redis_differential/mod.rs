@@ -55,7 +55,7 @@ fn commands_are_described_as_by_valkey() {
 }
 
 #[test]
-fn random_rules_mean_the_same_as_in_valkey() {
+fn random_acl_rules_behave_as_in_valkey() {
     let Some((_running, [ours, valkey, _])) = start_newer() else { return };
     acl::assert_alike([ours, valkey]);
 }

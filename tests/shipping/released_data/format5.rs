@@ -37,7 +37,7 @@ fn assert_noted(stored: &Stored) {
 }
 
 #[test]
-fn a_folder_opens_and_takes_further_writes() {
+fn data_directory_opens_and_accepts_further_writes() {
     each_release(|stored, expected| {
         let dir = "format5/store-data";
         let unsent_acks = || frontend::unsent_acks(&stored.path(dir).join("lb-1")).len();
@@ -56,7 +56,7 @@ fn a_folder_opens_and_takes_further_writes() {
 }
 
 #[test]
-fn a_backup_is_restored_and_so_is_a_scheduled_one_with_its_log() {
+fn manual_backup_and_scheduled_backup_with_log_are_restored() {
     each_release(|stored, expected| {
         stored.types("store verify format5/items.backup").expect(0);
         let all = ["items", "functions", "doubts", "writes", "written"];

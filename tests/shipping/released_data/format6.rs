@@ -47,7 +47,7 @@ fn assert_cluster(stored: &Stored, expected: &Value, parts: &[&str]) {
 }
 
 #[test]
-fn a_folder_opens_with_its_roles_and_takes_further_writes() {
+fn data_directory_opens_with_its_roles_and_accepts_further_writes() {
     each_release(|stored, expected| {
         let dir = "format6/store-data";
         // The second start reads what the first one has written.
@@ -64,7 +64,7 @@ fn a_folder_opens_with_its_roles_and_takes_further_writes() {
 }
 
 #[test]
-fn its_standby_is_recovered() {
+fn released_standby_can_be_recovered() {
     each_release(|stored, expected| {
         stored.types("cd format6/store-data && rm -r far srv-1 srv-2").expect(0);
         stored
@@ -76,7 +76,7 @@ fn its_standby_is_recovered() {
 }
 
 #[test]
-fn a_backup_is_restored_and_so_is_a_scheduled_one_with_its_log() {
+fn manual_backup_and_scheduled_backup_with_log_are_restored() {
     each_release(|stored, expected| {
         stored.types("store verify format6/items.backup").expect(0);
         for (source, dir, parts) in [
@@ -116,7 +116,7 @@ fn a_recovered_standby_serves_and_a_replaced_server_only_keeps_its_data() {
 }
 
 #[test]
-fn stores_that_began_with_the_files_of_valkey_start_again_and_can_swap_back() {
+fn stores_created_from_valkey_files_restart_and_can_swap_back() {
     if !support::has(&[VALKEY], "the way back from released directories") {
         return;
     }

@@ -24,7 +24,7 @@ fn is_first_range(request: &Request) -> bool {
 }
 
 #[test]
-fn a_short_failure_is_outlasted() {
+fn restore_survives_transient_failures() {
     let (service, desk) = bucket_with(history().without_log());
     let (newest, mut since) = (&history().backups[2], None);
     service.fails(move |request| {
@@ -42,7 +42,7 @@ fn a_short_failure_is_outlasted() {
 }
 
 #[test]
-fn a_lasting_failure_is_no_damage() {
+fn persistent_failure_is_reported_as_unreadable_not_damaged() {
     let history = history();
     let mut only_log = history.files.clone();
     only_log.retain(|name, _| !history.backups[1..].contains(name));
@@ -79,7 +79,7 @@ fn a_lasting_failure_is_no_damage() {
 }
 
 #[test]
-fn a_refusal_does_not_lead_to_another_cluster() {
+fn denied_access_does_not_select_another_cluster() {
     let history = history();
     let mut files = history.without_log();
     files.extend([history.successor.clone()]);
@@ -94,7 +94,7 @@ fn a_refusal_does_not_lead_to_another_cluster() {
 }
 
 #[test]
-fn stray_objects_are_passed_over() {
+fn unrelated_objects_are_ignored() {
     let history = history();
     let mut files = history.files.clone();
     let copy = format!("/{}", history.successor.0);
@@ -114,7 +114,7 @@ fn stray_objects_are_passed_over() {
 }
 
 #[test]
-fn what_is_no_whole_listing_is_an_error() {
+fn incomplete_or_invalid_listing_is_an_error() {
     let partial = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
     let expired = "<Error><Code>ExpiredToken</Code><Message>Too\x1b old</Message><Token-0>hush</Token-0></Error>";
     std::thread::scope(|scope| {
@@ -134,7 +134,7 @@ fn what_is_no_whole_listing_is_an_error() {
 }
 
 #[test]
-fn bad_settings_are_named_but_not_repeated() {
+fn invalid_settings_are_reported_without_their_values() {
     let (service, _) = bucket_with(Files::new());
     let [(_, url), ..] = service.variables();
     for (variable, value, named) in [
@@ -174,7 +174,7 @@ fn wait_for_backup(service: &Service, bytes: std::ops::Range<usize>) {
 }
 
 #[test]
-fn uploads_have_a_checksum_unless_the_service_knows_none() {
+fn uploads_have_a_checksum_unless_the_service_rejects_it() {
     let (service, desk) = bucket_with(Files::new());
     // As with Object Lock.
     service.fails(|request| {
@@ -201,7 +201,7 @@ fn uploads_have_a_checksum_unless_the_service_knows_none() {
 }
 
 #[test]
-fn nothing_is_removed_that_could_not_be_read() {
+fn unreadable_backups_are_not_pruned() {
     let (service, _) = bucket_with(Files::new());
     let (sender, uploads) = channel();
     service.fails(move |request| {

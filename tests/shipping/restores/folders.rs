@@ -13,7 +13,7 @@ use support::ports::free_port;
 use support::process::Process;
 
 #[test]
-fn an_older_backup_is_taken_only_with_leave() {
+fn restore_uses_an_older_backup_only_with_allow_older() {
     let history = history();
     let newest = &history.backups[2];
     let spoils: [fn(&mut Vec<u8>); 4] = [
@@ -49,7 +49,7 @@ fn a_backup_that_cannot_be_opened_is_never_skipped() {
 }
 
 #[test]
-fn a_gap_in_the_log_is_reported_and_not_passed_in_silence() {
+fn gap_in_the_log_is_reported() {
     let history = history();
     let mut files = history.files.clone();
     files.retain(|name, _| !history.backups[1..].contains(name));
@@ -75,7 +75,7 @@ fn a_gap_in_the_log_is_reported_and_not_passed_in_silence() {
 }
 
 #[test]
-fn a_time_that_nothing_reaches_is_refused() {
+fn restore_refuses_a_time_that_the_backups_do_not_cover() {
     let history = history();
     let desk = Desk::with(&history.files);
     desk.refuses(&history.until(2, 3_600_000)).complains("later writes are unknown");
@@ -95,7 +95,7 @@ fn a_time_that_nothing_reaches_is_refused() {
 }
 
 #[test]
-fn of_several_clusters_the_user_chooses_one() {
+fn restore_requires_choosing_among_several_clusters() {
     let history = history();
     let mut files = history.files.clone();
     files.extend([history.successor.clone()]);
@@ -166,7 +166,7 @@ fn a_fixed_cluster_that_was_wiped_is_another_cluster() {
 }
 
 #[test]
-fn the_log_of_a_server_must_be_of_the_same_cluster_and_reach_the_time() {
+fn restore_log_must_match_the_cluster_and_cover_the_time() {
     let (name, bytes) = &history().successor;
     let home = Background::new();
     home.up(1);
@@ -192,7 +192,7 @@ fn the_log_of_a_server_must_be_of_the_same_cluster_and_reach_the_time() {
 }
 
 #[test]
-fn an_address_is_understood_or_refused() {
+fn backup_location_is_parsed_or_rejected() {
     // If one were taken for a bucket, only this service would be asked.
     let service = Service::start(Files::new());
     let desk = Desk { variables: service.variables().into(), ..Desk::with(&history().files) };

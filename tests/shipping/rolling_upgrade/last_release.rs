@@ -17,17 +17,17 @@ fn a_cluster_is_upgraded_under_load_and_can_go_back() {
 }
 
 #[test]
-fn waiting_clients_are_served_across_both_programs() {
+fn blocked_clients_are_served_across_old_and_new_nodes() {
     polls::serve_waiting_clients(LAST);
 }
 
 #[test]
-fn its_nodes_are_restarted_with_this_program() {
+fn restart_upgrades_nodes_of_the_last_release() {
     restarts::restart_all(LAST);
 }
 
 #[test]
-fn a_nearly_full_store_still_takes_writes() {
+fn nearly_full_store_accepts_writes_after_the_upgrade() {
     restarts::take_writes_when_nearly_full(LAST);
 }
 

@@ -17,27 +17,27 @@ fn build() {
 }
 
 #[test]
-fn a_cluster_of_each_is_upgraded_under_load_and_can_go_back() {
+fn each_release_is_upgraded_under_load_and_can_roll_back() {
     releases().for_each(upgrade);
 }
 
 #[test]
-fn waiting_clients_are_served_across_each_and_this_program() {
+fn blocked_clients_are_served_across_old_and_new_nodes() {
     releases().filter(|it| it.format >= COLLECTIONS).for_each(polls::serve_waiting_clients);
 }
 
 #[test]
-fn their_nodes_are_restarted_with_this_program() {
+fn restart_upgrades_nodes_of_each_release() {
     releases().for_each(restarts::restart_all);
 }
 
 #[test]
-fn a_second_password_waits_for_the_servers_and_ends_with_its_user() {
+fn second_password_needs_upgraded_servers_and_ends_with_its_user() {
     users::give_a_second_password(Release::named("1da5ec53"));
 }
 
 #[test]
-fn a_node_that_knows_no_acls_admits_no_user_with_rules() {
+fn node_without_acl_support_rejects_users_with_rules() {
     users::add_a_user_with_rules(Release::named("72932c11"));
 }
 
@@ -47,7 +47,7 @@ fn a_standby_is_admitted_once_all_servers_are_upgraded() {
 }
 
 #[test]
-fn an_upgrade_opens_no_way_around_certificates() {
+fn upgrade_keeps_the_plain_port_closed() {
     restarts::keep_the_plain_port_closed(Release::named("72932c11"));
 }
 

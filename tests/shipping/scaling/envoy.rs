@@ -254,7 +254,7 @@ fn two_clusters_grow_to_three_without_a_loss() {
 
 /// A write that fails was under way at the killed host, so it may or may not have taken effect.
 #[test]
-fn a_killed_host_fails_only_the_writes_under_way() {
+fn killed_host_fails_only_writes_in_flight() {
     const COUNTERS: usize = 24;
     let Some(mut setup) = Setup::start() else { return };
     setup.configure(3);
@@ -330,7 +330,7 @@ fn play_every_command(through_proxy: fn(&Setup) -> Redis, choose_protocol: fn(Re
 
 /// Envoy's internal steps reply in order, so a command that waits for a cluster delays all clients.
 #[test]
-fn commands_for_a_frozen_cluster_fail_at_once_after_its_health_checks_fail() {
+fn commands_for_a_frozen_cluster_fail_fast_once_it_is_unhealthy() {
     let Some(setup) = Setup::start_small() else { return };
     setup.configure(3);
     let _proxy = setup.start_proxy();

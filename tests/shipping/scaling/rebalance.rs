@@ -104,7 +104,7 @@ fn growing_from_two_to_three_moves_only_the_keys_that_change_owner() {
 }
 
 #[test]
-fn owners_conflicts_limits_and_logins() {
+fn rebalance_handles_ownership_conflicts_limits_and_logins() {
     let Some(clusters) = clusters(1) else { return };
     let checks =
         [owners_are_those_of_the_proxy, conflicts_need_a_choice, collections_move, nothing_is_lost];

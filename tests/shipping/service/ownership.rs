@@ -190,7 +190,7 @@ fn every_command_has_a_case_or_takes_no_data_directory() {
 }
 
 #[test]
-fn commands_of_root_leave_all_files_to_the_service() {
+fn commands_run_as_root_preserve_file_ownership() {
     let Some(machine) = Machine::new() else { return };
     if !support::has(&["redis-cli"], "root's commands on a service's directory") {
         return;
