@@ -4,7 +4,7 @@
 //!
 //! | track | faults |
 //! | --- | --- |
-//! | network | two halves; one direction only; the leader alone; a load balancer without the leader; two parts that share one server |
+//! | network | two halves; one direction only; the leader isolated; a load balancer cut off from the leader; two parts that share one server |
 //! | processes | `kill -9` of a server, of the leader, of all servers at once, of a load balancer; SIGSTOP; a stop and a start |
 //! | operator | a lost disk, `addsrv` of one more server, `removesrv` and its return, `transfer` |
 //!

@@ -250,7 +250,7 @@ fn failing_backups_are_reported() {
 
 /// The load balancer gets files of both versions of cgroups, and a read-only key, as in a pod.
 #[test]
-fn doctor_reports_container_memory_pressure_but_accepts_its_secret() {
+fn container_memory_pressure_is_reported_but_its_secret_mode_is_accepted() {
     let mut it = Watched::start(1, "");
     let script = "cd \"$0\" && cp store-data/cluster.key secret && chmod 440 secret && \
         mount --bind secret store-data/cluster.key && \

@@ -7,10 +7,10 @@
 //!
 //! | when | what must hold |
 //! | --- | --- |
-//! | always | no acknowledged write is lost in silence, no read is stale, and no job arrives twice |
-//! | | a revoked login gets no data, and every error is one of an outage or a full disk |
-//! | | no host ends by itself, unless its data are outdated |
-//! | during a step | a connected majority serves, and rivals that can talk do not both serve |
+//! | always | no acknowledged write is silently lost, no read is stale, and no job arrives twice |
+//! | | a revoked login gets no data, and every error is due to an outage or a full disk |
+//! | | no host exits on its own, unless its data is outdated |
+//! | during a step | a connected majority serves, and rivals that can reach each other do not both serve |
 //! | after each step | every host serves, the intended ones vote, and all name one master |
 //! | | the cluster is healthy, or the advice of its findings makes it so. Then any one host may fail |
 //!
@@ -20,9 +20,9 @@
 //! | variable | meaning |
 //! | --- | --- |
 //! | `STORE_HOSTS_SEED`, `STORE_HOSTS_RUNS` | the first seed, and the number of seeds |
-//! | `STORE_HOSTS_PARALLEL` | the runs at a time |
-//! | `STORE_HOSTS_BUSY` | the number of busy loops beside them |
-//! | `STORE_HOSTS_ONLY` | plays only the steps with these names, such as `Switchover,PowerCut` |
+//! | `STORE_HOSTS_PARALLEL` | the number of concurrent runs |
+//! | `STORE_HOSTS_BUSY` | the number of busy loops that compete for the CPU |
+//! | `STORE_HOSTS_ONLY` | runs only the steps with these names, such as `Switchover,PowerCut` |
 
 mod access;
 mod clients;

@@ -16,9 +16,9 @@
 //! | --- | --- |
 //! | `life` | the steps, and the comparison at each start |
 //! | `side` | a volume with its server |
-//! | `inputs` | single cases that no seed draws |
+//! | `inputs` | fixed cases that no seed generates |
 //! | `losses` | the loss of each part of the data directory |
-//! | `restores` | backups that are copied in, and the way back from a wrong one |
+//! | `restores` | backups that are copied in, and undoing a wrong restore |
 //! | `stops` | stops after a full disk and other trouble |
 //!
 //! `STORE_LIVES_SEED` and `STORE_LIVES_RUNS` select the seeds.

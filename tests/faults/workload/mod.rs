@@ -13,8 +13,8 @@
 //!
 //! | the next write | content |
 //! | --- | --- |
-//! | was refused, or never sent | exactly that after `n` writes |
-//! | has an unknown outcome | exactly that after `n` writes, or after `n + 1`. Once seen, the write stays |
+//! | was refused, or never sent | the state after `n` writes |
+//! | has an unknown outcome | the state after `n` writes, or after `n + 1`. Once seen, the write stays |
 
 mod client;
 mod kinds;

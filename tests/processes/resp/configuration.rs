@@ -151,7 +151,7 @@ fn a_value_that_overrides_the_file_is_reported_until_it_is_rewritten() {
 }
 
 #[test]
-fn config_save_updates_every_host_or_names_the_host_that_is_down() {
+fn acl_save_and_rewrite_reach_every_host_or_name_the_one_that_is_down() {
     let home = Background::new();
     let ips = [own_ip(), own_ip(), own_ip()];
     let write = |ip, name: &str, text: &str| {
