@@ -31,7 +31,7 @@ use fuzzing::{Dice, corpus, fuzz, mutate};
 const FIXED_BYTES: usize = 64 * 1024;
 
 #[test]
-fn messages_between_servers() {
+fn peer_message_decoder_survives_fuzzing() {
     fuzz("wire::decode", &corpus::envelopes(), 100_000, FIXED_BYTES, |input| {
         if let Ok(envelope) =
             replica::control::network::wire::decode(&Bytes::copy_from_slice(input))
@@ -48,7 +48,7 @@ fn messages_between_servers() {
 }
 
 #[test]
-fn forwarded_requests() {
+fn forwarded_request_decoders_survive_fuzzing() {
     let frames: Vec<_> = corpus::forwards().iter().map(|frame| frame.to_vec()).collect();
     fuzz("decode_forward", &frames, 50_000, FIXED_BYTES, |input| {
         let frame = Bytes::copy_from_slice(input);
@@ -67,7 +67,7 @@ fn forwarded_requests() {
 
 /// The parser reserves memory for an announced value, unless the value is too large.
 #[test]
-fn what_clients_send() {
+fn memcached_parser_survives_fuzzing() {
     const MAX_VALUE_BYTES: usize = 100_000;
     let fixed = FIXED_BYTES + 2 * MAX_VALUE_BYTES;
     let parse = |input: &[u8]| {
@@ -95,7 +95,7 @@ fn what_clients_send() {
 /// The parser reserves memory for one announced word. What is sent also stands in for the reply of a
 /// server, which the codec reads, too.
 #[test]
-fn what_redis_clients_send() {
+fn resp_parser_survives_fuzzing() {
     let fixed = FIXED_BYTES + MAX_ITEM_BYTES;
     fuzz("resp::Resp", &corpus::resp_streams(), 30_000, fixed, |input| {
         let _ = Protocol::of_client(input);
@@ -136,7 +136,7 @@ fn what_redis_clients_send() {
 
 /// Every valid command can be applied.
 #[test]
-fn commands() {
+fn log_command_decoder_survives_fuzzing() {
     // The keystore's table is there before anything counts.
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let mut index = 0;
@@ -153,7 +153,7 @@ fn commands() {
 }
 
 #[test]
-fn control() {
+fn control_message_decoders_survive_fuzzing() {
     fuzz("control messages", &corpus::controls(), 20_000, FIXED_BYTES, |input| {
         let _ = serde_json::from_slice::<Hello>(input);
         let _ = serde_json::from_slice::<ToLb>(input);
@@ -164,7 +164,7 @@ fn control() {
 }
 
 #[test]
-fn configuration() {
+fn cluster_file_parser_survives_fuzzing() {
     fuzz("ClusterFile::parse", &corpus::configs(), 20_000, FIXED_BYTES, |input| {
         let text = String::from_utf8_lossy(input);
         if let Ok(file) = ClusterFile::parse(Path::new("config.json"), &text) {
@@ -182,7 +182,7 @@ fn put(path: &Path, bytes: &[u8]) {
 
 /// The small files of a folder.
 #[test]
-fn small_files() {
+fn small_file_loaders_survive_fuzzing() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("cluster.key");
     let keys = [b"00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\n".to_vec()];
@@ -201,7 +201,7 @@ fn small_files() {
 
 /// A checkpoint is read back as it was written, or not at all.
 #[test]
-fn checkpoints() {
+fn checkpoint_loader_survives_fuzzing() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("keystore-file");
     let mut keystore = Keystore::new(KeystoreLimits::default());
@@ -232,7 +232,7 @@ fn checkpoints() {
 /// A log whose segments were changed gives back a part of what was written, or
 /// says what is wrong; it invents nothing.
 #[test]
-fn log_segments() {
+fn log_segment_recovery_survives_fuzzing() {
     let source = tempfile::tempdir().expect("a directory");
     let options = LogOptions { segment_bytes: 1024, ..LogOptions::default() };
     let part = corpus::entries(1).len() as u64;
@@ -275,7 +275,7 @@ fn log_segments() {
 
 /// The snapshots of real servers, and each of their values as a payload with the right checksum.
 #[test]
-fn snapshots_and_payloads_of_redis() {
+fn rdb_snapshot_and_payload_decoders_survive_fuzzing() {
     use model::rdb::{Element, Error, Payload, Section, Snapshot, crc64};
 
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rdb");

@@ -192,7 +192,7 @@ fn assert_none(what: &str, found: &[String]) {
 }
 
 #[test]
-fn nothing_is_left_over() {
+fn sources_contain_no_leftovers() {
     let mut found = Vec::new();
     for (name, lines) in sources() {
         for (number, line) in lines.iter().enumerate() {
@@ -218,7 +218,7 @@ fn is_free(name: &str, ban: &Ban) -> bool {
 }
 
 #[test]
-fn rooms_keep_their_promises() {
+fn modules_make_no_banned_calls() {
     let mut found = Vec::new();
     for (name, lines) in sources() {
         let is_test = name.ends_with("tests.rs") || name.contains("/tests/");
@@ -237,7 +237,7 @@ fn rooms_keep_their_promises() {
 
 /// A rule for a folder that has moved would pass without checking anything.
 #[test]
-fn each_rule_names_a_room_with_sources() {
+fn every_rule_names_an_existing_path() {
     let files = files();
     let named = BANNED.iter().map(|it| it.room).chain(FREE.iter().map(|it| it.0));
     let named =
@@ -263,7 +263,7 @@ fn is_classified(pattern: &str) -> bool {
 /// handles it. So a `match` with variants must name all of them. To select one variant, use `if let`
 /// or `matches!`.
 #[test]
-fn what_protocols_carry_is_classified_without_a_wildcard() {
+fn matches_on_protocol_types_have_no_wildcard_arm() {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut found = Vec::new();
     for (name, lines) in sources() {
@@ -293,7 +293,7 @@ fn what_protocols_carry_is_classified_without_a_wildcard() {
 }
 
 #[test]
-fn the_readme_is_two_screens() {
+fn readme_stays_within_its_line_limit() {
     let lines = lines(&root().join("README.md")).len();
     assert!(lines <= README_LINES, "README.md has {lines} lines: what is longer belongs in docs/");
 }
@@ -307,7 +307,7 @@ fn anchor(heading: &str) -> String {
 
 /// The documents are also a site (`docs/book.toml`), so their links stay within docs/.
 #[test]
-fn links_in_documents_lead_somewhere() {
+fn documentation_has_no_broken_links() {
     let has_anchor = |page: &Path, wanted: &str| {
         lines(page).iter().any(|line| line.starts_with('#') && anchor(line) == wanted)
     };
@@ -363,7 +363,7 @@ fn images_have_the_version_of_the_workspace() {
 }
 
 #[test]
-fn every_file_has_a_room() {
+fn every_file_is_in_a_documented_directory() {
     let homeless: Vec<_> = files()
         .into_iter()
         .map(|(name, _)| name)
@@ -376,7 +376,7 @@ fn every_file_has_a_room() {
 /// patches: `cargo simulate --check-bugs` compiles them, and `--bug NAME` shows that a bug is still
 /// found.
 #[test]
-fn mutants_apply() {
+fn mutant_patches_still_apply() {
     let mutants = Mutant::all(&root()).unwrap();
     assert!(!mutants.is_empty());
     let failed: Vec<_> = mutants.iter().filter_map(|mutant| mutant.apply(&root()).err()).collect();

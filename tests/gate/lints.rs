@@ -12,7 +12,7 @@ const UNDEFINED: &str = "nowhere();\n";
 const MISTYPED_JAVASCRIPT: &str = "export const sum = Math.abs(\"one\");\n";
 
 #[test]
-fn new_files_are_checked_by_their_extension_or_their_first_line() {
+fn lint_selects_tools_by_extension_or_shebang() {
     let tools = ["git", "python3", "shellcheck", "ruff", "mypy", "eslint", "tsc"];
     if !has(&tools, "the lints of scripts") {
         return;

@@ -12,7 +12,7 @@ use crate::{ROOT, outcome};
 const RELEASE: &str = "a4e95f79";
 
 #[test]
-fn only_files_of_the_release_are_exempt() {
+fn only_released_files_are_exempt_from_lints() {
     let what = "the list of files that are exempt from lints";
     if !has(&["git"], what) {
         return;
@@ -32,7 +32,7 @@ fn only_files_of_the_release_are_exempt() {
 
 /// Otherwise a module with a new name would move from one script to the other unnoticed.
 #[test]
-fn the_suites_have_the_listed_modules() {
+fn modules_listed_in_suites_sh_exist() {
     let read = |path| fs::read_to_string(Path::new(ROOT).join(path)).unwrap();
     let suites = read("tests/faults/main.rs") + &read("tests/shipping/main.rs");
     let lists = read(".ci/suites.sh");

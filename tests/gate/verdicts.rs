@@ -89,7 +89,7 @@ impl Run {
 }
 
 #[test]
-fn any_step_that_fails_makes_the_gate_red_and_is_not_repeated() {
+fn failing_step_fails_the_gate_without_a_retry() {
     let Some(gate) = Gate::new() else { return };
     let mut played = String::new();
     for script in SCRIPTS {
@@ -106,7 +106,7 @@ fn any_step_that_fails_makes_the_gate_red_and_is_not_repeated() {
 }
 
 #[test]
-fn what_one_step_skips_of_a_suite_another_one_runs() {
+fn tests_skipped_by_one_step_run_in_another() {
     let Some(gate) = Gate::new() else { return };
     let played = SCRIPTS.map(|script| gate.steps(script)).concat();
     for suite in ["faults", "shipping"] {
@@ -122,7 +122,7 @@ fn what_one_step_skips_of_a_suite_another_one_runs() {
 }
 
 #[test]
-fn parts_of_a_release_run_alone_and_an_unknown_one_is_refused() {
+fn release_runs_named_parts_and_rejects_unknown_ones() {
     let Some(gate) = Gate::new() else { return };
     assert_eq!(
         gate.steps("release browser"),
@@ -134,7 +134,7 @@ fn parts_of_a_release_run_alone_and_an_unknown_one_is_refused() {
 }
 
 #[test]
-fn tests_that_crash_hang_or_leave_something_out_make_the_gate_red() {
+fn crashed_hung_or_skipped_tests_fail_the_gate() {
     let Some(gate) = Gate::new() else { return };
     for (fault, limit_s, complaint) in [
         ("kill -KILL $$", "600", "has failed with code -9"),
@@ -151,7 +151,7 @@ fn tests_that_crash_hang_or_leave_something_out_make_the_gate_red() {
 }
 
 #[test]
-fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
+fn gate_runs_the_readme_command_in_ci_mode_on_its_own_build() {
     let Some(gate) = Gate::new() else { return };
     let readme = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
     let line = readme.lines().find(|line| line.starts_with("$ cargo test")).unwrap();
@@ -162,7 +162,7 @@ fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
 }
 
 #[test]
-fn all_faults_run_once_on_the_programs_of_packages() {
+fn release_runs_the_fault_suite_once_on_packaged_binaries() {
     let Some(gate) = Gate::new() else { return };
     let step = format!("{TESTS} --test faults");
     let run = gate.run(
@@ -190,7 +190,7 @@ fn faults_and_real_clients_get_the_release_build() {
 }
 
 #[test]
-fn a_test_names_what_it_leaves_out_and_fails_for_that_only_in_ci() {
+fn skipped_test_is_reported_and_fails_only_in_ci() {
     let test = "verdicts::faults_and_real_clients_get_the_release_build";
     for (ci, passes) in [("", true), ("true", false)] {
         let mut without_programs = Command::new(std::env::current_exe().unwrap());

@@ -59,7 +59,7 @@ fn closed_types<'a>(lines: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn new_public_types_can_grow() {
+fn new_public_types_are_extensible() {
     let mut released: Vec<_> = CLOSED.split_whitespace().collect();
     let mut found = Vec::new();
     for (name, lines) in sources() {
@@ -82,7 +82,7 @@ fn new_public_types_can_grow() {
 }
 
 #[test]
-fn a_type_that_cannot_grow_is_found() {
+fn check_detects_types_that_cannot_be_extended() {
     let source = "pub enum A {\n    One,\n}\n\n#[non_exhaustive]\n#[derive(Debug)]\npub enum B {\n}\n\n\
         pub struct C<'a> {\n    /// text\n    pub a: &'a u8,\n}\n\n\
         pub struct D {\n    pub a: u8,\n    pub(crate) b: u8,\n}\n\n\

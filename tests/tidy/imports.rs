@@ -137,7 +137,7 @@ fn imports(line: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn modules_import_only_what_is_below_them() {
+fn modules_import_only_lower_layers() {
     let mut found = Vec::new();
     for (name, lines) in sources() {
         let Some((room, order)) = ORDER.iter().find(|(room, _)| name.starts_with(room)) else {
@@ -192,7 +192,7 @@ fn circles(mut left: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
 /// Two modules that need each other are one module in two files. The Raft core is such a module by
 /// intention, with a file for each part of the algorithm.
 #[test]
-fn modules_form_no_circles() {
+fn modules_have_no_import_cycles() {
     let in_room = |room: &'static str| {
         circles(needs(room)).into_iter().map(move |circle| format!("{room}{circle}"))
     };
@@ -267,7 +267,7 @@ fn file_needs(
 }
 
 #[test]
-fn files_form_no_circles() {
+fn files_have_no_import_cycles() {
     let sources = sources();
     let mut found = Vec::new();
     for folder in WITHOUT_CIRCLES {
@@ -280,7 +280,7 @@ fn files_form_no_circles() {
 
 /// A folder's own `mod.rs` is above all its rooms.
 #[test]
-fn inner_rooms_import_only_what_is_below_them() {
+fn nested_modules_import_only_lower_layers() {
     let sources = sources();
     let mut found = Vec::new();
     for (folder, order) in INNER_ORDER {
@@ -301,7 +301,7 @@ fn inner_rooms_import_only_what_is_below_them() {
 }
 
 #[test]
-fn a_type_of_parts_has_its_methods_in_one_place() {
+fn composite_types_define_their_methods_in_one_place() {
     let sources = sources();
     for (head, home) in HOMES {
         let files = sources.iter().filter(|(_, lines)| product(lines).any(|(_, it)| it == head));
@@ -313,7 +313,7 @@ fn a_type_of_parts_has_its_methods_in_one_place() {
 }
 
 #[test]
-fn a_circle_of_files_is_found() {
+fn check_detects_an_import_cycle_between_files() {
     let circle_with = |last: &str| {
         let files = [
             ("mod.rs", "use a::A;"),
@@ -331,7 +331,7 @@ fn a_circle_of_files_is_found() {
 }
 
 #[test]
-fn all_rooms_are_in_the_order_of_their_crate() {
+fn every_module_is_listed_in_its_crates_layer_order() {
     let mut found = Vec::new();
     for (root, order) in ORDER {
         let is_listed = |room: &str| ["lib", "main"].contains(&room) || order.contains(&room);
@@ -344,7 +344,7 @@ fn all_rooms_are_in_the_order_of_their_crate() {
 /// A module with children is a folder with a `mod.rs`. Unit tests are at the end of their file, or
 /// the module `tests` of their folder.
 #[test]
-fn modules_and_their_tests_have_one_layout() {
+fn modules_and_tests_follow_the_standard_file_layout() {
     let names: BTreeSet<_> = sources().into_iter().map(|(name, _)| name).collect();
     let is_odd = |name: &&String| {
         let folder = format!("{}/", name.trim_end_matches(".rs"));

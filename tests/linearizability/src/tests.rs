@@ -48,7 +48,7 @@ fn check(history: &[(Asked, u64, u64)]) -> Verdict {
 }
 
 #[test]
-fn what_overlaps_may_be_seen_or_not() {
+fn concurrent_write_may_become_visible_but_not_disappear() {
     use Asked::{Read, Write};
     let early = [(Write(1), 1, 6), (Read(Some(0)), 2, 3), (Read(Some(1)), 4, 5)];
     assert_eq!(check(&early), Verdict::Linearizable);
@@ -57,14 +57,14 @@ fn what_overlaps_may_be_seen_or_not() {
 }
 
 #[test]
-fn a_stale_read_has_no_order() {
+fn stale_read_is_not_linearizable() {
     use Asked::{Read, Write};
     let history = [(Write(1), 1, 2), (Write(2), 3, 4), (Read(Some(1)), 5, 6), (Write(3), 7, 8)];
     assert_eq!(check(&history), Verdict::Impossible { stuck: 2 });
 }
 
 #[test]
-fn a_lost_or_doubled_addition_has_no_order() {
+fn lost_or_duplicated_increment_is_not_linearizable() {
     use Asked::{Add, Read};
     let lost = [(Add(Some(1)), 1, 4), (Add(Some(1)), 2, 3)];
     assert!(matches!(check(&lost), Verdict::Impossible { .. }));
@@ -73,7 +73,7 @@ fn a_lost_or_doubled_addition_has_no_order() {
 }
 
 #[test]
-fn what_has_no_answer_may_take_effect_late_or_never_but_once() {
+fn pending_call_takes_effect_at_most_once_at_any_later_time() {
     use Asked::{Add, Read};
     let open = |reads: &[u32]| {
         let mut history = vec![(Add(None), 1, NEVER)];
@@ -92,7 +92,7 @@ fn what_has_no_answer_may_take_effect_late_or_never_but_once() {
 }
 
 #[test]
-fn a_pipeline_keeps_its_order() {
+fn pipelined_calls_must_take_effect_in_order() {
     let asked = [Asked::Write(1), Asked::Write(2), Asked::Read(Some(1))];
     let mut calls = [(1, 4, None), (1, 4, Some(0)), (5, 6, None)].map(|(call, ret, after)| Call {
         call,
@@ -106,7 +106,7 @@ fn a_pipeline_keeps_its_order() {
 }
 
 #[test]
-fn a_long_history_with_many_open_calls_is_quick() {
+fn long_history_with_many_pending_calls_is_decided() {
     let mut history = Vec::new();
     let mut value = 0;
     for step in 0..20_000 {
@@ -169,7 +169,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn the_search_finds_an_order_if_there_is_one(history in histories()) {
+    fn search_agrees_with_brute_force(history in histories()) {
         let all = &mut (0..history.len()).collect();
         let exists = any_order(&history, all, 0);
         prop_assert_eq!(check(&history) == Verdict::Linearizable, exists);

@@ -94,7 +94,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn packets_overtake_each_other_and_some_are_lost_or_doubled() {
+    fn path_reorders_drops_and_duplicates_packets() {
         let path = Path {
             delay: 5 * MS,
             jitter: 45 * MS,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_link_sends_one_after_another_and_its_queue_is_bounded() {
+    fn bottleneck_serializes_packets_and_bounds_its_queue() {
         let link = Bottleneck { bits_per_second: 8_000_000, queue_bytes: 10_000 };
         let path = Path { bottleneck: Some(link), ..Path::CLEAR };
         let (mut direction, now) = (Direction::new(1), Instant::now());
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_vanishes() {
+    fn packets_larger_than_the_mtu_are_dropped() {
         let path = Path { mtu: 1280, ..Path::CLEAR };
         let (mut direction, now) = (Direction::new(1), Instant::now());
         assert_eq!(direction.carry(&path, now, 1280), [now]);

@@ -44,7 +44,7 @@ mod tests {
     use super::{Cluster, Ours, RaftRs};
 
     #[test]
-    fn both_replicate_more_than_they_keep() {
+    fn both_libraries_replicate_more_entries_than_they_retain() {
         Ours::new().replicate(10_240, 64);
         RaftRs::new().replicate(10_240, 64);
     }

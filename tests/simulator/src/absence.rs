@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_progress_with_the_missed_entries_prolongs_a_recovery() {
+    fn recovery_is_extended_only_while_the_backlog_shrinks() {
         let mut backlog = Backlog { end: 900, reached: (5, 0), advanced_at: 0 };
         assert!(backlog.shrinks(MINUTE, (5, 200)));
         assert!(!backlog.shrinks(2 * MINUTE, (5, 100)), "the snapshot has begun anew");

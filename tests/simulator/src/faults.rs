@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_print_and_parse() {
+    fn fault_sets_round_trip_through_text() {
         for (position, fault) in ALL_FAULTS.into_iter().enumerate() {
             assert_eq!(fault as usize, position);
         }

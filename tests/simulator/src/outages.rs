@@ -95,14 +95,14 @@ fn a_transfer_ends_before_any_timeout() {
 }
 
 #[test]
-fn a_frozen_leader_costs_less_than_a_second() {
+fn frozen_leader_interrupts_writes_for_under_a_second() {
     assert_outages_below(1_000 * MS, &[Route::LoadBalancer], |world, leader| {
         world.pause(leader, LENGTH);
     });
 }
 
 #[test]
-fn a_leader_that_is_cut_off_costs_less_than_700_ms() {
+fn partitioned_leader_interrupts_writes_for_under_700_ms() {
     assert_outages_below(700 * MS, BOTH, |world, leader| {
         let others: Vec<_> = (0..world.hosts.len()).filter(|host| *host != leader).collect();
         world.cut(Cut::between(&[leader], &others, true), LENGTH);
@@ -110,7 +110,7 @@ fn a_leader_that_is_cut_off_costs_less_than_700_ms() {
 }
 
 #[test]
-fn a_load_balancer_that_is_cut_off_from_the_leader_relays_within_1500_ms() {
+fn load_balancer_cut_off_from_the_leader_relays_within_1500_ms() {
     assert_outages_below(1_500 * MS, &[Route::LoadBalancer], |world, leader| {
         world.cut(Cut::between(&[lb_node(0)], &[leader], true), LENGTH);
     });

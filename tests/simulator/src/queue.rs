@@ -43,7 +43,7 @@ mod tests {
     use super::Queue;
 
     #[test]
-    fn earliest_first_and_ties_in_order_of_scheduling() {
+    fn queue_pops_by_time_and_breaks_ties_in_insertion_order() {
         let mut queue = Queue::new();
         for (at, event) in [(5, 'c'), (1, 'a'), (5, 'd'), (3, 'b')] {
             queue.push(at, event);

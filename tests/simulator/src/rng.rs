@@ -73,7 +73,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn streams_are_stable() {
+    fn seed_produces_a_fixed_sequence() {
         // A change here would change the meaning of every recorded seed.
         let mut rng = Rng::new(7, 1);
         assert_eq!(rng.next(), 8_797_129_123_830_693_572);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn means_are_about_right() {
+    fn samples_have_the_requested_mean_and_probability() {
         let mut rng = Rng::new(1, 0);
         let sum: u64 = (0..100_000).map(|_| rng.around(10_000)).sum();
         assert!((950_000_000..1_050_000_000).contains(&sum), "{sum}");

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_without_progress_is_found() {
+    fn check_detects_a_message_chain_without_progress() {
         let mut silence = Silence::default();
         silence.begin(LONGEST_CHAIN);
         assert_eq!(silence.check(0, NodeId(1), &heartbeat()), Ok(()));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_ends_a_chain_but_a_batch_that_stays_does_not() {
+    fn new_batch_resets_the_chain_but_a_repeated_batch_does_not() {
         let mut silence = Silence::default();
         let mark = DurableMark { index: 1, ..DurableMark::default() };
         let batch = raft::Persist { hard_state: None, entries: Vec::new(), commit: 0, mark };
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn repetition_is_found_within_its_second_only() {
+    fn repeated_empty_appends_are_limited_per_second() {
         let bare = || {
             sending(Message::Append {
                 prev_index: 0,

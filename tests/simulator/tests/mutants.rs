@@ -26,7 +26,7 @@ fn applied_to(code: &str, patch: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_hunk_applies_wherever_its_lines_are() {
+fn hunk_applies_regardless_of_line_numbers() {
     let code = "fn elsewhere() {\n    one();\n\n    two();\n}\n";
     let expected = "fn elsewhere() {\n    one();\n\n    three();\n    four();\n}\n";
     assert_eq!(applied_to(code, PATCH).unwrap(), expected);
@@ -34,7 +34,7 @@ fn a_hunk_applies_wherever_its_lines_are() {
 }
 
 #[test]
-fn lines_that_are_not_there_once_are_an_error() {
+fn hunk_must_match_exactly_once() {
     let lines = "    one();\n\n    two();\n";
     assert!(applied_to("    one();\n    two();\n", PATCH).unwrap_err().contains("0 times"));
     assert!(applied_to(&format!("{lines}{lines}"), PATCH).unwrap_err().contains("2 times"));
@@ -43,7 +43,7 @@ fn lines_that_are_not_there_once_are_an_error() {
 }
 
 #[test]
-fn patches_that_are_none_are_refused() {
+fn parse_rejects_malformed_patches() {
     let no_text = PATCH.split_once("\n\n").unwrap().1;
     let cut = PATCH.strip_suffix("+    four();\n").unwrap();
     let no_file = PATCH.replace("+++ b/code.rs\n", "");

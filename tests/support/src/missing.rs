@@ -104,7 +104,7 @@ fn numbers(version: &str) -> Vec<u64> {
 }
 
 #[test]
-fn versions_are_found_and_compared_by_their_numbers() {
+fn version_check_parses_output_and_compares_numerically() {
     for (printed, versions, is_suitable) in [
         ("Redis server v=7.4.7 sha=0160748d:0 malloc=jemalloc-5.3.0", Only("7.4"), true),
         ("Redis server v=7.0.15 sha=00000000:0", Only("7.4"), false),

@@ -87,7 +87,7 @@ pub fn promptly<T>(what: &str, look: impl FnMut() -> Result<T, String>) -> T {
 }
 
 #[test]
-fn no_command_runs_again_after_an_answer_or_a_possible_change() {
+fn command_is_not_retried_after_a_reply_or_a_possible_change() {
     let silent = "no load balancer answers at 127.0.0.1:1 (no answer in time)";
     assert!(is_unanswered(&["status"], 3, silent) && is_unanswered(&["transfer"], 3, silent));
     assert!(!is_unanswered(&["backup"], 0, silent));

@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_keep_their_rules_and_end_in_each_way() {
+    fn connections_keep_their_invariants_and_reach_every_ending() {
         let play =
             |seed| play(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         let endings: Vec<_> = (0..500).map(play).collect();

@@ -148,7 +148,7 @@ fn nothing() {}
 ";
 
     #[test]
-    fn every_second_piece_is_a_body() {
+    fn pieces_alternates_between_other_code_and_function_bodies() {
         let pieces = pieces(CODE);
         assert_eq!(pieces.len(), 3);
         assert!(
@@ -158,7 +158,7 @@ fn nothing() {}
     }
 
     #[test]
-    fn each_version_gets_its_own_body() {
+    fn merge_adds_a_body_per_mutant_and_rejects_signature_changes() {
         let versions = [("one", CODE.replace('1', "3")), ("two", CODE.replace('2', "4"))];
         let merged = merge(CODE, &versions).unwrap();
         for part in ["has_bug(\"one\")", "has_bug(\"two\")", " 1\n", " 2\n", " 3\n", " 4\n"] {

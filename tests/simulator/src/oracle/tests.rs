@@ -134,7 +134,7 @@ impl Story {
 const NO_ORDER: Option<&str> = Some("not linearizable");
 
 #[test]
-fn reads_while_a_write_is_under_way_may_see_either() {
+fn read_concurrent_with_a_write_may_see_either_value() {
     let mut story = Story::default();
     story.write(0, "a");
     let write = story.set(0, "b");
@@ -149,7 +149,7 @@ fn reads_while_a_write_is_under_way_may_see_either() {
 }
 
 #[test]
-fn a_stale_read_is_found() {
+fn oracle_detects_a_stale_read() {
     let mut story = Story::default();
     story.write(0, "a");
     let old = story.read(&[0]);
@@ -160,7 +160,7 @@ fn a_stale_read_is_found() {
 }
 
 #[test]
-fn items_are_seen_until_their_deadline_and_not_behind_it() {
+fn items_are_visible_only_before_their_deadline() {
     for (touched, clock_ms, is_there) in
         [(false, 999, true), (false, 1000, false), (true, 1000, true), (true, 2000, false)]
     {
@@ -191,7 +191,7 @@ fn items_are_seen_until_their_deadline_and_not_behind_it() {
 }
 
 #[test]
-fn a_lost_write_is_found() {
+fn oracle_detects_a_lost_write() {
     let mut story = Story::default();
     let lost = story.set(0, "a");
     story.end(lost, Outcome::Replied(Reply::Stored));
@@ -202,7 +202,7 @@ fn a_lost_write_is_found() {
 }
 
 #[test]
-fn a_write_that_is_applied_twice_is_found() {
+fn oracle_detects_a_write_applied_twice() {
     let mut story = Story::default();
     let increment = |operation| Action::Write { key: 0, write: Write::Arithmetic { operation } };
     let once = story.call(increment(Arithmetic::Incr));
@@ -212,7 +212,7 @@ fn a_write_that_is_applied_twice_is_found() {
 }
 
 #[test]
-fn a_refused_write_that_took_effect_is_found() {
+fn oracle_detects_a_refused_write_that_took_effect() {
     let mut story = Story::default();
     let refused = story.set(0, "a");
     story.apply(refused);
@@ -240,7 +240,7 @@ fn an_unknown_write_may_take_effect_later_or_never() {
 }
 
 #[test]
-fn deletes_of_a_prefix_are_known_by_the_write_before_them_in_their_batch() {
+fn prefix_delete_is_matched_by_the_preceding_write_in_its_batch() {
     let story = |swapped: bool| {
         let mut story = Story::default();
         story.write(1, "old");
@@ -264,7 +264,7 @@ fn deletes_of_a_prefix_are_known_by_the_write_before_them_in_their_batch() {
 }
 
 #[test]
-fn a_delete_of_a_prefix_that_was_given_up_is_not_taken_for_a_later_one() {
+fn abandoned_prefix_delete_is_not_mistaken_for_a_later_one() {
     let mut story = Story::default();
     let delete = || Action::Write { key: 1, write: Write::DeletePrefix };
     let given_up = story.call(delete());
@@ -279,7 +279,7 @@ fn a_delete_of_a_prefix_that_was_given_up_is_not_taken_for_a_later_one() {
 }
 
 #[test]
-fn a_delete_of_a_prefix_that_was_given_up_may_come_before_a_read_of_a_later_batch() {
+fn abandoned_prefix_delete_may_precede_a_read_in_a_later_batch() {
     let mut story = Story::default();
     let delete = || Action::Write { key: 1, write: Write::DeletePrefix };
     let given_up = story.call(delete());
@@ -298,7 +298,7 @@ fn a_delete_of_a_prefix_that_was_given_up_may_come_before_a_read_of_a_later_batc
 }
 
 #[test]
-fn a_torn_snapshot_is_found_by_the_witness() {
+fn witness_detects_a_torn_snapshot() {
     let mut story = Story::default();
     let read = story.get(&[0, 1]);
     story.write(0, "old");
@@ -311,7 +311,7 @@ fn a_torn_snapshot_is_found_by_the_witness() {
 }
 
 #[test]
-fn half_a_delete_of_a_prefix_is_found() {
+fn oracle_detects_a_partial_prefix_delete() {
     for (write, left) in [
         (Write::DeletePrefix, [false, true, false]),
         (Write::Flush { later: false }, [false; 3]),
@@ -348,7 +348,7 @@ fn half_a_delete_of_a_prefix_is_found() {
 }
 
 #[test]
-fn an_eviction_leaves_what_was_stored_since_the_choice() {
+fn eviction_spares_items_stored_after_victims_were_chosen() {
     let mut story = Story { memory_bytes: Some(300), ..Story::default() };
     for key in 0..3 {
         story.write(key, "a");
@@ -364,7 +364,7 @@ fn an_eviction_leaves_what_was_stored_since_the_choice() {
 }
 
 #[test]
-fn an_eviction_of_too_many_items_is_found() {
+fn witness_detects_excessive_eviction() {
     for (count, rule) in [(3, None), (5, Some("only what is in the way is evicted"))] {
         let mut story = Story { memory_bytes: Some(300), ..Story::default() };
         let keys: Vec<Key> = (0..count).collect();
@@ -377,7 +377,7 @@ fn an_eviction_of_too_many_items_is_found() {
 }
 
 #[test]
-fn not_even_a_leader_without_memory_changes_the_order_of_a_pipeline() {
+fn oracle_detects_a_reordered_pipeline() {
     let mut story = Story::default();
     let ops = [story.set(0, "a"), story.set(0, "b")];
     let Op { batch, call, .. } = story.history.ops[ops[0] as usize];
@@ -391,7 +391,7 @@ fn not_even_a_leader_without_memory_changes_the_order_of_a_pipeline() {
 }
 
 #[test]
-fn wrong_replies_are_found() {
+fn oracle_detects_wrong_replies() {
     let mut story = Story::default();
     story.write(0, "word");
     let write = Write::Store {
@@ -484,14 +484,14 @@ fn exchange(story: &mut Story) {
 
 proptest! {
     #[test]
-    fn what_is_right_is_accepted_by_both(steps in steps()) {
+    fn both_checkers_accept_valid_histories(steps in steps()) {
         prop_assert_eq!(play(&steps, false).rules(), (None, None));
     }
 
     /// The search uses less information than the witness, so the witness must refuse everything
     /// that the search refuses.
     #[test]
-    fn the_witness_is_the_stricter(steps in steps()) {
+    fn witness_rejects_every_history_that_the_search_rejects(steps in steps()) {
         let story = play(&steps, true);
         if story.rules().1.is_some() {
             prop_assert!(story.witness().is_err());

@@ -74,7 +74,7 @@ fn seeds_of_rare_cases_break_no_rule() {
 }
 
 #[test]
-fn a_minute_of_churn_in_one_run() {
+fn one_minute_of_churn_causes_no_violation() {
     let options = Options { churn_us: Some(60_000_000), ..Options::of_seed(1) };
     let report = on_a_runner(options);
     assert_eq!(report.violation, None);
@@ -82,7 +82,7 @@ fn a_minute_of_churn_in_one_run() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn same_seed_reproduces_the_same_run() {
     for seed in [3, 12] {
         let options = Options { trace: true, ..Options::of_seed(seed) };
         let (one, other) = (on_a_runner(options), on_a_runner(options));

@@ -4,14 +4,14 @@ use simulator::{Bug, Options, Slow, on_a_runner};
 
 /// The gate plays all kinds, with `--all-slow`.
 #[test]
-fn a_leader_with_a_slow_disk_costs_clients_nothing() {
+fn slow_leader_disk_does_not_delay_clients() {
     let slow = Some("leader-disk".parse().unwrap());
     let report = on_a_runner(Options { slow, servers: Some(3), ..Options::of_seed(1) });
     assert!(report.requests > 1_000 && report.violation.is_none(), "{report:?}");
 }
 
 #[test]
-fn a_server_that_waits_for_its_log_is_found() {
+fn simulator_detects_a_server_that_blocks_on_logging() {
     let bug = Bug::named("log-waits");
     assert!(bug.is_some());
     for servers in [3, 5] {

@@ -53,7 +53,7 @@ fn run(scope: &Scope) -> Report {
 
 /// Two elections at any two servers, a crash, and a duplicated message.
 #[test]
-fn election() {
+fn election_on_request_preserves_invariants() {
     let budget = Budget { hints: 2, crashes: 1, duplicates: 1, ..Budget::default() };
     let report = run(&scope("election", budget, 8, 11));
     assert!(report.with_leader > 0);
@@ -61,7 +61,7 @@ fn election() {
 
 /// The same with timeouts, pre-votes and stickiness instead of hints.
 #[test]
-fn election_by_timeout() {
+fn election_by_timeout_preserves_invariants() {
     let budget = Budget { timeouts: 3, crashes: 1, ..Budget::default() };
     let report = run(&scope("election by timeout", budget, 8, 12));
     assert!(report.max_term > 0);
@@ -69,7 +69,7 @@ fn election_by_timeout() {
 
 /// A leader replicates one entry while another server campaigns.
 #[test]
-fn leader_change() {
+fn leader_change_preserves_invariants() {
     let budget = Budget { hints: 1, proposals: 1, crashes: 1, ..Budget::default() };
     let scope = Scope { led: true, ..scope("leader change", budget, 8, 12) };
     let report = run(&scope);
@@ -78,7 +78,7 @@ fn leader_change() {
 
 /// A voter is removed while another server campaigns.
 #[test]
-fn removal() {
+fn voter_removal_preserves_invariants() {
     let budget = Budget { hints: 1, changes: 1, crashes: 1, ..Budget::default() };
     let changes = (1..=3).map(|id| Change::Remove(NodeId(id))).collect();
     let scope = Scope { led: true, changes, ..scope("removal", budget, 7, 10) };
@@ -87,7 +87,7 @@ fn removal() {
 
 /// A learner becomes the fourth voter while another server campaigns.
 #[test]
-fn promotion() {
+fn learner_promotion_preserves_invariants() {
     let budget = Budget { hints: 1, changes: 1, ..Budget::default() };
     let changes = vec![Change::Promote(NodeId(4))];
     let scope = Scope { led: true, learners: 1, changes, ..scope("promotion", budget, 9, 13) };
@@ -96,7 +96,7 @@ fn promotion() {
 
 /// The explorer catches a disk that reports a sync too early.
 #[test]
-fn a_lying_disk_is_caught() {
+fn explorer_detects_a_sync_reported_too_early() {
     let budget = Budget { hints: 1, ..Budget::default() };
     let scope = Scope { lying_disk: true, ..scope("lying disk", budget, 4, 4) };
     let (violation, story) = explore(&scope).expect_err("a rule is broken");

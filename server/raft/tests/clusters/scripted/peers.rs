@@ -169,7 +169,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn what_is_malformed_is_refused_counted_and_changes_nothing() {
+fn malformed_messages_are_rejected_and_counted_without_effect() {
     for seed in 0..200 {
         let (mut dice, mut cluster) = (Dice::new(seed), cluster());
         for number in 0..60 {
@@ -198,7 +198,7 @@ fn what_is_malformed_is_refused_counted_and_changes_nothing() {
 }
 
 #[test]
-fn a_replica_stands_whatever_its_peers_say() {
+fn replica_keeps_local_invariants_when_peers_lie() {
     let mut refused = 0;
     for seed in 0..500 {
         let (mut dice, mut cluster) = (Dice::new(seed), cluster());

@@ -70,7 +70,7 @@ fn difference(expected: &str, printed: &str) -> String {
 }
 
 #[test]
-fn scripts_play_as_written() {
+fn scripts_produce_their_expected_output() {
     let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let mut failures = String::new();
     let mut intents = BTreeSet::new();

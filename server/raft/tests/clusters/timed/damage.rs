@@ -36,7 +36,7 @@ fn asked(node: &mut Node<Cmd>, term: u64, last: (u64, u64)) -> bool {
 }
 
 #[test]
-fn votes_go_to_those_who_reach_the_floor() {
+fn damaged_replica_votes_only_for_logs_that_reach_its_floor() {
     let floor = Position { index: 7, term: 3 };
     for (last, granted) in
         [((2, 1), false), ((9, 2), false), ((6, 3), false), ((7, 3), true), ((3, 4), true)]
@@ -46,7 +46,7 @@ fn votes_go_to_those_who_reach_the_floor() {
 }
 
 #[test]
-fn a_floor_that_the_log_reaches_is_none() {
+fn floor_is_ignored_if_the_log_already_reaches_it() {
     let mut node = below(Position { index: 2, term: 1 });
     assert_eq!((node.floor(), node.status().floor), (None, None));
     assert!(asked(&mut node, 5, (2, 1)));
@@ -55,7 +55,7 @@ fn a_floor_that_the_log_reaches_is_none() {
 }
 
 #[test]
-fn below_the_floor_nobody_campaigns() {
+fn replica_below_its_floor_never_campaigns() {
     let mut node = below(Position { index: 7, term: 3 });
     node.campaign(0);
     assert_eq!((node.role(), node.term()), (RoleKind::Follower, 4));
@@ -71,13 +71,13 @@ fn below_the_floor_nobody_campaigns() {
 }
 
 #[test]
-fn the_term_of_the_floor_is_known() {
+fn restart_raises_the_term_to_the_floor_term() {
     let node = below(Position { index: 7, term: 6 });
     assert_eq!(node.term(), 6);
 }
 
 #[test]
-fn the_log_outgrows_the_floor_by_index_or_by_term() {
+fn floor_clears_when_the_log_reaches_it_by_index_or_term() {
     let in_term = |term, count: u64| (3..3 + count).map(move |at| command(at, term, at));
     let reached = |entries: Vec<Entry<Cmd>>| {
         let mut node = below(Position { index: 7, term: 3 });
@@ -94,7 +94,7 @@ fn the_log_outgrows_the_floor_by_index_or_by_term() {
 }
 
 #[test]
-fn a_leader_supplies_again_what_a_peer_lost() {
+fn leader_resends_entries_that_a_follower_lost() {
     for (count, all) in [(1, false), (5, false), (100, false), (0, true)] {
         let mut world = World::new(1, 3, |_| {});
         world.campaign(1);
@@ -169,7 +169,7 @@ fn live(seed: u64) {
 }
 
 #[test]
-fn a_minority_may_lose_entries_at_any_time() {
+fn invariants_hold_when_a_minority_loses_entries() {
     for seed in 0..300 {
         let outcome = std::panic::catch_unwind(|| live(seed));
         assert!(outcome.is_ok(), "seed {seed} failed: see above");
@@ -179,7 +179,7 @@ fn a_minority_may_lose_entries_at_any_time() {
 /// The disk is slow. While a new term waits to be written, the log's end is replaced and committed.
 /// The stream on disk still has the old entries, which must not be marked as committed.
 #[test]
-fn a_batch_notes_no_commit_that_is_younger_than_itself() {
+fn pending_batch_does_not_record_a_later_commit_index() {
     let hard_state = HardState { term: 1, vote: None };
     let old = (1..=3).map(|index| command(index, 1, index)).collect();
     let mut node = alone(3, 1, hard_state, old);

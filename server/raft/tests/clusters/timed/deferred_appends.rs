@@ -61,7 +61,7 @@ impl Busy {
 }
 
 #[test]
-fn as_many_voters_as_a_commit_needs_get_each_entry_at_once() {
+fn busy_leader_sends_entries_immediately_only_to_a_quorum() {
     for voters in [3, 5] {
         let mut busy = Busy::new(voters);
         assert_eq!(busy.write(200), [ROUND_US; 200], "nobody waits for the others");
@@ -74,7 +74,7 @@ fn as_many_voters_as_a_commit_needs_get_each_entry_at_once() {
 }
 
 #[test]
-fn with_few_writes_all_get_each_entry_at_once() {
+fn lightly_loaded_leader_sends_entries_immediately_to_all() {
     let mut busy = Busy::new(3);
     for _ in 0..20 {
         busy.world.run_for(HEARTBEAT_US / 5);
@@ -85,7 +85,7 @@ fn with_few_writes_all_get_each_entry_at_once() {
 }
 
 #[test]
-fn a_disk_that_stalls_delays_one_write_briefly() {
+fn stalled_disk_briefly_delays_at_most_one_write() {
     for stalls in 1..=3 {
         let mut busy = Busy::new(3);
         busy.world.stuck_disks.insert(id(stalls));
@@ -96,7 +96,7 @@ fn a_disk_that_stalls_delays_one_write_briefly() {
 }
 
 #[test]
-fn a_follower_that_serves_reads_is_not_spared() {
+fn appends_are_not_deferred_for_a_follower_serving_reads() {
     let mut busy = Busy::new(3);
     busy.write(10);
     let spared = if busy.lag(2) > busy.lag(3) { 2 } else { 3 };
@@ -110,7 +110,7 @@ fn a_follower_that_serves_reads_is_not_spared() {
 }
 
 #[test]
-fn a_successor_gets_its_entries_at_once() {
+fn transfer_target_receives_deferred_entries_immediately() {
     for successor in [2, 3] {
         let mut busy = Busy::new(3);
         busy.write(10);

@@ -26,7 +26,7 @@ fn dismiss(node: u64) -> Change {
 }
 
 #[test]
-fn every_replica_keeps_the_dismissed_in_mind_and_the_removed_are_forgotten() {
+fn dismissal_leaves_a_tombstone_but_plain_removal_does_not() {
     let mut world = led(5);
     change(&mut world, 1, dismiss(4)).unwrap();
     world.run_for(HEARTBEAT_US);
@@ -43,7 +43,7 @@ fn every_replica_keeps_the_dismissed_in_mind_and_the_removed_are_forgotten() {
 }
 
 #[test]
-fn a_dismissal_outlives_later_changes_and_leaders() {
+fn tombstone_survives_membership_and_leader_changes() {
     let mut world = led(4);
     change(&mut world, 1, dismiss(4)).unwrap();
     world.run_for(HEARTBEAT_US);
@@ -59,7 +59,7 @@ fn a_dismissal_outlives_later_changes_and_leaders() {
 }
 
 #[test]
-fn a_snapshot_brings_the_dismissed() {
+fn snapshot_includes_tombstones() {
     let mut world = led(4);
     world.run_for(HEARTBEAT_US);
     world.cut_off(3);
@@ -91,7 +91,7 @@ fn an_uncommitted_dismissal_is_rolled_back_with_its_tombstone() {
 }
 
 #[test]
-fn of_too_many_the_oldest_are_forgotten() {
+fn oldest_tombstones_are_dropped_beyond_the_limit() {
     let mut world = led(1);
     let many = MAX_DISMISSED as u64 + 5;
     for _ in 0..many {

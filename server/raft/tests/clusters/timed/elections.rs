@@ -17,7 +17,7 @@ fn led() -> World {
 }
 
 #[test]
-fn a_hint_elects_at_once() {
+fn explicit_campaign_elects_a_leader_immediately() {
     let mut world = World::new(1, 3, |_| {});
     world.campaign(2);
     world.run_for(2_000);
@@ -27,7 +27,7 @@ fn a_hint_elects_at_once() {
 }
 
 #[test]
-fn without_a_hint_timeouts_elect() {
+fn election_timeouts_elect_a_leader() {
     for seed in 0..20 {
         let mut world = World::new(seed, 5, |_| {});
         assert!(world.run_until(5 * TIMEOUT_MAX_US, |world| world.leader().is_some()));
@@ -36,7 +36,7 @@ fn without_a_hint_timeouts_elect() {
 
 /// A candidate needs its own vote and another one, one after the other: up to 1.2 s.
 #[test]
-fn disks_that_are_slower_than_the_timeout_elect_nevertheless() {
+fn election_succeeds_when_syncs_exceed_the_timeout() {
     for seed in 0..100 {
         let mut world = World::new(seed, 3 + seed % 2 * 2, |_| {});
         world.weather.sync_us = (300_000, 600_000);
@@ -47,7 +47,7 @@ fn disks_that_are_slower_than_the_timeout_elect_nevertheless() {
 }
 
 #[test]
-fn leaders_that_come_back_after_a_second_are_given_that_time() {
+fn election_timeout_grows_after_repeated_leader_silences() {
     let mut world = led();
     for _ in 0..2 {
         assert!(world.node(3).election_timeouts().1 == TIMEOUT_MAX_US, "once is not usual");
@@ -71,7 +71,7 @@ fn one_voter_elects_itself_and_commits() {
 }
 
 #[test]
-fn seven_voters_outlive_three() {
+fn seven_voters_tolerate_three_crashes() {
     let mut world = World::new(1, 7, |_| {});
     world.campaign(1);
     world.settle_leader();
@@ -85,7 +85,7 @@ fn seven_voters_outlive_three() {
 }
 
 #[test]
-fn a_vote_is_not_told_before_it_is_durable() {
+fn vote_is_not_sent_before_it_is_durable() {
     let mut world = World::new(1, 3, |_| {});
     world.stuck_disks.extend([id(2), id(3)]);
     world.campaign(1);
@@ -99,7 +99,7 @@ fn a_vote_is_not_told_before_it_is_durable() {
 }
 
 #[test]
-fn a_candidate_asks_only_once_its_own_vote_is_durable() {
+fn candidate_requests_votes_only_after_its_own_is_durable() {
     let mut world = World::new(1, 3, |_| {});
     world.stuck_disks.insert(id(1));
     world.campaign(1);
@@ -111,7 +111,7 @@ fn a_candidate_asks_only_once_its_own_vote_is_durable() {
 }
 
 #[test]
-fn who_was_cut_off_does_not_depose_the_leader() {
+fn rejoining_follower_does_not_depose_the_leader() {
     let mut world = led();
     let term = world.node(1).term();
     world.cut_off(3);
@@ -125,7 +125,7 @@ fn who_was_cut_off_does_not_depose_the_leader() {
 }
 
 #[test]
-fn who_hears_the_leader_refuses_others() {
+fn follower_with_a_live_leader_rejects_candidates() {
     let mut world = led();
     let term = world.node(1).term();
     world.cut.extend([(id(1), id(3)), (id(3), id(1))]);
@@ -134,7 +134,7 @@ fn who_hears_the_leader_refuses_others() {
 }
 
 #[test]
-fn a_sticky_voter_does_not_even_take_the_term() {
+fn follower_with_a_live_leader_ignores_a_candidates_term() {
     let mut world = led();
     let (term, last) = (world.node(1).term(), world.node(1).status().last_index);
     let vote = Message::Vote { last_index: last + 5, last_term: term, transfer: false };
@@ -155,7 +155,7 @@ fn a_leader_without_a_majority_steps_down() {
 }
 
 #[test]
-fn a_shorter_log_cannot_win() {
+fn candidate_with_a_shorter_log_cannot_win() {
     let mut world = led();
     world.cut_off(3);
     world.propose(1, 5).unwrap();
@@ -171,7 +171,7 @@ fn a_shorter_log_cannot_win() {
 }
 
 #[test]
-fn lost_votes_are_asked_for_again() {
+fn lost_vote_requests_are_retried() {
     let mut world = World::new(1, 3, |_| {});
     let mut lost = 0;
     world.filter = Some(Box::new(move |envelope| {
@@ -184,7 +184,7 @@ fn lost_votes_are_asked_for_again() {
 }
 
 #[test]
-fn leadership_is_handed_over() {
+fn transfer_blocks_proposals_and_moves_leadership() {
     let mut world = led();
     world.propose(1, 5).unwrap();
     world.with(1, |node, now| node.transfer(now, Some(id(3)))).unwrap();
@@ -197,7 +197,7 @@ fn leadership_is_handed_over() {
 }
 
 #[test]
-fn a_transfer_picks_the_best_and_survives_a_lost_message() {
+fn transfer_picks_the_most_current_voter_and_survives_message_loss() {
     let mut world = led();
     world.cut_off(2);
     world.propose(1, 5).unwrap();
@@ -214,7 +214,7 @@ fn a_transfer_picks_the_best_and_survives_a_lost_message() {
 }
 
 #[test]
-fn a_transfer_that_fails_ends_by_its_deadline() {
+fn failed_transfer_is_aborted_at_its_deadline() {
     let mut world = led();
     world.cut_off(3);
     world.with(1, |node, now| node.transfer(now, Some(id(3)))).unwrap();

@@ -132,7 +132,7 @@ fn drive(dice: &mut Dice, node: &mut Node<Cmd>, now: u64) {
 }
 
 #[test]
-fn nonsense_is_survived() {
+fn replica_survives_arbitrary_messages() {
     for seed in 0..400 {
         let mut dice = Dice::new(seed);
         let voters = Membership::of_voters((1..=3).map(|n| (id(n), info(""))));

@@ -26,7 +26,7 @@ fn gap_us(world: &mut World) -> u64 {
 }
 
 #[test]
-fn those_who_see_it_elect_at_once() {
+fn followers_elect_immediately_after_detecting_leader_exit() {
     for seed in 0..20 {
         for voters in [3, 5, 7] {
             let mut world = led(seed, voters);
@@ -45,7 +45,7 @@ fn those_who_see_it_elect_at_once() {
 }
 
 #[test]
-fn whose_log_is_longer_has_its_turn_soon() {
+fn follower_with_the_longer_log_is_elected_quickly() {
     let mut world = led(1, 3);
     world.cut_off(2);
     world.propose(1, 6).unwrap();
@@ -60,7 +60,7 @@ fn whose_log_is_longer_has_its_turn_soon() {
 }
 
 #[test]
-fn the_first_in_line_may_be_gone_too() {
+fn election_is_quick_when_the_first_candidate_is_also_down() {
     let mut world = led(1, 5);
     world.crash(id(1));
     world.crash(id(2));
@@ -75,7 +75,7 @@ fn the_first_in_line_may_be_gone_too() {
 }
 
 #[test]
-fn one_who_sees_it_alone_waits_for_the_others_to_lose_patience() {
+fn sole_detector_waits_until_the_others_stop_trusting_the_leader() {
     let mut world = led(1, 3);
     world.crash(id(1));
     assert!(world.sees_end_of(3, 1));
@@ -85,7 +85,7 @@ fn one_who_sees_it_alone_waits_for_the_others_to_lose_patience() {
 }
 
 #[test]
-fn a_false_alarm_of_one_changes_nothing() {
+fn false_exit_report_at_one_follower_keeps_the_leader() {
     let mut world = led(1, 3);
     let term = world.node(1).term();
     for node in [2, 3] {
@@ -100,7 +100,7 @@ fn a_false_alarm_of_one_changes_nothing() {
 }
 
 #[test]
-fn a_false_alarm_of_all_costs_an_election() {
+fn false_exit_report_at_all_followers_causes_one_election() {
     let mut world = led(1, 3);
     let term = world.node(1).term();
     assert!(world.sees_end_of(2, 1));
@@ -113,7 +113,7 @@ fn a_false_alarm_of_all_costs_an_election() {
 }
 
 #[test]
-fn only_the_end_of_the_leader_of_this_term_counts() {
+fn exit_report_is_ignored_unless_it_names_the_current_leader() {
     let mut world = led(1, 3);
     let term = world.node(2).term();
     assert!(!world.sees_end_of(2, 3), "does not lead");
@@ -124,7 +124,7 @@ fn only_the_end_of_the_leader_of_this_term_counts() {
 }
 
 #[test]
-fn where_messages_take_long_votes_are_not_divided() {
+fn high_latency_does_not_split_the_vote() {
     // The second replica begins before it hears from the first one.
     for seed in 0..20 {
         let mut world = led(seed, 3);
@@ -139,7 +139,7 @@ fn where_messages_take_long_votes_are_not_divided() {
 }
 
 #[test]
-fn one_who_cannot_win_holds_nobody_up() {
+fn candidate_that_cannot_win_does_not_block_the_election() {
     // Replica 2 receives no answers.
     let mut world = led(1, 5);
     world.crash(id(1));
@@ -154,7 +154,7 @@ fn one_who_cannot_win_holds_nobody_up() {
 }
 
 #[test]
-fn without_a_majority_the_usual_pace_returns() {
+fn campaigns_slow_to_the_normal_rate_without_a_majority() {
     let mut world = led(1, 5);
     for node in [1, 2, 3] {
         world.crash(id(node));

@@ -44,7 +44,7 @@ fn a_learner_that_has_caught_up_can_be_promoted() {
 }
 
 #[test]
-fn a_learner_counts_for_nothing() {
+fn learner_does_not_count_toward_a_quorum() {
     let mut world = led(2);
     let new = admit(&mut world);
     world.run_for(2 * HEARTBEAT_US);
@@ -62,7 +62,7 @@ fn a_learner_counts_for_nothing() {
 }
 
 #[test]
-fn one_change_at_a_time() {
+fn change_is_rejected_while_another_is_in_flight() {
     let mut world = led(3);
     world.cut_off(1);
     change(&mut world, Change::Remove(id(3))).unwrap();
@@ -71,7 +71,7 @@ fn one_change_at_a_time() {
 }
 
 #[test]
-fn no_change_before_an_entry_of_the_term_is_committed() {
+fn change_is_rejected_until_the_leader_commits_in_its_term() {
     let mut world = World::new(1, 3, |_| {});
     world.campaign(1);
     world.filter =
@@ -83,7 +83,7 @@ fn no_change_before_an_entry_of_the_term_is_committed() {
 }
 
 #[test]
-fn senseless_changes_are_refused() {
+fn invalid_changes_are_rejected() {
     let mut world = led(1);
     assert_eq!(change(&mut world, Change::Remove(id(1))), Err(ChangeError::LastVoter(id(1))));
     assert_eq!(change(&mut world, Change::Promote(id(1))), Err(ChangeError::AlreadyVoter(id(1))));
@@ -99,7 +99,7 @@ fn senseless_changes_are_refused() {
 }
 
 #[test]
-fn ids_are_not_used_again() {
+fn member_ids_are_never_reused() {
     let mut world = led(3);
     let first = admit(&mut world);
     world.run_for(5_000);
@@ -124,7 +124,7 @@ fn an_uncommitted_change_is_rolled_back() {
 }
 
 #[test]
-fn a_leader_removes_itself_and_somebody_takes_over_at_once() {
+fn leader_that_removes_itself_is_replaced_immediately() {
     let mut world = led(3);
     world.propose(1, 5).unwrap();
     change(&mut world, Change::Remove(id(1))).unwrap();
@@ -139,7 +139,7 @@ fn a_leader_removes_itself_and_somebody_takes_over_at_once() {
 }
 
 #[test]
-fn of_two_one_can_leave() {
+fn leader_can_leave_a_cluster_of_two() {
     let mut world = led(2);
     change(&mut world, Change::Remove(id(1))).unwrap();
     world.run_for(10_000);
@@ -150,7 +150,7 @@ fn of_two_one_can_leave() {
 }
 
 #[test]
-fn who_is_being_removed_may_still_be_needed() {
+fn voter_with_an_uncommitted_removal_can_still_be_elected() {
     // Figure 4.6 of the dissertation: only replica 1 has the change, and only its log can win. By
     // its latest membership, it is not a member.
     let mut world = led(2);
@@ -166,7 +166,7 @@ fn who_is_being_removed_may_still_be_needed() {
 }
 
 #[test]
-fn who_was_removed_learns_of_it() {
+fn removed_voter_learns_of_its_removal() {
     let mut world = led(4);
     change(&mut world, Change::Remove(id(4))).unwrap();
     world.run_for(2 * HEARTBEAT_US);
@@ -177,7 +177,7 @@ fn who_was_removed_learns_of_it() {
 }
 
 #[test]
-fn who_was_removed_while_away_does_not_disturb() {
+fn voter_removed_while_partitioned_does_not_depose_the_leader() {
     let mut world = led(4);
     world.cut_off(4);
     change(&mut world, Change::Remove(id(4))).unwrap();
@@ -217,7 +217,7 @@ fn a_learner_that_was_promoted_without_knowing_still_votes() {
 }
 
 #[test]
-fn an_address_can_be_changed() {
+fn member_update_is_replicated() {
     let mut world = led(3);
     change(&mut world, Change::Update { id: id(2), info: info("moved") }).unwrap();
     world.run_for(2 * HEARTBEAT_US);

@@ -20,7 +20,7 @@ fn led(lease: bool) -> World {
 }
 
 #[test]
-fn reads_of_one_turn_share_one_round() {
+fn reads_in_one_turn_share_a_heartbeat_round() {
     let mut world = led(false);
     let before = world.messages;
     world.with(1, |node, now| (0..100).for_each(|request| node.read(now, 1_000 + request)));
@@ -61,7 +61,7 @@ fn reads_that_come_during_a_round_wait_for_the_next() {
 }
 
 #[test]
-fn a_read_does_not_wait_for_an_open_round_and_its_answer_serves_that_too() {
+fn later_round_starts_without_waiting_and_confirms_earlier_reads() {
     for replica in [1, 2] {
         let mut world = led(false);
         world.filter =
@@ -77,7 +77,7 @@ fn a_read_does_not_wait_for_an_open_round_and_its_answer_serves_that_too() {
 }
 
 #[test]
-fn an_answer_does_not_serve_the_reads_of_a_later_request() {
+fn read_index_reply_does_not_confirm_later_reads() {
     let mut world = led(false);
     let first = world.read(2);
     world.run_for(250);
@@ -122,7 +122,7 @@ fn a_new_leader_reads_only_after_its_first_commit() {
 }
 
 #[test]
-fn a_deposed_leader_serves_nothing() {
+fn deposed_leader_fails_reads() {
     for lease in [false, true] {
         let mut world = led(lease);
         world.cut_off(1);
@@ -136,7 +136,7 @@ fn a_deposed_leader_serves_nothing() {
 }
 
 #[test]
-fn a_lease_serves_without_messages() {
+fn lease_read_sends_no_messages() {
     let mut world = led(true);
     let before = world.messages;
     world.read(1);
@@ -144,7 +144,7 @@ fn a_lease_serves_without_messages() {
 }
 
 #[test]
-fn a_lease_that_is_turned_on_needs_a_heartbeat_that_has_asked_for_it() {
+fn enabling_leases_takes_effect_only_after_a_heartbeat() {
     let mut world = led(false);
     world.with(1, |node, _| node.set_lease_reads(true));
     let read = world.read(1);
@@ -186,7 +186,7 @@ fn depose_and_read(world: &mut World) {
 }
 
 #[test]
-fn who_is_elected_during_a_lease_commits_after_it() {
+fn new_leader_commits_only_after_the_old_lease_expires() {
     let mut world = led(true);
     world.cut_off(1);
     depose_and_read(&mut world);
@@ -204,7 +204,7 @@ fn voters_that_restart_do_not_forget_a_lease() {
 }
 
 #[test]
-fn after_a_transfer_nobody_waits_for_the_end_of_a_lease() {
+fn transfer_target_does_not_wait_for_the_lease_to_expire() {
     let mut world = led(true);
     world.with(1, |node, now| node.transfer(now, Some(id(2)))).unwrap();
     world.run_for(5_000);
@@ -233,7 +233,7 @@ fn followers_and_learners_read_through_the_leader() {
 }
 
 #[test]
-fn a_lost_answer_is_asked_for_again() {
+fn read_index_request_is_retried_after_a_lost_reply() {
     let mut world = led(false);
     let mut lost = false;
     world.filter = Some(Box::new(move |envelope| {
@@ -246,7 +246,7 @@ fn a_lost_answer_is_asked_for_again() {
 }
 
 #[test]
-fn a_read_survives_a_change_of_leader_or_fails() {
+fn follower_read_completes_after_a_leader_change() {
     let mut world = led(false);
     world.crash(id(1));
     let read = world.read(2);
@@ -269,7 +269,7 @@ fn without_a_leader_reads_fail() {
 }
 
 #[test]
-fn an_answer_to_a_former_life_is_not_taken_for_ones_own() {
+fn read_request_ids_differ_across_restarts() {
     let requests: std::collections::BTreeSet<u64> = (0..100)
         .map(|seed| {
             let mut node = alone(3, seed, HardState::default(), Vec::new());

@@ -52,7 +52,7 @@ fn acknowledged(out: &Output<Cmd>) -> Option<u64> {
 }
 
 #[test]
-fn a_mark_of_a_replaced_entry_acknowledges_nothing() {
+fn sync_of_a_replaced_entry_is_not_acknowledged() {
     let mut node = alone(3, 1, HardState::default(), Vec::new());
     let first = vec![command(1, 1, 1), command(2, 1, 2), command(3, 1, 3)];
     node.step(0, message(2, 1, append(1, (0, 0), first)));
@@ -70,7 +70,7 @@ fn a_mark_of_a_replaced_entry_acknowledges_nothing() {
 }
 
 #[test]
-fn an_entry_that_comes_back_counts_only_when_it_was_written_again() {
+fn reappended_entry_is_durable_only_after_its_new_sync() {
     let mut node = alone(3, 1, HardState::default(), Vec::new());
     let mut marks = Vec::new();
     for (leader, term, entry) in [(2, 1, 1), (3, 2, 2), (2, 3, 1)] {
@@ -127,13 +127,13 @@ fn time_to_commit(lose: impl Fn(&Envelope<Cmd>) -> bool + 'static) -> u64 {
 }
 
 #[test]
-fn a_lost_append_costs_two_heartbeats_at_most() {
+fn lost_append_delays_commit_by_at_most_two_heartbeats() {
     assert!(time_to_commit(|_| false) < 1_000);
     assert!(time_to_commit(carries_entries) <= 2 * HEARTBEAT_US + 1_000);
 }
 
 #[test]
-fn a_lost_acknowledgement_costs_two_heartbeats_at_most() {
+fn lost_acknowledgement_delays_commit_by_at_most_two_heartbeats() {
     let lose = |envelope: &Envelope<Cmd>| matches!(envelope.message, Message::AppendReply { .. });
     assert!(time_to_commit(lose) <= 2 * HEARTBEAT_US + 1_000);
 }
@@ -158,7 +158,7 @@ fn bytes_sent(slow: impl Fn(&mut World)) -> usize {
 }
 
 #[test]
-fn a_slow_link_gets_no_entry_twice() {
+fn entries_are_not_resent_over_a_slow_link() {
     let once = 2 * 20 * 100;
     // Each append takes as long as two heartbeats, and the appends of a link travel one after the
     // other.
@@ -168,7 +168,7 @@ fn a_slow_link_gets_no_entry_twice() {
 }
 
 #[test]
-fn losses_under_load_heal() {
+fn all_entries_commit_after_message_loss_under_load() {
     let mut world = led(|_| {});
     world.weather.loss_permille = 200;
     for number in 0..200 {
@@ -182,7 +182,7 @@ fn losses_under_load_heal() {
 }
 
 #[test]
-fn a_long_wrong_suffix_is_backed_over_in_few_steps() {
+fn long_conflicting_suffix_is_resolved_in_few_round_trips() {
     let mut world = led(|_| {});
     world.cut_off(1);
     for number in 0..500 {
@@ -208,7 +208,7 @@ fn a_long_wrong_suffix_is_backed_over_in_few_steps() {
 }
 
 #[test]
-fn a_leader_commits_what_others_have_and_may_then_crash() {
+fn commit_without_the_leaders_disk_survives_its_crash() {
     let mut world = led(|_| {});
     world.stuck_disks.insert(id(1));
     let index = world.propose(1, 5).unwrap();
@@ -224,7 +224,7 @@ fn a_leader_commits_what_others_have_and_may_then_crash() {
 }
 
 #[test]
-fn the_window_bounds_what_is_on_the_way() {
+fn window_limits_the_bytes_in_flight() {
     let mut world = led(|config| {
         config.window_bytes = 10_000;
         config.max_append_bytes = 1_000;
@@ -243,7 +243,7 @@ fn the_window_bounds_what_is_on_the_way() {
 }
 
 #[test]
-fn small_appends_travel_together() {
+fn small_appends_are_batched() {
     let mut world = led(|config| config.append_gap_us = 10_000);
     world.weather.delay_us = (3_000, 3_000);
     let before = world.messages;
@@ -258,7 +258,7 @@ fn small_appends_travel_together() {
 }
 
 #[test]
-fn too_much_uncommitted_is_refused() {
+fn proposals_are_rejected_beyond_the_uncommitted_limit() {
     let mut world = led(|config| config.max_uncommitted_bytes = 1_000);
     world.cut_off(1);
     let accepted = (0..100).filter(|&number| world.propose(1, number).is_some()).count();
@@ -268,7 +268,7 @@ fn too_much_uncommitted_is_refused() {
 }
 
 #[test]
-fn old_entries_come_from_the_disk() {
+fn lagging_follower_gets_uncached_entries_from_disk() {
     let mut world = led(|config| {
         config.cache_bytes = 2_000;
         config.max_append_bytes = 2_000;

@@ -38,7 +38,7 @@ fn count(world: &mut World, counts: impl Fn(&Envelope<Cmd>) -> bool + 'static) -
 }
 
 #[test]
-fn a_deposed_leader_with_a_slow_disk_that_campaigns_makes_no_storm() {
+fn campaign_of_a_deposed_leader_with_a_slow_disk_causes_no_flood() {
     let mut world = instant();
     world.cut_off(1);
     for number in 0..6 {
@@ -68,7 +68,7 @@ fn a_deposed_leader_with_a_slow_disk_that_campaigns_makes_no_storm() {
 }
 
 #[test]
-fn a_leader_whose_own_disk_is_stuck_says_no_more_than_heartbeats() {
+fn leader_with_a_stuck_disk_sends_only_at_the_heartbeat_rate() {
     let mut world = instant();
     world.stuck_disks.insert(id(1));
     for number in 0..6 {
@@ -81,7 +81,7 @@ fn a_leader_whose_own_disk_is_stuck_says_no_more_than_heartbeats() {
 }
 
 #[test]
-fn reads_do_not_hurry_a_slow_disk() {
+fn reads_do_not_trigger_extra_appends_to_a_slow_follower() {
     let mut world = instant();
     world.stuck_disks.insert(id(3));
     world.propose(1, 1).unwrap();
@@ -99,7 +99,7 @@ fn reads_do_not_hurry_a_slow_disk() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_finished_is_not_sent_at_full_speed() {
+fn failing_snapshot_transfer_is_rate_limited() {
     let mut world = instant();
     world.cut_off(3);
     for number in 0..100 {

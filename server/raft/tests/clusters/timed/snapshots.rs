@@ -44,7 +44,7 @@ fn reach_the_middle(world: &mut World) {
 }
 
 #[test]
-fn a_snapshot_brings_who_is_far_behind_up_to_date() {
+fn lagging_follower_catches_up_from_a_snapshot() {
     let mut world = one_behind();
     world.heal();
     assert!(world.run_until(1_000_000, World::has_converged));
@@ -53,7 +53,7 @@ fn a_snapshot_brings_who_is_far_behind_up_to_date() {
 }
 
 #[test]
-fn proposals_go_on_meanwhile() {
+fn proposals_continue_during_a_snapshot_transfer() {
     let mut world = one_behind();
     reach_the_middle(&mut world);
     for number in 0..50 {
@@ -76,7 +76,7 @@ fn lost_chunks_are_sent_again() {
 }
 
 #[test]
-fn a_newer_snapshot_takes_over_in_the_middle() {
+fn newer_snapshot_replaces_a_transfer_in_progress() {
     let mut world = one_behind();
     reach_the_middle(&mut world);
     for number in 0..50 {
@@ -89,7 +89,7 @@ fn a_newer_snapshot_takes_over_in_the_middle() {
 }
 
 #[test]
-fn the_receiver_crashes_in_the_middle() {
+fn cluster_converges_after_the_receiver_crashes_mid_transfer() {
     let mut world = one_behind();
     reach_the_middle(&mut world);
     world.crash(id(3));
@@ -99,7 +99,7 @@ fn the_receiver_crashes_in_the_middle() {
 }
 
 #[test]
-fn what_is_left_of_the_side_file_is_gone_on_with() {
+fn transfer_resumes_from_a_partial_snapshot_file() {
     let mut world = one_behind();
     reach_the_middle(&mut world);
     let kept = world.machines[&id(3)].side_file[..8].to_vec();
@@ -120,7 +120,7 @@ fn what_is_left_of_the_side_file_is_gone_on_with() {
 }
 
 #[test]
-fn the_sender_crashes_in_the_middle() {
+fn cluster_converges_after_the_sender_crashes_mid_transfer() {
     let mut world = one_behind();
     reach_the_middle(&mut world);
     world.crash(id(1));
@@ -132,7 +132,7 @@ fn the_sender_crashes_in_the_middle() {
 }
 
 #[test]
-fn a_snapshot_of_what_is_in_the_log_changes_nothing() {
+fn snapshot_already_covered_by_the_log_is_ignored() {
     let mut world = one_behind();
     let meta = world.node(1).snapshot_meta(101).unwrap();
     world.heal();
@@ -149,7 +149,7 @@ fn a_snapshot_of_what_is_in_the_log_changes_nothing() {
 }
 
 #[test]
-fn compaction_keeps_what_no_checkpoint_has() {
+fn compaction_keeps_entries_after_the_checkpoint() {
     let mut world = one_behind();
     world.propose(1, 7).unwrap();
     world.run_for(1_000);
@@ -186,7 +186,7 @@ fn chunks_of_two_senders_are_not_mixed() {
 }
 
 #[test]
-fn an_old_answer_of_the_side_file_does_not_count_for_another_transfer() {
+fn chunk_completion_from_an_earlier_transfer_is_ignored() {
     let mut node = alone(3, 1, HardState::default(), Vec::new());
     chunk(&mut node, 2, 1, 0, false);
     node.snapshot_written(0, 5, 8, None);
@@ -197,7 +197,7 @@ fn an_old_answer_of_the_side_file_does_not_count_for_another_transfer() {
 }
 
 #[test]
-fn each_answer_of_the_side_file_is_for_the_oldest_chunk() {
+fn chunk_completions_are_matched_in_order() {
     let mut node = alone(3, 1, HardState::default(), Vec::new());
     // The disk is so slow that 3 begins the same snapshot before 2's chunk is written.
     assert_eq!(chunk(&mut node, 2, 1, 0, false), Some(0));
@@ -223,7 +223,7 @@ fn nothing_is_appended_while_the_log_is_being_replaced() {
 }
 
 #[test]
-fn installing_does_not_overtake_what_is_to_be_written_before() {
+fn snapshot_install_waits_for_earlier_writes() {
     let mut node = alone(3, 1, HardState::default(), Vec::new());
     node.step(0, message(2, 1, append(1, (0, 0), vec![command(1, 1, 1)])));
     // The disk is busy, so the current batch stays in the output.

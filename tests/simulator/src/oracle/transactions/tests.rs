@@ -114,7 +114,7 @@ fn after_transfers(transfers: &[(i64, usize)]) -> Story {
 }
 
 #[test]
-fn an_entry_has_the_whole_transaction_on_the_state_before_it() {
+fn entry_must_hold_all_effects_computed_from_the_prior_state() {
     for (second, rule) in [
         ((10, 2), None),
         ((10, 1), Some("an entry has all effects of its transaction, and no others")),
@@ -126,14 +126,14 @@ fn an_entry_has_the_whole_transaction_on_the_state_before_it() {
 }
 
 #[test]
-fn the_client_gets_the_reply_of_the_entry() {
+fn reply_must_match_the_log_entry() {
     let mut story = after_transfers(&[(5, 2)]);
     story.history.ops[0].outcome = Outcome::Returned(Value::Ok);
     assert_eq!(story.rule(), Some("wrong reply"));
 }
 
 #[test]
-fn an_entry_with_a_wrong_guard_counts_for_nothing() {
+fn entry_with_a_wrong_guard_has_no_effect() {
     for (guard, rule) in [(0, None), (1, Some("an acknowledged transaction was lost"))] {
         let mut story = Story { guard: Some(guard), ..Story::default() };
         story.transfer(5, 2);
@@ -142,7 +142,7 @@ fn an_entry_with_a_wrong_guard_counts_for_nothing() {
 }
 
 #[test]
-fn an_audit_is_one_current_snapshot() {
+fn audit_must_read_one_current_snapshot() {
     for (first, second, rule, has_sum) in [
         ("-10", "10", None, true),
         ("-5", "5", Some("a stale read"), true),
@@ -155,7 +155,7 @@ fn an_audit_is_one_current_snapshot() {
 }
 
 #[test]
-fn a_watch_notices_a_key_that_was_made_and_deleted() {
+fn watch_must_detect_a_key_created_and_then_deleted() {
     for (since, rule) in [(0, Some("a WATCH misses no change")), (1, None)] {
         let mut story = Story::default();
         story.exec(&[], &[(Command::Increment(1, 1), 1)], &[(1, Some("1"))]);
@@ -167,7 +167,7 @@ fn a_watch_notices_a_key_that_was_made_and_deleted() {
 }
 
 #[test]
-fn a_watch_aborts_without_a_change_only_after_a_later_checkpoint() {
+fn watch_may_abort_spuriously_only_after_a_checkpoint_load() {
     for (loaded, rule) in [(0, Some("only a change aborts a WATCH")), (1, None)] {
         let mut story = after_transfers(&[(5, 2)]);
         story.history.loads.push((2, loaded));
