@@ -75,7 +75,7 @@ impl Far {
 }
 
 #[tokio::test]
-async fn packets_that_overtake_each_other_are_not_lost() {
+async fn frames_arrive_despite_packet_reordering() {
     let _place = support::places::beside_another();
     let path = Path { delay: 5 * MS, jitter: 45 * MS, ..Path::CLEAR };
     let mut far = Far::connect(path).await;
@@ -87,7 +87,7 @@ async fn packets_that_overtake_each_other_are_not_lost() {
 }
 
 #[tokio::test]
-async fn packets_that_come_late_twice_or_never_make_no_difference() {
+async fn frames_arrive_in_order_despite_delay_duplication_and_loss() {
     let _place = support::places::beside_another();
     let path =
         Path { jitter: 4 * MS, lost_permille: 30, doubled_permille: 200, mtu: 1500, ..Path::CLEAR };
@@ -102,7 +102,7 @@ async fn packets_that_come_late_twice_or_never_make_no_difference() {
 }
 
 #[tokio::test]
-async fn a_path_that_takes_no_large_packets_any_more_is_noticed() {
+async fn frames_arrive_after_the_path_mtu_shrinks() {
     let _place = support::places::beside_another();
     let clear = Path { delay: MS, ..Path::CLEAR };
     let mut far = Far::connect(clear).await;
@@ -113,7 +113,7 @@ async fn a_path_that_takes_no_large_packets_any_more_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_slow_path_is_filled_and_heartbeats_still_get_through() {
+async fn heartbeats_overtake_bulk_data_on_a_saturated_path() {
     let _place = support::places::beside_another();
     let link = Bottleneck { bits_per_second: 10_000_000, queue_bytes: 60_000 };
     let path = Path { delay: 2 * MS, bottleneck: Some(link), mtu: 1500, ..Path::CLEAR };

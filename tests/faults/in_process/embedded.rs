@@ -150,7 +150,7 @@ async fn replicas_of_several_processes_find_each_other() {
 }
 
 #[tokio::test]
-async fn who_was_cut_off_for_long_gets_a_snapshot() {
+async fn long_isolated_replica_receives_a_snapshot() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let replicas = [1, 2, 3].map(|id| cluster.start(id));
@@ -167,7 +167,7 @@ async fn who_was_cut_off_for_long_gets_a_snapshot() {
 }
 
 #[tokio::test]
-async fn a_link_can_be_cut_one_way() {
+async fn leader_steps_down_when_its_incoming_link_is_cut() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(2);
     let replicas = [1, 2].map(|id| cluster.start(id));
@@ -183,7 +183,7 @@ async fn a_link_can_be_cut_one_way() {
 }
 
 #[tokio::test]
-async fn a_folder_brings_everything_back() {
+async fn replicas_recover_their_state_after_a_restart() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let mut expected = Vec::new();
@@ -204,7 +204,7 @@ async fn a_folder_brings_everything_back() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_comes_back_from_the_others() {
+async fn damaged_snapshot_is_repaired_from_other_replicas() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let replicas = [1, 2, 3].map(|id| cluster.start(id));
@@ -219,7 +219,7 @@ async fn a_damaged_snapshot_comes_back_from_the_others() {
 }
 
 #[tokio::test]
-async fn a_state_machine_may_refuse_its_snapshot() {
+async fn start_fails_if_the_state_machine_rejects_its_snapshot() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(1);
     let replica = cluster.start(1);
@@ -249,7 +249,7 @@ impl StateMachine for Picky {
 }
 
 #[tokio::test]
-async fn an_id_runs_once() {
+async fn unknown_ids_duplicate_starts_and_oversized_commands_are_rejected() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(1);
     assert!(matches!(cluster.try_start(2), Err(StartError::NotAMember(NodeId(2)))));
@@ -262,7 +262,7 @@ async fn an_id_runs_once() {
 }
 
 #[tokio::test]
-async fn whoever_waits_hears_of_the_end() {
+async fn stop_fails_pending_proposals_and_reads() {
     let _place = support::places::beside_another();
     let cluster = Cluster::of(2);
     let replica = cluster.start(1);

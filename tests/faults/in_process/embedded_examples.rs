@@ -18,13 +18,13 @@ mod students;
 const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn leaders_are_killed_and_one_is_cut_off() {
+async fn election_example_survives_killed_and_isolated_leaders() {
     let _place = support::places::undisturbed();
     election::run(2, ELECTED_WITHIN).await.unwrap();
 }
 
 #[tokio::test]
-async fn student_records_survive_trouble() {
+async fn students_example_survives_faults() {
     let _place = support::places::undisturbed();
     students::run(60, ELECTED_WITHIN, 1).await.unwrap();
 }

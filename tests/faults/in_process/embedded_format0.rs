@@ -40,7 +40,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn replicas_go_on_from_their_snapshots_and_logs() {
+async fn replicas_resume_from_released_snapshots_and_logs() {
     let _place = support::places::beside_another();
     let dir = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
