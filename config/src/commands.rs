@@ -10,7 +10,10 @@ use crate::options::*;
 /// A command that starts nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Starter {
-    /// `store up` and `store redis-server`.
+    /// `store redis-server`, however it was invoked. It takes the same options as `store up`, but
+    /// has Redis's defaults.
+    RedisServer,
+    /// `store up`.
     Up,
     /// `store addlb` and `store addsrv`.
     Add(NodeKind),
@@ -24,6 +27,7 @@ impl Starter {
     /// Returns the command with the given name, or `None` if that command does not start nodes.
     pub fn named(name: &str) -> Option<Starter> {
         match name {
+            "redis-server" => Some(Starter::RedisServer),
             "up" => Some(Starter::Up),
             "addlb" => Some(Starter::Add(NodeKind::LoadBalancer)),
             "addsrv" => Some(Starter::Add(NodeKind::Server)),
@@ -33,12 +37,18 @@ impl Starter {
         }
     }
 
+    /// Returns whether the command starts a complete host, that is, a load balancer and servers.
+    /// Only these commands accept Redis's directives.
+    pub(crate) fn starts_host(self) -> bool {
+        matches!(self, Starter::RedisServer | Starter::Up)
+    }
+
     pub(crate) fn takes(self, option: &Definition) -> bool {
         let is_among = |all: &[&Definition]| all.iter().any(|it| it.name == option.name);
         let is_of_host =
             matches!(option.scope, Scope::Node | Scope::Only(_)) && !is_among(&[&EXPECT, &POLICY]);
         match self {
-            Starter::Up => {
+            Starter::RedisServer | Starter::Up => {
                 is_of_host
                     || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &SERVERS, &MEMORY_ONLY])
                     || is_among(&[&IP, &CPORT, &SPORT, &JOIN, &HOST_NAME])
@@ -61,7 +71,7 @@ impl Starter {
     /// Returns the clap arguments for the node options that this command accepts.
     pub fn flags(self) -> Vec<Arg> {
         let heading = match self {
-            Starter::Up => Some("Options for the servers that are started"),
+            Starter::RedisServer | Starter::Up => Some("Options for the servers that are started"),
             Starter::Start => Some("Options to change (all others keep their values)"),
             Starter::Add(_) | Starter::Run => None,
         };

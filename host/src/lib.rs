@@ -1,7 +1,7 @@
 //! Starts, supervises and stops the nodes of a host.
 //!
 //! A *host* is one machine's part of a cluster: usually a load balancer and a server, with their
-//! data directory. [`run::run`] is the entry point of `store redis-server`.
+//! data directory. [`run::serve`] runs the process of `store redis-server`.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -19,6 +19,7 @@ use glob::{MatchOptions, Pattern};
 use line::Line;
 use tools::backup::redis_files::Layout;
 
+use crate::commands::Starter;
 use crate::error::{Error, Result};
 use crate::values::Wanted;
 use crate::{options, piped};
@@ -32,8 +33,6 @@ pub struct RedisConfig {
     /// Whether the load balancer and the server share a process. With several servers, each node
     /// has its own process so that it can fail independently.
     pub is_one_process: bool,
-    /// Whether the command was called as `redis-server`.
-    pub is_server: bool,
     /// Whether `daemonize yes` moves the host's process into the background, where it keeps
     /// supervising the nodes as it would in the foreground.
     pub detaches: bool,
@@ -63,7 +62,6 @@ pub(crate) struct Directives {
     typed: Vec<Line>,
     /// The checked lines, from the lowest precedence to the highest.
     lines: Vec<Line>,
-    is_server: bool,
     config_file: Option<PathBuf>,
     piped: Option<OsString>,
     has_file: bool,
@@ -76,10 +74,10 @@ pub(crate) struct Directives {
 /// line. `redis-server` may be the name of the program or of its subcommand. As with Redis's
 /// container image, the name may be omitted before a flag or a file.
 pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
-    let is_server = |word: &OsString| {
+    let is_program = |word: &OsString| {
         ["redis-server", "valkey-server"].iter().any(|name| Path::new(word).ends_with(name))
     };
-    if let Some(place) = words.iter().take(2).position(is_server) {
+    if let Some(place) = words.iter().take(2).position(is_program) {
         return Some(&words[place + 1..]);
     }
     let first = words.get(1)?.to_str()?;
@@ -91,19 +89,18 @@ pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
 }
 
 impl Directives {
-    /// Extracts Redis's flags from a command line, and returns the remaining arguments and the
-    /// directives. A `redis-server` command line is rewritten to `store up`.
-    pub(crate) fn take(words: Vec<OsString>) -> Result<(Vec<OsString>, Directives)> {
-        let mut taken = Directives { is_server: arguments(&words).is_some(), ..Self::default() };
-        let rest = match arguments(&words) {
-            Some(rest) => rest,
-            None if words.get(1).is_some_and(|word| word == "up") => &words[2..],
-            None => return Ok((words, taken)),
+    /// Extracts Redis's flags from the `arguments` that follow the name of the command `starter`.
+    /// Returns the remaining arguments and the directives.
+    pub(crate) fn take(
+        starter: Starter,
+        arguments: &[OsString],
+    ) -> Result<(Vec<OsString>, Directives)> {
+        let mut taken = Directives::default();
+        let is_ours = |name: &str| {
+            options::find(name).is_some() && !(name == "dir" && starter == Starter::RedisServer)
         };
-        let is_ours =
-            |name: &str| options::find(name).is_some() && !(name == "dir" && taken.is_server);
-        let mut left = vec!["store".into(), "up".into()];
-        let mut rest = rest.iter().peekable();
+        let mut left = Vec::new();
+        let mut rest = arguments.iter().peekable();
         while let Some(word) = rest.next() {
             let Some(mut line) =
                 word.to_str().and_then(Line::of_flag).filter(|it| !is_ours(&it.name))

@@ -15,6 +15,7 @@ use tools::backup::redis_files::{Layout, SavePoint};
 use super::bind::{self, BindAddresses};
 use super::line::Line;
 use super::{Directives, RedisConfig};
+use crate::commands::Starter;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::key::{Definition, Origin};
@@ -26,6 +27,7 @@ const PROTECTED: &str = "protected mode: without a password, only this host is s
 
 struct Translation<'a> {
     all: &'a Directives,
+    starter: Starter,
     options: &'a mut Config,
     redis: RedisConfig,
     /// Whether the directives are a complete configuration, in which case Redis's defaults apply.
@@ -43,6 +45,7 @@ impl Directives {
     /// difference from Redis.
     pub(crate) fn translate(
         &self,
+        starter: Starter,
         options: &mut Config,
         is_demo: bool,
         notes: &mut Vec<String>,
@@ -50,14 +53,14 @@ impl Directives {
         notes.extend_from_slice(&self.warnings);
         let mut it = Translation {
             all: self,
+            starter,
             options,
             redis: RedisConfig {
-                is_server: self.is_server,
                 config_file: self.config_file.clone(),
                 piped: self.piped.clone(),
                 ..RedisConfig::default()
             },
-            is_whole: self.is_server || self.has_file,
+            is_whole: starter == Starter::RedisServer || self.has_file,
             ignored: BTreeMap::new(),
             notes: Vec::new(),
             for_nodes: self.for_nodes(notes)?.join("\n"),
@@ -167,7 +170,9 @@ impl Translation<'_> {
         }
         match all.get("dir") {
             Some(dir) => self.set(dir, &DIR, if is_outer { &outer } else { &inner })?,
-            None if is_outer && all.is_server => self.set_default(&DIR, &outer)?,
+            None if is_outer && self.starter == Starter::RedisServer => {
+                self.set_default(&DIR, &outer)?;
+            }
             None => {}
         }
         if !self.is_whole {
@@ -212,7 +217,7 @@ impl Translation<'_> {
     fn process(&mut self, is_demo: bool) -> Result {
         let all = self.all;
         let detaches = all.is_yes("daemonize");
-        if all.is_server {
+        if self.starter == Starter::RedisServer {
             self.set_default(&SERVERS, "1")?;
             self.redis.is_one_process = self.options.given(SERVERS) == Some(1) && !is_demo;
             let is_systemd = |it: &Line| ["systemd", "auto"].contains(&&*it.shown);

@@ -42,6 +42,9 @@ pub struct HostConfig {
 /// A parsed command line of `store`.
 #[derive(Debug)]
 pub struct Parsed {
+    /// The command, if it starts nodes. Only this field tells `redis-server` from `up`, because
+    /// `matches` names the subcommand `up` for both.
+    pub starter: Option<Starter>,
     /// The parsed command and its arguments. The error either reports an invalid flag or holds the
     /// help text.
     pub matches: std::result::Result<ArgMatches, clap::Error>,
@@ -58,19 +61,35 @@ pub fn of_redis_server(words: &[OsString]) -> Option<&[OsString]> {
 }
 
 /// Returns whether the command line runs `store up` or `store redis-server`.
-pub fn is_up(words: &[OsString]) -> bool {
-    words.get(1).is_some_and(|word| word == "up") || of_redis_server(words).is_some()
+pub fn starts_host(words: &[OsString]) -> bool {
+    find_starter(words).is_some_and(|(starter, _)| starter.starts_host())
 }
 
-/// Parses a command line against the program's `definition`. `redis-server` is treated as the
-/// command `up`.
+/// Returns the command and the arguments after its name, or `None` if the command line does not
+/// start nodes.
+fn find_starter(words: &[OsString]) -> Option<(Starter, &[OsString])> {
+    match redis::arguments(words) {
+        Some(arguments) => Some((Starter::RedisServer, arguments)),
+        None => Some((Starter::named(words.get(1)?.to_str()?)?, &words[2..])),
+    }
+}
+
+/// Parses a command line against the program's `definition`. `redis-server` takes the options of
+/// `up`, so its arguments are parsed against the definition of that subcommand.
 ///
 /// # Errors
 /// An environment variable, a file, or a memcached or Redis flag is invalid.
 pub fn parse(definition: Command, words: Vec<OsString>, variables: &Variables) -> Result<Parsed> {
-    let (mut words, directives) = Directives::take(words)?;
+    let found = find_starter(&words);
+    let starter = found.map(|(starter, _)| starter);
+    let (mut words, directives) = match found {
+        Some((starter, arguments)) if starter.starts_host() => {
+            let (left, directives) = Directives::take(starter, arguments)?;
+            ([vec!["store".into(), "up".into()], left].concat(), directives)
+        }
+        _ => (words, Directives::default()),
+    };
     let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
-    let starter = Starter::named(name);
     let mut notes = Vec::new();
     match definition.find_subcommand(name) {
         None => memcached_flags::refuse_without_command(&words)?,
@@ -88,7 +107,7 @@ pub fn parse(definition: Command, words: Vec<OsString>, variables: &Variables) -
         }
         None => HostConfig::default(),
     };
-    Ok(Parsed { matches, host, notes })
+    Ok(Parsed { starter, matches, host, notes })
 }
 
 struct Sources<'a> {
@@ -107,18 +126,18 @@ impl Sources<'_> {
             return Ok(HostConfig { options, ..HostConfig::default() });
         }
         notes.extend(self.variables.misspelt());
-        let is_up = self.starter == Starter::Up;
         let mut named = self.named_file();
-        let redis_conf = named.take_if(|it| is_up && redis::is_of_redis(it));
+        let redis_conf = named.take_if(|it| self.starter.starts_host() && redis::is_of_redis(it));
         self.add(&mut options, |option| self.variables.value(option))?;
         if let Some(path) = named.or(self.variables.find("config").map(|(_, it)| Path::new(it))) {
             self.add_file(&mut options, path)?;
         }
         let mut redis = RedisConfig::default();
-        if is_up {
+        if self.starter.starts_host() {
             let files = redis_conf.into_iter().chain(self.typed("redis_conf").map(Path::new));
             directives.read(files, |name| self.variables.find(name))?;
-            redis = directives.translate(&mut options, self.typed("demo").is_some(), notes)?;
+            let is_demo = self.typed("demo").is_some();
+            redis = directives.translate(self.starter, &mut options, is_demo, notes)?;
         } else if self.starter != Starter::Start && self.variables.find("requirepass").is_some() {
             let why = "only the command up takes it: use --auth-file instead";
             return Err(Error(format!("STORE_REQUIREPASS: requirepass: {why}")));
@@ -196,7 +215,7 @@ impl Sources<'_> {
                 // `store start` starts several nodes, and each needs its own ports.
                 Starter::Start => option.is_exclusive,
                 Starter::Run => option.name == DEAD_AFTER.name,
-                Starter::Up | Starter::Add(_) => {
+                Starter::RedisServer | Starter::Up | Starter::Add(_) => {
                     option.name == FOREGROUND.name
                         && self.typed("json").or(self.typed("demo")).is_some()
                 }
@@ -216,8 +235,10 @@ impl Sources<'_> {
         self.add(options, |option| {
             let kind = match self.starter {
                 Starter::Add(kind) => kind,
-                Starter::Up if option.is_exclusive => NodeKind::LoadBalancer,
-                Starter::Up | Starter::Run | Starter::Start => NodeKind::Server,
+                Starter::RedisServer | Starter::Up if option.is_exclusive => NodeKind::LoadBalancer,
+                Starter::RedisServer | Starter::Up | Starter::Run | Starter::Start => {
+                    NodeKind::Server
+                }
             };
             file.value(option, Some(kind), true)
         })
@@ -226,7 +247,7 @@ impl Sources<'_> {
     /// Checks the options that require other options, whichever source set them.
     fn check(&self, options: &mut Config, redis: &RedisConfig) -> Result {
         let needs = |one: &str, other: &str| Err(Error(format!("--{one} needs --{other}")));
-        if self.starter == Starter::Up && !options.get(FOREGROUND) {
+        if self.starter.starts_host() && !options.get(FOREGROUND) {
             if options.origin(JOIN) != Some(Origin::Typed) {
                 // A `join` from the file or the environment is meant for `addsrv` and `addlb`.
                 options.unset(JOIN);

@@ -30,7 +30,7 @@ pub fn is_daemon() -> bool {
 ///
 /// The host shares the data directory's `lock` until it listens for commands, so that `store down`
 /// finds it even if this command is killed.
-pub(super) fn daemonize(lock: Option<CommandLock>) -> CommandResult {
+pub fn daemonize(lock: Option<CommandLock>) -> CommandResult {
     let has_disk = lock.is_some();
     let spawn = move || -> io::Result<_> {
         let (output, writer) = io::pipe()?;

@@ -59,6 +59,8 @@ enum State {
 
 struct Host<'a> {
     process: &'a Foreground,
+    /// The command that started this process.
+    command: Launcher,
     /// The options as they were given.
     given: Config,
     /// The configuration with the current addresses of all names.
@@ -79,10 +81,11 @@ struct Host<'a> {
 /// running.
 pub(super) fn live(
     config: HostConfig,
+    command: Launcher,
     process: &Foreground,
     has_started: &AtomicBool,
 ) -> CommandResult {
-    let mut host = Host::new(config, process)?;
+    let mut host = Host::new(config, command, process)?;
     let mut state = State::Locating;
     loop {
         debug!(?state, "the host changes its state");
@@ -99,7 +102,11 @@ pub(super) fn live(
 }
 
 impl<'a> Host<'a> {
-    fn new(mut config: HostConfig, process: &'a Foreground) -> CommandResult<Self> {
+    fn new(
+        mut config: HostConfig,
+        command: Launcher,
+        process: &'a Foreground,
+    ) -> CommandResult<Self> {
         let data_dir = &process.data_dir;
         match process.memory() {
             Some(_) => info!("the data are in memory only, and are lost when this process exits"),
@@ -115,6 +122,7 @@ impl<'a> Host<'a> {
         }
         Ok(Host {
             process,
+            command,
             given: options.clone(),
             is_part: launch::is_part(options, data_dir)?,
             is_resumed: reexec::began_empty().is_some(),
@@ -161,8 +169,8 @@ impl<'a> Host<'a> {
             redis.pidfile.iter().for_each(|path| PidFile::write(path));
             return Ok(State::Joining);
         }
-        let typed = if redis.is_server { Launcher::RedisServer } else { Launcher::UpInForeground };
-        Launcher::record(data_dir.dir(), Some(&Launcher::of_process().unwrap_or(typed)));
+        let launcher = Launcher::of_process().unwrap_or_else(|| self.command.clone());
+        Launcher::record(data_dir.dir(), Some(&launcher));
         // Other hosts may join from now on.
         self.given.is_alone = false;
         if redis.is_one_process {
@@ -241,9 +249,9 @@ impl<'a> Host<'a> {
     /// restarted, because clients must notice that the data is gone.
     fn check_ended_nodes(&self) -> CommandResult {
         match self.process.memory() {
-            Some(_) => {
-                Err(Failure::refused("a node has exited, and the in-memory data is lost: the log says why"))
-            }
+            Some(_) => Err(Failure::refused(
+                "a node has exited, and the in-memory data is lost: the log says why",
+            )),
             // No command could find this daemon any more, so it would run forever.
             None if daemon::is_daemon()
                 && !self.process.data_dir.dir().exists()

@@ -30,7 +30,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Long options that are also accepted with a single dash.
 const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "lbport"];
 
-/// The commands that create node directories, in addition to the forms of `up`.
+/// The commands that create node directories, in addition to `redis-server` and `up`.
 const MAKING_NODES: [&str; 4] = ["addlb", "addsrv", "run", "restore"];
 
 fn main() -> ExitCode {
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         emit!("store {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    let makes_nodes = sources::is_up(&words)
+    let makes_nodes = sources::starts_host(&words)
         || words.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
     if let Err(error) = process::image_user::drop_privileges(makes_nodes) {
         complain!("store: cannot drop root privileges: {error}; give the container a user");

@@ -1,5 +1,5 @@
 //! The two help pages that clap cannot derive from the definitions: the grouped list of commands,
-//! and the page for `store redis-server`, which is a form of `store up`.
+//! and the page for `store redis-server`, which shares the definition of `store up`.
 
 use clap::{Arg, Command};
 

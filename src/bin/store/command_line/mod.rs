@@ -14,9 +14,9 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 pub(crate) use cluster::*;
-use config::HostConfig;
 use config::sources::{self, Parsed, Variables};
 use config::values::data_folder;
+use config::{HostConfig, Starter};
 pub(crate) use files::*;
 pub(crate) use host::operator::{ClusterArgs, DataDirArgs};
 use host::output::CommandResult;
@@ -58,6 +58,10 @@ pub(crate) struct Cli {
 /// The subcommands of `store`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// `store redis-server`. It has no clap definition of its own: [`parse`] reads its arguments
+    /// with the definition of `up`, and `help` adds its help page.
+    #[command(skip)]
+    RedisServer(UpArgs),
     /// Run a complete cluster on this machine: a load balancer and servers
     Up(UpArgs),
     /// Add a load balancer as a background process
@@ -143,15 +147,19 @@ pub(crate) fn parse(
     variables: &Variables,
 ) -> CommandResult<Result<Invocation, clap::Error>> {
     let definition = || help::with_pages(Cli::command());
-    let is_redis_server = sources::of_redis_server(&words).is_some();
-    let Parsed { matches, host: config, notes } = sources::parse(definition(), words, variables)?;
+    let Parsed { starter, matches, host: config, notes } =
+        sources::parse(definition(), words, variables)?;
     let matches = match matches {
-        Err(help) if is_redis_server && !help.use_stderr() => {
+        Err(help) if starter == Some(Starter::RedisServer) && !help.use_stderr() => {
             definition().try_get_matches_from(["store", "redis-server", "--help"])
         }
         other => other,
     };
-    Ok(matches.and_then(|it| Cli::from_arg_matches(&it)).map(|Cli { mut command }| {
+    Ok(matches.and_then(|it| Cli::from_arg_matches(&it)).map(|Cli { command }| {
+        let mut command = match (starter, command) {
+            (Some(Starter::RedisServer), Command::Up(args)) => Command::RedisServer(args),
+            (_, command) => command,
+        };
         if let Some((args, (_, dir))) = command.data_dir().zip(variables.find("dir")) {
             args.dir.get_or_insert_with(|| data_folder(dir.into()));
         }

@@ -82,7 +82,8 @@ impl Invocation {
         }
         let data_dir = self.dir().unwrap_or_else(|| DEFAULT_DIR.into());
         match &self.command {
-            Command::Up(_)
+            Command::RedisServer(_)
+            | Command::Up(_)
             | Command::Addlb(_)
             | Command::Addsrv(_)
             | Command::Start(_)

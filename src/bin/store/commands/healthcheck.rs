@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// only 0 and 1.
 pub(crate) fn run() -> CommandResult {
     let lines = command_lines()?;
-    let Some((up, _)) = lines.iter().find(|(_, words)| sources::is_up(words)) else {
+    let Some((up, _)) = lines.iter().find(|(_, words)| sources::starts_host(words)) else {
         return Ok(());
     };
     let lbs = lines.values().filter(|words| words.get(1).is_some_and(|word| word == "addlb"));

@@ -16,6 +16,7 @@ mod migrate;
 mod pre_stop;
 mod rebalance;
 mod recover;
+mod redis_server;
 mod removelb;
 mod removesrv;
 mod reset_time;
@@ -40,6 +41,7 @@ use crate::command_line::Command;
 /// Runs `command`. `host` is the configuration for any nodes that it starts.
 pub(crate) fn dispatch(command: Command, host: HostConfig) -> CommandResult {
     match command {
+        Command::RedisServer(args) => redis_server::run(&args, host),
         Command::Up(args) => up::run(&args, host),
         Command::Healthcheck => healthcheck::run(),
         Command::PreStop(args) => pre_stop::run(&args),

@@ -15,6 +15,7 @@ use host::launch::{self, Launch};
 use host::operator::{Cluster, access, query};
 use host::output::{CommandResult, Failure, say};
 use host::process::lifeline;
+use host::run::{self, Mode};
 use host::supervisor::{Background, Supervisor};
 use nodes::Nodes;
 
@@ -30,15 +31,36 @@ const LEADER_TIMEOUT_WITH_USERS: Duration = Duration::from_secs(120);
 /// The interval between checks for a leader.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Runs `store up` or `store redis-server`.
-pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
+/// Runs `store up`.
+pub(crate) fn run(args: &UpArgs, mut config: HostConfig) -> CommandResult {
     let began = Instant::now();
+    check_demo(args, &config)?;
+    let data_dir = run::prepare(&mut config)?;
+    match Mode::choose(&config, &data_dir)? {
+        Mode::Serve => run::serve(config, &data_dir, Launcher::UpInForeground),
+        // `store up` daemonizes only with `--memory-only`, whose nodes must share a process.
+        Mode::Daemonize(lock) => run::daemonize(lock),
+        Mode::NodesOnly => start_cluster(args, config, began),
+    }
+}
+
+/// Rejects `--demo` together with `--memory-only`, because the demo needs several servers.
+pub(super) fn check_demo(args: &UpArgs, config: &HostConfig) -> CommandResult {
     if args.demo && config.options.get(MEMORY_ONLY) {
         return Err(Failure::usage(
             "with --memory-only, one server runs alone: leave out either that or --demo",
         ));
     }
-    let Some(mut config) = host::run::run(config)? else { return Ok(()) };
+    Ok(())
+}
+
+/// Starts the nodes that are not running, waits until the cluster serves, and runs the demo if it
+/// was requested. The printed times count from `began`.
+pub(super) fn start_cluster(
+    args: &UpArgs,
+    mut config: HostConfig,
+    began: Instant,
+) -> CommandResult {
     let data_dir = &DataDir::at(&config.options.dir())?;
     launch::prepare(&mut config, data_dir)?;
     let (lb, mut processes) = start(&config, data_dir)?;
