@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::arguments::is;
+use super::category;
 use super::draft::{Answer, Reply};
 use super::errors::SYNTAX_ERROR;
 use super::spec::{Access, Keys, Rule, Spec};
@@ -106,7 +107,7 @@ fn info(spec: &Spec) -> Reply {
         _ => [0; 3],
     };
     parts.extend(range.map(Reply::count));
-    parts.push(set_of(labels::categories(spec)));
+    parts.push(set_of(category::names(labels::categories(spec))));
     let tips = labels::tips(spec).map(Reply::bulk).collect();
     parts.extend([tips, key_specifications(spec)].map(Reply::Set));
     parts.push(Reply::Array(spec.subcommands().map(info).collect()));

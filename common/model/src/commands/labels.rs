@@ -4,42 +4,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::acl::selector::CATEGORIES;
 use super::arguments::is;
+use super::category::{self, Categories};
 use super::spec::{
-    Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
+    ADMIN, Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
 };
-
-/// The ACL category for each group title in the command table.
-const TITLES: &[(&str, &str)] = &[
-    ("strings", "@string"),
-    ("numbers", "@string"),
-    ("keys", "@keyspace"),
-    ("expiry", "@keyspace"),
-    ("hashes", "@hash"),
-    ("lists", "@list"),
-    ("sets", "@set"),
-    ("sorted sets", "@sortedset"),
-    ("geo", "@geo"),
-    ("streams", "@stream"),
-    ("bits", "@bitmap"),
-    ("HyperLogLog", "@hyperloglog"),
-    ("channels", "@pubsub"),
-    ("transactions", "@transaction"),
-    ("scripts", "@scripting"),
-    ("the connection", "@connection"),
-];
-
-/// Commands whose categories differ from those implied by their group title.
-const OTHER_CATEGORIES: &[(&str, &str)] = &[
-    ("sort sort_ro", "@set @sortedset @list @dangerous"),
-    ("flushall flushdb keys restore swapdb", "@keyspace @dangerous"),
-    ("dbsize", "@keyspace"),
-    ("readonly readwrite wait waitaof", "@connection"),
-    ("info", "@dangerous"),
-    ("lastsave role", "@admin @dangerous"),
-    ("memory pubsub|help", ""),
-];
 
 /// Commands and their key flags. If the first key's flags differ from the others', the two are
 /// separated by `/`.
@@ -155,10 +124,10 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
         ("write", is_write(spec)),
         ("readonly", is_read_only(spec)),
         ("denyoom", spec.has(DENY_OOM)),
-        ("admin", is_admin(spec)),
+        ("admin", spec.has(ADMIN)),
         ("pubsub", is_for_channels(spec)),
         ("noscript", spec.has(NO_SCRIPT) && !is_help(spec) && !among(FOR_SCRIPTS)),
-        ("blocking", spec.has(BLOCKING) || among("wait waitaof")),
+        ("blocking", spec.has(BLOCKING) || spec.declares(category::BLOCKING)),
         ("loading", needs_no_data || among("memory|malloc-stats memory|purge")),
         ("stale", needs_no_data || runs_script || may_be_stale),
         ("skip_monitor", runs_script),
@@ -175,21 +144,18 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
 }
 
-/// Returns a command's ACL categories, in Redis's order.
-pub(super) fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
-    let title = spec.title();
-    let by_title = || TITLES.iter().find(|row| row.0 == title).map(|row| row.1);
-    let own = look_up(spec, OTHER_CATEGORIES).or_else(by_title).filter(|_| !is_container(spec));
+/// Returns the ACL categories of a command: those that its row declares, and those that follow from
+/// its flags.
+pub(super) fn categories(spec: &Spec) -> Categories {
     let implied = flags(spec).map(|flag| match flag {
-        "write" => "@write",
-        "readonly" if spec.access != Access::Script => "@read",
-        "admin" => "@admin @dangerous",
-        "blocking" => "@blocking",
-        _ => "",
+        "write" => category::WRITE,
+        "readonly" if spec.access != Access::Script => category::READ,
+        "admin" => category::ADMIN | category::DANGEROUS,
+        "blocking" => category::BLOCKING,
+        _ => 0,
     });
-    let speed = if spec.has(FAST) { "@fast" } else { "@slow" };
-    let all: Vec<_> = implied.chain(own).chain([speed]).flat_map(|it| it.split(' ')).collect();
-    CATEGORIES.split(' ').filter(move |category| all.contains(category))
+    let speed = if spec.has(FAST) { category::FAST } else { category::SLOW };
+    implied.fold(spec.categories | speed, |all, more| all | more)
 }
 
 /// Returns the flags for the broadest access that a command may need to its first key and to its
@@ -228,9 +194,9 @@ pub(super) fn tips(spec: &Spec) -> impl Iterator<Item = &'static str> {
 }
 
 fn is_write(spec: &Spec) -> bool {
-    let changes_no_data = is_for_channels(spec) || is_admin(spec) || is_among(spec, "script");
-    spec.access == Access::Write && !changes_no_data
-        || is_among(spec, "function|delete function|flush function|load function|restore")
+    // These commands need a log entry here, but Redis does not count them as writes.
+    let changes_no_data = spec.has(ADMIN) || spec.declares(category::PUBSUB | category::SCRIPTING);
+    spec.access == Access::Write && !changes_no_data || spec.declares(category::WRITE)
 }
 
 fn is_read_only(spec: &Spec) -> bool {
@@ -238,19 +204,8 @@ fn is_read_only(spec: &Spec) -> bool {
     spec.has(READ_ONLY) || reads_keys && spec.verb.is_none() && !is_for_channels(spec)
 }
 
-fn is_admin(spec: &Spec) -> bool {
-    !is_help(spec)
-        && is_among(
-            spec,
-            "acl|list acl|users bgrewriteaof bgsave client|kill client|list client|unblock config \
-             latency module monitor replconf save shutdown slowlog sync acl|deluser acl|dryrun \
-             acl|getuser acl|load acl|log acl|save acl|setuser client|no-evict client|pause \
-             client|unpause",
-        )
-}
-
 fn is_for_channels(spec: &Spec) -> bool {
-    !is_help(spec) && spec.title() == "channels"
+    spec.declares(category::PUBSUB)
 }
 
 /// Returns whether Redis accepts the command while loading its data or after losing its master.
@@ -268,10 +223,6 @@ fn is_help(spec: &Spec) -> bool {
 /// Returns whether the command requires a subcommand.
 fn is_container(spec: &Spec) -> bool {
     matches!(spec.rule, Rule::Family(_)) && spec.arity != -1
-}
-
-fn look_up(spec: &Spec, table: &[(&str, &'static str)]) -> Option<&'static str> {
-    table.iter().find(|row| is_among(spec, row.0)).map(|row| row.1)
 }
 
 /// Returns whether the command or its parent command is in the space-separated list `names`.

@@ -16,6 +16,7 @@
 
 pub mod acl;
 mod arguments;
+mod category;
 mod demand;
 mod description;
 mod docs;

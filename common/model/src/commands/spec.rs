@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::arguments::{integer, is};
+use super::category::Categories;
 use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Footprint, Interpreter, Reply};
 use super::errors::not_upgraded;
 use crate::operation::TopicKind;
@@ -80,6 +81,8 @@ pub(super) const READ_ONLY: Flags = 1 << 15;
 pub(super) const PUBLISHES: Flags = 1 << 24;
 /// The arguments are another command, and the permissions are checked for that inner command.
 pub(super) const WRAPS: Flags = 1 << 25;
+/// Redis's `admin` flag, which implies the categories `@admin` and `@dangerous`.
+pub(super) const ADMIN: Flags = 1 << 26;
 
 /// The flag bits from this position up hold a format version: see `since`.
 const SINCE_SHIFT: u32 = 56;
@@ -105,6 +108,8 @@ pub struct Spec {
     /// server.
     pub verb: Option<Verb>,
     flags: Flags,
+    /// The ACL categories that do not follow from the flags.
+    pub(super) categories: Categories,
     since: u32,
     pub(super) rule: Rule,
 }
@@ -113,7 +118,17 @@ pub struct Spec {
 impl Spec {
     const fn new(name: &'static str, arity: i32, keys: &'static [Keys], rule: Rule) -> Spec {
         let since = COLLECTIONS;
-        Spec { name, arity, access: Access::Read, keys, verb: None, flags: 0, since, rule }
+        Spec {
+            name,
+            arity,
+            access: Access::Read,
+            keys,
+            verb: None,
+            flags: 0,
+            categories: 0,
+            since,
+            rule,
+        }
     }
 
     pub(super) const fn read(
@@ -162,6 +177,16 @@ impl Spec {
     /// Lets the handler answer the command, outside of `MULTI` and scripts.
     pub(super) const fn by(self, verb: Verb) -> Spec {
         Spec { verb: Some(verb), ..self }
+    }
+
+    /// Declares the command's ACL categories, apart from those that follow from its flags.
+    pub(super) const fn acl(self, categories: Categories) -> Spec {
+        Spec { categories, ..self }
+    }
+
+    /// Returns whether the row declares any of these categories.
+    pub(super) fn declares(&self, categories: Categories) -> bool {
+        self.categories & categories != 0
     }
 
     /// Lets the handler also answer this command when it is sent without a subcommand.

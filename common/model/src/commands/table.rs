@@ -119,13 +119,6 @@ impl Spec {
         FAMILIES.iter().flat_map(|(_, family)| *family)
     }
 
-    /// Returns the title of the command's row in the manual's table.
-    pub(super) fn title(&self) -> &'static str {
-        let name = self.first_word();
-        let row = FAMILIES.iter().find(|(_, family)| family.iter().any(|spec| spec.name == name));
-        row.map_or("", |(title, _)| title)
-    }
-
     /// Returns the command's name without the subcommand.
     pub fn first_word(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(first, _)| first)

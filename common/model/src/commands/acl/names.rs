@@ -4,8 +4,9 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::selector::{CATEGORIES, KeyUse, SYNTAX, category_bit};
+use super::selector::{KeyUse, SYNTAX};
 use crate::commands::arguments::is;
+use crate::commands::category;
 use crate::commands::labels;
 use crate::commands::spec::Spec;
 
@@ -45,14 +46,13 @@ pub(super) struct Traits {
 /// Returns the traits of a command, or `None` if it is not available to Redis clients.
 pub(super) fn traits(name: &str) -> Option<Traits> {
     static ALL: LazyLock<HashMap<&str, Traits>> = LazyLock::new(|| {
-        let bits = |spec: &Spec| labels::categories(spec).map(category_bit).sum::<u32>();
         let mut all = HashMap::new();
         for outer in Spec::all() {
-            let shared = bits(outer);
+            let shared = labels::categories(outer);
             for spec in outer.subcommands().chain([outer]) {
                 let flags = labels::key_flags(spec);
                 let varies = flags[0].contains("variable_flags");
-                let categories = shared | bits(spec);
+                let categories = shared | labels::categories(spec);
                 all.insert(spec.name, Traits { categories, keys: flags.map(key_use), varies });
             }
         }
@@ -81,7 +81,7 @@ pub(super) fn check(rule: &str) -> Result<(), &'static str> {
     let Some(name) = rule.strip_prefix(['+', '-']).map(str::to_ascii_lowercase) else {
         return Ok(());
     };
-    if name == "@all" || name == CHANGES || category_bit(&name) != 0 || is_command(&name) {
+    if name == "@all" || name == CHANGES || category::named(&name) != 0 || is_command(&name) {
         return Ok(());
     }
     let parts = name.rsplit_once('|').filter(|it| rule.starts_with('+') && is_command(it.0));
@@ -99,11 +99,12 @@ pub(super) fn check(rule: &str) -> Result<(), &'static str> {
 
 /// Returns the names of all categories, without the leading `@`.
 pub fn categories() -> impl Iterator<Item = &'static str> {
-    CATEGORIES.split(' ').map(|name| &name[1..])
+    category::NAMES.iter().map(|name| &name[1..])
 }
 
 /// Returns the names of the commands and subcommands in a category.
-pub fn commands_in(category: &[u8]) -> impl Iterator<Item = &'static str> {
+pub fn commands_in(name: &[u8]) -> impl Iterator<Item = &'static str> {
     let all = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
-    all.filter(|spec| labels::categories(spec).any(|it| is(category, &it[1..]))).map(|it| it.name)
+    all.filter(|spec| category::names(labels::categories(spec)).any(|it| is(name, &it[1..])))
+        .map(|it| it.name)
 }

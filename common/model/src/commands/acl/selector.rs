@@ -1,11 +1,7 @@
 //! ACL selectors. A selector permits a set of commands on a set of keys and channels.
 
+use crate::commands::category;
 use crate::commands::glob;
-
-/// All categories, in Redis's order.
-pub(crate) const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @string \
-    @bitmap @hyperloglog @geo @stream @pubsub @admin @fast @slow @blocking @dangerous @connection \
-    @transaction @scripting";
 
 pub(super) const SYNTAX: &str = "Syntax error";
 
@@ -15,11 +11,6 @@ const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allk
 const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) \
     is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of \
     channels";
-
-/// Returns the bit for a category such as `@read`, or 0 if the category is unknown.
-pub(super) fn category_bit(name: &str) -> u32 {
-    CATEGORIES.split(' ').position(|it| it == name).map_or(0, |place| 1 << place)
-}
 
 /// How a command accesses a key. If neither flag is set, the command only queries the key's type,
 /// size or existence.
@@ -107,7 +98,7 @@ impl Selector {
             (_, Some(sign @ (b'+' | b'-'))) => {
                 let name = lower[1..].to_owned();
                 self.commands.retain(|old| !is_within(&old.name, &name));
-                let category = category_bit(&name);
+                let category = category::named(&name);
                 self.commands.push(CommandRule { allows: sign == b'+', name, category });
             }
             _ => return Err(SYNTAX),

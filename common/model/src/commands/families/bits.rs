@@ -9,19 +9,22 @@ use collections::types::StringView;
 use super::overlay::Overlay;
 use super::strings::{string, value_of};
 use crate::commands::arguments::{integer, is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{DENY_OOM, FAST, Keys, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("setbit", 4, ONE_KEY, setbit).with(DENY_OOM),
-    Spec::read("getbit", 3, ONE_KEY, getbit).with(FAST),
-    Spec::read("bitcount", -2, ONE_KEY, bitcount),
-    Spec::read("bitpos", -3, ONE_KEY, bitpos),
-    Spec::write("bitop", -4, &[Keys::Range { first: 2, last: -1, step: 1 }], bitop).with(DENY_OOM),
-    Spec::write("bitfield", -2, ONE_KEY, bitfield).with(DENY_OOM),
-    Spec::read("bitfield_ro", -2, ONE_KEY, bitfield_ro).with(FAST),
+    Spec::write("setbit", 4, ONE_KEY, setbit).with(DENY_OOM).acl(category::BITMAP),
+    Spec::read("getbit", 3, ONE_KEY, getbit).with(FAST).acl(category::BITMAP),
+    Spec::read("bitcount", -2, ONE_KEY, bitcount).acl(category::BITMAP),
+    Spec::read("bitpos", -3, ONE_KEY, bitpos).acl(category::BITMAP),
+    Spec::write("bitop", -4, &[Keys::Range { first: 2, last: -1, step: 1 }], bitop)
+        .with(DENY_OOM)
+        .acl(category::BITMAP),
+    Spec::write("bitfield", -2, ONE_KEY, bitfield).with(DENY_OOM).acl(category::BITMAP),
+    Spec::read("bitfield_ro", -2, ONE_KEY, bitfield_ro).with(FAST).acl(category::BITMAP),
 ];
 
 fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -9,6 +9,7 @@ use collections::packing::take_bytes;
 use collections::types::Hash;
 
 use crate::commands::arguments::{integer, is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Item, Open, Reply, may_hear, may_subscribe};
 use crate::commands::errors::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting};
 use crate::commands::glob;
@@ -20,14 +21,14 @@ use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
 use crate::operation::{Audience, CHANNELS_DB, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST),
-    Spec::write("spublish", 3, ONE_KEY, spublish).with(PUBLISHES | FAST),
-    Spec::connection("subscribe", -2, NO_KEY, Verb::Subscribe(Channel)),
-    Spec::connection("psubscribe", -2, NO_KEY, Verb::Subscribe(Pattern)),
-    Spec::connection("ssubscribe", -2, ALL_KEYS, Verb::Subscribe(Shard)),
-    Spec::connection("unsubscribe", -1, NO_KEY, Verb::Unsubscribe(Channel)),
-    Spec::connection("punsubscribe", -1, NO_KEY, Verb::Unsubscribe(Pattern)),
-    Spec::connection("sunsubscribe", -1, ALL_KEYS, Verb::Unsubscribe(Shard)),
+    Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST).acl(category::PUBSUB),
+    Spec::write("spublish", 3, ONE_KEY, spublish).with(PUBLISHES | FAST).acl(category::PUBSUB),
+    Spec::connection("subscribe", -2, NO_KEY, Verb::Subscribe(Channel)).acl(category::PUBSUB),
+    Spec::connection("psubscribe", -2, NO_KEY, Verb::Subscribe(Pattern)).acl(category::PUBSUB),
+    Spec::connection("ssubscribe", -2, ALL_KEYS, Verb::Subscribe(Shard)).acl(category::PUBSUB),
+    Spec::connection("unsubscribe", -1, NO_KEY, Verb::Unsubscribe(Channel)).acl(category::PUBSUB),
+    Spec::connection("punsubscribe", -1, NO_KEY, Verb::Unsubscribe(Pattern)).acl(category::PUBSUB),
+    Spec::connection("sunsubscribe", -1, ALL_KEYS, Verb::Unsubscribe(Shard)).acl(category::PUBSUB),
     Spec::family("pubsub", PUBSUB),
     Spec::write("channels.register", -4, NO_KEY, register).with(INTERNAL | FULL_RIGHTS),
     Spec::write("channels.drop", 3, NO_KEY, drop_port).with(INTERNAL | FULL_RIGHTS),
@@ -36,12 +37,16 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 const PUBSUB: &[Spec] = &[
-    Spec::read("pubsub|channels", -2, NO_KEY, |draft, words| list(draft, words, Channel)),
+    Spec::read("pubsub|channels", -2, NO_KEY, |draft, words| list(draft, words, Channel))
+        .acl(category::PUBSUB),
     Spec::read("pubsub|help", 2, NO_KEY, help),
-    Spec::read("pubsub|numpat", 2, NO_KEY, numpat),
-    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, words| numsub(draft, words, Channel)),
-    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, words| list(draft, words, Shard)),
-    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard)),
+    Spec::read("pubsub|numpat", 2, NO_KEY, numpat).acl(category::PUBSUB),
+    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, words| numsub(draft, words, Channel))
+        .acl(category::PUBSUB),
+    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, words| list(draft, words, Shard))
+        .acl(category::PUBSUB),
+    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard))
+        .acl(category::PUBSUB),
 ];
 
 /// Validates a channel name.

@@ -12,7 +12,9 @@ use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, not_upgraded, quoting};
 use crate::commands::glob;
-use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since};
+use crate::commands::spec::{
+    ADMIN, ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since,
+};
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::{DATABASES, FIRST_HIGH_DB};
 use crate::settings::directives::{self, Directive, REDACTED};
@@ -25,16 +27,20 @@ use crate::version::ACLS;
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG).with(FORMAT_3)];
 
 const CONFIG: &[Spec] = &[
-    Spec::read("config|get", -3, NO_KEY, config_get).with(NO_SCRIPT | FORMAT_3).by(Verb::ConfigGet),
+    Spec::read("config|get", -3, NO_KEY, config_get)
+        .with(NO_SCRIPT | FORMAT_3 | ADMIN)
+        .by(Verb::ConfigGet),
     Spec::write("config|set", -4, NO_KEY, config_set)
-        .with(NO_SCRIPT | FULL_RIGHTS)
+        .with(NO_SCRIPT | FULL_RIGHTS | ADMIN)
         .by(Verb::Configure),
     Spec::connection("config|help", 2, NO_KEY, Verb::Node),
     // The client's node writes the files. A node of an earlier release forwards the command to the
     // server instead.
-    Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT).by(Verb::Node),
+    Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK))
+        .with(NO_SCRIPT | ADMIN)
+        .by(Verb::Node),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
-        .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5))
+        .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5) | ADMIN)
         .by(Verb::ResetStats),
 ];
 

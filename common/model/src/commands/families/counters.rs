@@ -4,17 +4,24 @@ use bytes::Bytes;
 
 use super::strings::{changed, string};
 use crate::commands::arguments::{integer, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("incrby", 3, ONE_KEY, incrby).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("decrby", 3, ONE_KEY, decrby).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
+    Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("incrby", 3, ONE_KEY, incrby)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::STRING),
+    Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("decrby", 3, ONE_KEY, decrby)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::STRING),
+    Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::STRING),
 ];
 
 pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");

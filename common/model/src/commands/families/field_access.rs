@@ -10,15 +10,16 @@ use super::field_expiry::{LATEST_MS, keep_pace};
 use super::hashes::{open, value, value_or_nil};
 use super::strings::Lifetime;
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec, since};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hgetex", -5, ONE_KEY, hgetex).with(FAST | since(5)),
-    Spec::write("hsetex", -6, ONE_KEY, hsetex).with(DENY_OOM | FAST | since(5)),
-    Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST | since(5)),
+    Spec::write("hgetex", -5, ONE_KEY, hgetex).with(FAST | since(5)).acl(category::HASH),
+    Spec::write("hsetex", -6, ONE_KEY, hsetex).with(DENY_OOM | FAST | since(5)).acl(category::HASH),
+    Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST | since(5)).acl(category::HASH),
 ];
 
 const WRONG_COUNT: Reply = Reply::fixed_error(

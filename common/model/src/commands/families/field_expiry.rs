@@ -8,20 +8,21 @@ use collections::types::Hash;
 
 use super::expiry::{Unit, invalid_time};
 use crate::commands::arguments::{count_from, is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Budget, Draft, Reply};
 use crate::commands::spec::{FAST, INTERNAL, ONE_KEY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hexpire", -6, ONE_KEY, hexpire).with(FAST),
-    Spec::write("hpexpire", -6, ONE_KEY, hpexpire).with(FAST),
-    Spec::write("hexpireat", -6, ONE_KEY, hexpireat).with(FAST),
-    Spec::write("hpexpireat", -6, ONE_KEY, hpexpireat).with(FAST),
-    Spec::write("hpersist", -5, ONE_KEY, hpersist).with(FAST),
-    Spec::read("httl", -5, ONE_KEY, httl).with(FAST),
-    Spec::read("hpttl", -5, ONE_KEY, hpttl).with(FAST),
-    Spec::read("hexpiretime", -5, ONE_KEY, hexpiretime).with(FAST),
-    Spec::read("hpexpiretime", -5, ONE_KEY, hpexpiretime).with(FAST),
+    Spec::write("hexpire", -6, ONE_KEY, hexpire).with(FAST).acl(category::HASH),
+    Spec::write("hpexpire", -6, ONE_KEY, hpexpire).with(FAST).acl(category::HASH),
+    Spec::write("hexpireat", -6, ONE_KEY, hexpireat).with(FAST).acl(category::HASH),
+    Spec::write("hpexpireat", -6, ONE_KEY, hpexpireat).with(FAST).acl(category::HASH),
+    Spec::write("hpersist", -5, ONE_KEY, hpersist).with(FAST).acl(category::HASH),
+    Spec::read("httl", -5, ONE_KEY, httl).with(FAST).acl(category::HASH),
+    Spec::read("hpttl", -5, ONE_KEY, hpttl).with(FAST).acl(category::HASH),
+    Spec::read("hexpiretime", -5, ONE_KEY, hexpiretime).with(FAST).acl(category::HASH),
+    Spec::read("hpexpiretime", -5, ONE_KEY, hpexpiretime).with(FAST).acl(category::HASH),
     Spec::write(REMOVE_EXPIRED_FIELDS, 2, ONE_KEY, prune).with(INTERNAL),
 ];
 

@@ -13,6 +13,7 @@ use rdb::{Payload, payload_of_libraries};
 
 use super::scripts::{Run, ScriptFlags, key_count, kill, run_with_flags, sha_of};
 use crate::commands::arguments::{integer, is, is_flush_mode};
+use crate::commands::category;
 use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Script,
 };
@@ -26,23 +27,33 @@ use crate::operation::{CHANNELS_DB, ItemView};
 use crate::version::FUNCTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::script("fcall", -3, &[Keys::Counted(2)], fcall).with(FLAGS),
-    Spec::script("fcall_ro", -3, &[Keys::Counted(2)], fcall_ro).with(FLAGS | READ_ONLY),
+    Spec::script("fcall", -3, &[Keys::Counted(2)], fcall).with(FLAGS).acl(category::SCRIPTING),
+    Spec::script("fcall_ro", -3, &[Keys::Counted(2)], fcall_ro)
+        .with(FLAGS | READ_ONLY)
+        .acl(category::SCRIPTING),
     Spec::family("function", FUNCTION).with(FLAGS),
 ];
 
 /// `STATS` and `KILL` omit [`ANY_KEY`] so that they need not wait for key expiry, which a running
 /// function holds up.
 const FUNCTION: &[Spec] = &[
-    Spec::script("function|load", -3, NO_KEY, load).with(FLAGS | DENY_OOM),
-    Spec::read("function|list", -2, NO_KEY, list).with(FLAGS | ANY_KEY),
-    Spec::write("function|delete", 3, NO_KEY, delete).with(FLAGS | ANY_KEY | FULL_RIGHTS),
-    Spec::write("function|flush", -2, NO_KEY, flush).with(FLAGS | ANY_KEY | FULL_RIGHTS),
-    Spec::read("function|dump", 2, NO_KEY, dump).with(FLAGS | ANY_KEY),
-    Spec::script("function|restore", -3, NO_KEY, restore).with(FLAGS | DENY_OOM | FULL_RIGHTS),
-    Spec::read("function|stats", 2, NO_KEY, stats).with(FLAGS),
-    Spec::read("function|kill", 2, NO_KEY, kill).with(FLAGS | FULL_RIGHTS),
-    Spec::read("function|help", 2, NO_KEY, help).with(since(FUNCTIONS)),
+    Spec::script("function|load", -3, NO_KEY, load)
+        .with(FLAGS | DENY_OOM)
+        .acl(category::SCRIPTING | category::WRITE),
+    Spec::read("function|list", -2, NO_KEY, list).with(FLAGS | ANY_KEY).acl(category::SCRIPTING),
+    Spec::write("function|delete", 3, NO_KEY, delete)
+        .with(FLAGS | ANY_KEY | FULL_RIGHTS)
+        .acl(category::SCRIPTING | category::WRITE),
+    Spec::write("function|flush", -2, NO_KEY, flush)
+        .with(FLAGS | ANY_KEY | FULL_RIGHTS)
+        .acl(category::SCRIPTING | category::WRITE),
+    Spec::read("function|dump", 2, NO_KEY, dump).with(FLAGS | ANY_KEY).acl(category::SCRIPTING),
+    Spec::script("function|restore", -3, NO_KEY, restore)
+        .with(FLAGS | DENY_OOM | FULL_RIGHTS)
+        .acl(category::SCRIPTING | category::WRITE),
+    Spec::read("function|stats", 2, NO_KEY, stats).with(FLAGS).acl(category::SCRIPTING),
+    Spec::read("function|kill", 2, NO_KEY, kill).with(FLAGS | FULL_RIGHTS).acl(category::SCRIPTING),
+    Spec::read("function|help", 2, NO_KEY, help).with(since(FUNCTIONS)).acl(category::SCRIPTING),
 ];
 
 const FLAGS: u64 = NO_SCRIPT | since(FUNCTIONS);

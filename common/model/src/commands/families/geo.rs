@@ -8,6 +8,7 @@ use collections::types::SortedSet;
 use super::counters::NOT_A_FLOAT;
 use super::sorted_sets::{AddOptions, score_of, store};
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::double;
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, quoting};
@@ -17,16 +18,18 @@ const RADIUS_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 6), Keys::After
 const MEMBER_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 5), Keys::After("storedist", 5)];
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("geoadd", -5, ONE_KEY, geoadd).with(DENY_OOM),
-    Spec::read("geopos", -2, ONE_KEY, geopos),
-    Spec::read("geohash", -2, ONE_KEY, geohash),
-    Spec::read("geodist", -4, ONE_KEY, geodist),
-    Spec::read("geosearch", -7, ONE_KEY, geosearch),
-    Spec::write("geosearchstore", -8, TWO_KEYS, geosearchstore).with(DENY_OOM),
-    Spec::write("georadius", -6, RADIUS_KEYS, georadius).with(DENY_OOM),
-    Spec::read("georadius_ro", -6, ONE_KEY, georadius_ro),
-    Spec::write("georadiusbymember", -5, MEMBER_KEYS, georadiusbymember).with(DENY_OOM),
-    Spec::read("georadiusbymember_ro", -5, ONE_KEY, georadiusbymember_ro),
+    Spec::write("geoadd", -5, ONE_KEY, geoadd).with(DENY_OOM).acl(category::GEO),
+    Spec::read("geopos", -2, ONE_KEY, geopos).acl(category::GEO),
+    Spec::read("geohash", -2, ONE_KEY, geohash).acl(category::GEO),
+    Spec::read("geodist", -4, ONE_KEY, geodist).acl(category::GEO),
+    Spec::read("geosearch", -7, ONE_KEY, geosearch).acl(category::GEO),
+    Spec::write("geosearchstore", -8, TWO_KEYS, geosearchstore).with(DENY_OOM).acl(category::GEO),
+    Spec::write("georadius", -6, RADIUS_KEYS, georadius).with(DENY_OOM).acl(category::GEO),
+    Spec::read("georadius_ro", -6, ONE_KEY, georadius_ro).acl(category::GEO),
+    Spec::write("georadiusbymember", -5, MEMBER_KEYS, georadiusbymember)
+        .with(DENY_OOM)
+        .acl(category::GEO),
+    Spec::read("georadiusbymember_ro", -5, ONE_KEY, georadiusbymember_ro).acl(category::GEO),
 ];
 
 fn geoadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -8,6 +8,7 @@ use super::counters::{NOT_A_FLOAT, float, float_sum, integer_sum};
 use super::field_expiry;
 use super::scan::{self, Scanned};
 use crate::commands::arguments::number;
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::wrong_arity;
 use crate::commands::random::{self, Sample};
@@ -16,22 +17,26 @@ use crate::settings::Class;
 use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hsetnx", 4, ONE_KEY, hsetnx).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hmset", -4, ONE_KEY, hmset).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hdel", -3, ONE_KEY, hdel).with(FAST | FORMAT_3),
-    Spec::read("hget", 3, ONE_KEY, hget).with(FAST | FORMAT_3),
-    Spec::read("hmget", -3, ONE_KEY, hmget).with(FAST | FORMAT_3),
-    Spec::read("hgetall", 2, ONE_KEY, hgetall).with(FORMAT_3),
-    Spec::read("hkeys", 2, ONE_KEY, hkeys).with(FORMAT_3),
-    Spec::read("hvals", 2, ONE_KEY, hvals).with(FORMAT_3),
-    Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST | FORMAT_3),
-    Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST | FORMAT_3),
-    Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST | FORMAT_3),
-    Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3),
-    Spec::read("hrandfield", -2, ONE_KEY, hrandfield),
+    Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
+    Spec::write("hsetnx", 4, ONE_KEY, hsetnx).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
+    Spec::write("hmset", -4, ONE_KEY, hmset).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
+    Spec::write("hdel", -3, ONE_KEY, hdel).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::read("hget", 3, ONE_KEY, hget).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::read("hmget", -3, ONE_KEY, hmget).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::read("hgetall", 2, ONE_KEY, hgetall).with(FORMAT_3).acl(category::HASH),
+    Spec::read("hkeys", 2, ONE_KEY, hkeys).with(FORMAT_3).acl(category::HASH),
+    Spec::read("hvals", 2, ONE_KEY, hvals).with(FORMAT_3).acl(category::HASH),
+    Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST | FORMAT_3).acl(category::HASH),
+    Spec::write("hincrby", 4, ONE_KEY, hincrby)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::HASH),
+    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::HASH),
+    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3).acl(category::HASH),
+    Spec::read("hrandfield", -2, ONE_KEY, hrandfield).acl(category::HASH),
 ];
 
 /// Opens the hash at `key` for modification.

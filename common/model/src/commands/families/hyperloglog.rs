@@ -13,13 +13,14 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use super::overlay::Overlay;
 use super::strings::{changed, string, value_of};
+use crate::commands::category;
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply};
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, ONE_KEY, Spec, WRITES_IN_REDIS};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("pfadd", -2, ONE_KEY, pfadd).with(DENY_OOM | FAST),
-    Spec::read("pfcount", -2, ALL_KEYS, pfcount).with(WRITES_IN_REDIS),
-    Spec::write("pfmerge", -2, ALL_KEYS, pfmerge).with(DENY_OOM),
+    Spec::write("pfadd", -2, ONE_KEY, pfadd).with(DENY_OOM | FAST).acl(category::HYPERLOGLOG),
+    Spec::read("pfcount", -2, ALL_KEYS, pfcount).with(WRITES_IN_REDIS).acl(category::HYPERLOGLOG),
+    Spec::write("pfmerge", -2, ALL_KEYS, pfmerge).with(DENY_OOM).acl(category::HYPERLOGLOG),
 ];
 
 /// The cost of one pass over all registers, as the number of bytes that could be copied in the same

@@ -12,13 +12,16 @@ use super::channels::count_topics;
 use super::functions::Catalog;
 use super::memory::{ALLOCATOR, Breakdown, for_people, ratio};
 use crate::commands::arguments::is;
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb};
 use crate::operation::{SCRIPTS_DB, TopicKind};
 
-pub(crate) const COMMANDS: &[Spec] =
-    &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3).by(Verb::Info)];
+pub(crate) const COMMANDS: &[Spec] = &[Spec::read("info", -1, NO_KEY, info)
+    .with(ANY_KEY | FORMAT_3)
+    .by(Verb::Info)
+    .acl(category::DANGEROUS)];
 
 /// The Redis version whose behavior the commands follow. Clients use it to decide which commands to
 /// send.

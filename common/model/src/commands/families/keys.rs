@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::unacked;
 use crate::commands::arguments::{database, is, is_flush_mode};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::spec::{
@@ -13,16 +14,22 @@ use crate::operation::{DATABASES, Db};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("del", -2, ALL_KEYS, del).with(FORMAT_3),
-    Spec::write("unlink", -2, ALL_KEYS, del).with(FAST | FORMAT_3),
-    Spec::read("exists", -2, ALL_KEYS, exists).with(FAST | FORMAT_3),
-    Spec::read("touch", -2, ALL_KEYS, touch).with(FAST | FORMAT_3),
-    Spec::read("type", 2, ONE_KEY, type_of).with(FAST | FORMAT_3),
-    Spec::write("rename", 3, TWO_KEYS, rename).with(FORMAT_3),
-    Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST | FORMAT_3),
-    Spec::write("copy", -3, TWO_KEYS, copy).with(ANY_KEY | DENY_OOM | FORMAT_3),
-    Spec::write("flushdb", -1, NO_KEY, flushdb).with(FULL_RIGHTS | FORMAT_3),
-    Spec::write("flushall", -1, NO_KEY, flushall).with(FULL_RIGHTS | FORMAT_3),
+    Spec::write("del", -2, ALL_KEYS, del).with(FORMAT_3).acl(category::KEYSPACE),
+    Spec::write("unlink", -2, ALL_KEYS, del).with(FAST | FORMAT_3).acl(category::KEYSPACE),
+    Spec::read("exists", -2, ALL_KEYS, exists).with(FAST | FORMAT_3).acl(category::KEYSPACE),
+    Spec::read("touch", -2, ALL_KEYS, touch).with(FAST | FORMAT_3).acl(category::KEYSPACE),
+    Spec::read("type", 2, ONE_KEY, type_of).with(FAST | FORMAT_3).acl(category::KEYSPACE),
+    Spec::write("rename", 3, TWO_KEYS, rename).with(FORMAT_3).acl(category::KEYSPACE),
+    Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST | FORMAT_3).acl(category::KEYSPACE),
+    Spec::write("copy", -3, TWO_KEYS, copy)
+        .with(ANY_KEY | DENY_OOM | FORMAT_3)
+        .acl(category::KEYSPACE),
+    Spec::write("flushdb", -1, NO_KEY, flushdb)
+        .with(FULL_RIGHTS | FORMAT_3)
+        .acl(category::KEYSPACE | category::DANGEROUS),
+    Spec::write("flushall", -1, NO_KEY, flushall)
+        .with(FULL_RIGHTS | FORMAT_3)
+        .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 
 const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");

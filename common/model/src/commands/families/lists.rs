@@ -7,6 +7,7 @@ use crate::commands::arguments::{
     MultiPop, count_from, index_range, is, number, pop_count, symmetric_number, timeout_ms,
     valid_timeout_ms,
 };
+use crate::commands::category;
 use crate::commands::demand::{Demand, Want};
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
@@ -16,28 +17,32 @@ use crate::settings::Class;
 const KEYS_BEFORE_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("lpush", -3, ONE_KEY, lpush).with(DENY_OOM | FAST),
-    Spec::write("rpush", -3, ONE_KEY, rpush).with(DENY_OOM | FAST),
-    Spec::write("lpushx", -3, ONE_KEY, lpushx).with(DENY_OOM | FAST),
-    Spec::write("rpushx", -3, ONE_KEY, rpushx).with(DENY_OOM | FAST),
-    Spec::write("lpop", -2, ONE_KEY, lpop).with(FAST),
-    Spec::write("rpop", -2, ONE_KEY, rpop).with(FAST),
-    Spec::write("blpop", -3, KEYS_BEFORE_TIMEOUT, blpop).with(BLOCKING),
-    Spec::write("brpop", -3, KEYS_BEFORE_TIMEOUT, brpop).with(BLOCKING),
-    Spec::write("lmpop", -4, &[Keys::Counted(1)], lmpop),
-    Spec::write("blmpop", -5, &[Keys::Counted(2)], blmpop).with(BLOCKING),
-    Spec::write("lmove", 5, TWO_KEYS, lmove).with(DENY_OOM | DRAINS),
-    Spec::write("blmove", 6, TWO_KEYS, blmove).with(DENY_OOM | DRAINS | BLOCKING),
-    Spec::write("rpoplpush", 3, TWO_KEYS, rpoplpush).with(DENY_OOM | DRAINS),
-    Spec::write("brpoplpush", 4, TWO_KEYS, brpoplpush).with(DENY_OOM | DRAINS | BLOCKING),
-    Spec::write("lset", 4, ONE_KEY, lset).with(DENY_OOM),
-    Spec::write("linsert", 5, ONE_KEY, linsert).with(DENY_OOM),
-    Spec::write("lrem", 4, ONE_KEY, lrem),
-    Spec::write("ltrim", 4, ONE_KEY, ltrim),
-    Spec::read("llen", 2, ONE_KEY, llen).with(FAST),
-    Spec::read("lindex", 3, ONE_KEY, lindex),
-    Spec::read("lrange", 4, ONE_KEY, lrange),
-    Spec::read("lpos", -3, ONE_KEY, lpos),
+    Spec::write("lpush", -3, ONE_KEY, lpush).with(DENY_OOM | FAST).acl(category::LIST),
+    Spec::write("rpush", -3, ONE_KEY, rpush).with(DENY_OOM | FAST).acl(category::LIST),
+    Spec::write("lpushx", -3, ONE_KEY, lpushx).with(DENY_OOM | FAST).acl(category::LIST),
+    Spec::write("rpushx", -3, ONE_KEY, rpushx).with(DENY_OOM | FAST).acl(category::LIST),
+    Spec::write("lpop", -2, ONE_KEY, lpop).with(FAST).acl(category::LIST),
+    Spec::write("rpop", -2, ONE_KEY, rpop).with(FAST).acl(category::LIST),
+    Spec::write("blpop", -3, KEYS_BEFORE_TIMEOUT, blpop).with(BLOCKING).acl(category::LIST),
+    Spec::write("brpop", -3, KEYS_BEFORE_TIMEOUT, brpop).with(BLOCKING).acl(category::LIST),
+    Spec::write("lmpop", -4, &[Keys::Counted(1)], lmpop).acl(category::LIST),
+    Spec::write("blmpop", -5, &[Keys::Counted(2)], blmpop).with(BLOCKING).acl(category::LIST),
+    Spec::write("lmove", 5, TWO_KEYS, lmove).with(DENY_OOM | DRAINS).acl(category::LIST),
+    Spec::write("blmove", 6, TWO_KEYS, blmove)
+        .with(DENY_OOM | DRAINS | BLOCKING)
+        .acl(category::LIST),
+    Spec::write("rpoplpush", 3, TWO_KEYS, rpoplpush).with(DENY_OOM | DRAINS).acl(category::LIST),
+    Spec::write("brpoplpush", 4, TWO_KEYS, brpoplpush)
+        .with(DENY_OOM | DRAINS | BLOCKING)
+        .acl(category::LIST),
+    Spec::write("lset", 4, ONE_KEY, lset).with(DENY_OOM).acl(category::LIST),
+    Spec::write("linsert", 5, ONE_KEY, linsert).with(DENY_OOM).acl(category::LIST),
+    Spec::write("lrem", 4, ONE_KEY, lrem).acl(category::LIST),
+    Spec::write("ltrim", 4, ONE_KEY, ltrim).acl(category::LIST),
+    Spec::read("llen", 2, ONE_KEY, llen).with(FAST).acl(category::LIST),
+    Spec::read("lindex", 3, ONE_KEY, lindex).acl(category::LIST),
+    Spec::read("lrange", 4, ONE_KEY, lrange).acl(category::LIST),
+    Spec::read("lpos", -3, ONE_KEY, lpos).acl(category::LIST),
 ];
 
 /// The cost of advancing to the next element, as the number of bytes that could be copied in the

@@ -5,6 +5,7 @@ use collections::Entries;
 use collections::types::Set;
 
 use crate::commands::arguments::integer;
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::spec::{BLIND, Keys, NO_KEY, Spec};
 use crate::operation::ItemType;
@@ -12,11 +13,11 @@ use crate::operation::ItemType;
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("object", OBJECT)];
 
 const OBJECT: &[Spec] = &[
-    Spec::read("object|encoding", 3, KEY, encoding),
-    Spec::read("object|refcount", 3, KEY, refcount),
-    Spec::read("object|idletime", 3, KEY, idletime),
-    Spec::read("object|freq", 3, KEY, freq),
-    Spec::read("object|help", 2, NO_KEY, help).with(BLIND),
+    Spec::read("object|encoding", 3, KEY, encoding).acl(category::KEYSPACE),
+    Spec::read("object|refcount", 3, KEY, refcount).acl(category::KEYSPACE),
+    Spec::read("object|idletime", 3, KEY, idletime).acl(category::KEYSPACE),
+    Spec::read("object|freq", 3, KEY, freq).acl(category::KEYSPACE),
+    Spec::read("object|help", 2, NO_KEY, help).with(BLIND).acl(category::KEYSPACE),
 ];
 
 const KEY: &[Keys] = &[Keys::at(2)];

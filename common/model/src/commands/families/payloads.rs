@@ -10,6 +10,7 @@ use collections::types::{
 use rdb::{Element, Error, Key, Payload, Snapshot, Value, ValueType, Visitor};
 
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::expiry::Unit;
@@ -21,8 +22,10 @@ use crate::operation::{DATABASES, Db, ItemType};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("dump", 2, ONE_KEY, dump),
-    Spec::write("restore", -4, ONE_KEY, restore).with(DENY_OOM),
+    Spec::read("dump", 2, ONE_KEY, dump).acl(category::KEYSPACE),
+    Spec::write("restore", -4, ONE_KEY, restore)
+        .with(DENY_OOM)
+        .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 
 // `DUMP key`

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
@@ -10,8 +11,12 @@ use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spe
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("scan", -2, NO_KEY, scan).with(AT_LEADER | ANY_KEY | READ_ONLY | FORMAT_3),
-    Spec::read("keys", 2, NO_KEY, keys).with(ANY_KEY | READ_ONLY | FORMAT_3),
+    Spec::read("scan", -2, NO_KEY, scan)
+        .with(AT_LEADER | ANY_KEY | READ_ONLY | FORMAT_3)
+        .acl(category::KEYSPACE),
+    Spec::read("keys", 2, NO_KEY, keys)
+        .with(ANY_KEY | READ_ONLY | FORMAT_3)
+        .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 
 /// A `SCAN` that finds too few keys examines ten items per requested key, clamped between this

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::commands::arguments::{is_flush_mode, number};
+use crate::commands::category;
 use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, OUT_OF_MEMORY, Purpose, Reply,
     Scope, Script,
@@ -23,20 +24,34 @@ use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::script("eval", -3, &[Keys::Counted(2)], eval).with(FORMAT_3),
-    Spec::script("evalsha", -3, &[Keys::Counted(2)], evalsha).with(FORMAT_3),
-    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro).with(READ_ONLY | FORMAT_3),
-    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro).with(READ_ONLY | FORMAT_3),
+    Spec::script("eval", -3, &[Keys::Counted(2)], eval).with(FORMAT_3).acl(category::SCRIPTING),
+    Spec::script("evalsha", -3, &[Keys::Counted(2)], evalsha)
+        .with(FORMAT_3)
+        .acl(category::SCRIPTING),
+    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro)
+        .with(READ_ONLY | FORMAT_3)
+        .acl(category::SCRIPTING),
+    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro)
+        .with(READ_ONLY | FORMAT_3)
+        .acl(category::SCRIPTING),
     Spec::family("script", SCRIPT).with(FORMAT_3),
 ];
 
 const SCRIPT: &[Spec] = &[
-    Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3),
-    Spec::read("script|exists", -3, NO_KEY, exists).with(NO_SCRIPT | ANY_KEY | FORMAT_3),
-    Spec::write("script|flush", -2, NO_KEY, flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3),
-    Spec::connection("script|help", 2, NO_KEY, Verb::Node),
-    Spec::read("script|kill", 2, NO_KEY, kill).with(NO_SCRIPT | FULL_RIGHTS | since(5)),
-    Spec::read("script|show", 3, NO_KEY, show).with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5)),
+    Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3).acl(category::SCRIPTING),
+    Spec::read("script|exists", -3, NO_KEY, exists)
+        .with(NO_SCRIPT | ANY_KEY | FORMAT_3)
+        .acl(category::SCRIPTING),
+    Spec::write("script|flush", -2, NO_KEY, flush)
+        .with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3)
+        .acl(category::SCRIPTING),
+    Spec::connection("script|help", 2, NO_KEY, Verb::Node).acl(category::SCRIPTING),
+    Spec::read("script|kill", 2, NO_KEY, kill)
+        .with(NO_SCRIPT | FULL_RIGHTS | since(5))
+        .acl(category::SCRIPTING),
+    Spec::read("script|show", 3, NO_KEY, show)
+        .with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5))
+        .acl(category::SCRIPTING),
 ];
 
 /// The pseudo-command that the sandbox calls with the arguments of `redis.acl_check_cmd`.

@@ -3,23 +3,35 @@
 use bytes::Bytes;
 
 use crate::commands::arguments::{check_timeout, integer, is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Reply, Saves};
 use crate::commands::errors::{MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::spec::{
-    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, Verb,
-    since,
+    ADMIN, ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec,
+    Verb, since,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
-    Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | READ_ONLY | FAST | FORMAT_3),
-    Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3).by(Verb::Info),
-    Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
-    Spec::read("waitaof", 4, NO_KEY, waitaof).with(FORMAT_3),
-    Spec::read("save", 1, NO_KEY, save).with(SAVES),
-    Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVES),
-    Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVES),
-    Spec::read("lastsave", 1, NO_KEY, lastsave).with(AT_LEADER | ANY_KEY | FAST | since(5)),
+    Spec::read("dbsize", 1, NO_KEY, dbsize)
+        .with(ANY_KEY | READ_ONLY | FAST | FORMAT_3)
+        .acl(category::KEYSPACE),
+    Spec::read("role", 1, NO_KEY, role)
+        .with(NO_SCRIPT | FAST | FORMAT_3)
+        .by(Verb::Info)
+        .acl(category::ADMIN | category::DANGEROUS),
+    Spec::read("wait", 3, NO_KEY, wait)
+        .with(FORMAT_3)
+        .acl(category::CONNECTION | category::BLOCKING),
+    Spec::read("waitaof", 4, NO_KEY, waitaof)
+        .with(FORMAT_3)
+        .acl(category::CONNECTION | category::BLOCKING),
+    Spec::read("save", 1, NO_KEY, save).with(SAVES | ADMIN),
+    Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVES | ADMIN),
+    Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVES | ADMIN),
+    Spec::read("lastsave", 1, NO_KEY, lastsave)
+        .with(AT_LEADER | ANY_KEY | FAST | since(5))
+        .acl(category::ADMIN | category::DANGEROUS),
 ];
 
 /// The flags of commands that make the leader write a checkpoint.

@@ -7,6 +7,7 @@ use collections::types::Set;
 
 use super::scan::{self, Scanned};
 use crate::commands::arguments::{count_from, is, key_count, pop_count, symmetric_number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
@@ -14,23 +15,23 @@ use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_K
 use crate::version::INTEGER_SETS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST),
-    Spec::write("srem", -3, ONE_KEY, srem).with(FAST),
-    Spec::write("smove", 4, TWO_KEYS, smove).with(FAST),
-    Spec::write("spop", -2, ONE_KEY, spop).with(FAST),
-    Spec::read("srandmember", -2, ONE_KEY, srandmember),
-    Spec::read("sismember", 3, ONE_KEY, sismember).with(FAST),
-    Spec::read("smismember", -3, ONE_KEY, smismember).with(FAST),
-    Spec::read("scard", 2, ONE_KEY, scard).with(FAST),
-    Spec::read("smembers", 2, ONE_KEY, smembers),
-    Spec::read("sscan", -3, ONE_KEY, sscan),
-    Spec::read("sinter", -2, ALL_KEYS, sinter),
-    Spec::read("sintercard", -3, &[Keys::Counted(1)], sintercard),
-    Spec::read("sunion", -2, ALL_KEYS, sunion),
-    Spec::read("sdiff", -2, ALL_KEYS, sdiff),
-    Spec::write("sinterstore", -3, ALL_KEYS, sinterstore).with(DENY_OOM),
-    Spec::write("sunionstore", -3, ALL_KEYS, sunionstore).with(DENY_OOM),
-    Spec::write("sdiffstore", -3, ALL_KEYS, sdiffstore).with(DENY_OOM),
+    Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST).acl(category::SET),
+    Spec::write("srem", -3, ONE_KEY, srem).with(FAST).acl(category::SET),
+    Spec::write("smove", 4, TWO_KEYS, smove).with(FAST).acl(category::SET),
+    Spec::write("spop", -2, ONE_KEY, spop).with(FAST).acl(category::SET),
+    Spec::read("srandmember", -2, ONE_KEY, srandmember).acl(category::SET),
+    Spec::read("sismember", 3, ONE_KEY, sismember).with(FAST).acl(category::SET),
+    Spec::read("smismember", -3, ONE_KEY, smismember).with(FAST).acl(category::SET),
+    Spec::read("scard", 2, ONE_KEY, scard).with(FAST).acl(category::SET),
+    Spec::read("smembers", 2, ONE_KEY, smembers).acl(category::SET),
+    Spec::read("sscan", -3, ONE_KEY, sscan).acl(category::SET),
+    Spec::read("sinter", -2, ALL_KEYS, sinter).acl(category::SET),
+    Spec::read("sintercard", -3, &[Keys::Counted(1)], sintercard).acl(category::SET),
+    Spec::read("sunion", -2, ALL_KEYS, sunion).acl(category::SET),
+    Spec::read("sdiff", -2, ALL_KEYS, sdiff).acl(category::SET),
+    Spec::write("sinterstore", -3, ALL_KEYS, sinterstore).with(DENY_OOM).acl(category::SET),
+    Spec::write("sunionstore", -3, ALL_KEYS, sunionstore).with(DENY_OOM).acl(category::SET),
+    Spec::write("sdiffstore", -3, ALL_KEYS, sdiffstore).with(DENY_OOM).acl(category::SET),
 ];
 
 /// Distinct members, borrowed from open sets.

@@ -12,6 +12,7 @@ use collections::types::{End, Hash, List, Set, SortedSet, Type};
 
 use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::double;
 use crate::commands::draft::{Answer, Draft, Item, Reply, Scope, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
@@ -19,8 +20,12 @@ use crate::commands::spec::{ANY_KEY, DENY_OOM, Keys, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("sort", -2, &[Keys::at(1), Keys::After("store", 2)], sort).with(DENY_OOM | ANY_KEY),
-    Spec::read("sort_ro", -2, ONE_KEY, sort_ro).with(ANY_KEY),
+    Spec::write("sort", -2, &[Keys::at(1), Keys::After("store", 2)], sort)
+        .with(DENY_OOM | ANY_KEY)
+        .acl(category::SET | category::SORTED_SET | category::LIST | category::DANGEROUS),
+    Spec::read("sort_ro", -2, ONE_KEY, sort_ro)
+        .with(ANY_KEY)
+        .acl(category::SET | category::SORTED_SET | category::LIST | category::DANGEROUS),
 ];
 
 /// The cost of comparing two short elements, as the number of bytes that could be copied in the

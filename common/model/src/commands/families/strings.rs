@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::expiry::{self, Unit};
 use crate::commands::arguments::{integer, is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::spec::{
@@ -16,26 +17,36 @@ use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("get", 2, ONE_KEY, get).with(FAST | FORMAT_3),
-    Spec::write("set", -3, ONE_KEY, set).with(BLIND | SET_OPTIONS | DENY_OOM | FORMAT_3),
-    Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM | FORMAT_3),
-    Spec::write("psetex", 4, ONE_KEY, psetex).with(BLIND | DENY_OOM | FORMAT_3),
-    Spec::write("getset", 3, ONE_KEY, getset).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST | FORMAT_3),
-    Spec::write("getex", -2, ONE_KEY, getex).with(FAST | FORMAT_3),
-    Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3),
-    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3),
-    Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3),
-    Spec::write("msetex", -4, &[Keys::CountedPairs(1)], msetex).with(DENY_OOM | since(5)),
-    Spec::write("append", 3, ONE_KEY, append).with(DENY_OOM | FAST | FORMAT_3),
-    Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3),
-    Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3),
-    Spec::read("substr", 4, ONE_KEY, getrange),
-    Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3),
-    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3),
-    Spec::write("delex", -2, ONE_KEY, delex).with(FAST | since(5)),
-    Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)),
+    Spec::read("get", 2, ONE_KEY, get).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("set", -3, ONE_KEY, set)
+        .with(BLIND | SET_OPTIONS | DENY_OOM | FORMAT_3)
+        .acl(category::STRING),
+    Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM | FORMAT_3).acl(category::STRING),
+    Spec::write("psetex", 4, ONE_KEY, psetex)
+        .with(BLIND | DENY_OOM | FORMAT_3)
+        .acl(category::STRING),
+    Spec::write("getset", 3, ONE_KEY, getset)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::STRING),
+    Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("getex", -2, ONE_KEY, getex).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3).acl(category::STRING),
+    Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3).acl(category::STRING),
+    Spec::write("msetex", -4, &[Keys::CountedPairs(1)], msetex)
+        .with(DENY_OOM | since(5))
+        .acl(category::STRING),
+    Spec::write("append", 3, ONE_KEY, append)
+        .with(DENY_OOM | FAST | FORMAT_3)
+        .acl(category::STRING),
+    Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3).acl(category::STRING),
+    Spec::read("substr", 4, ONE_KEY, getrange).acl(category::STRING),
+    Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3).acl(category::STRING),
+    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3).acl(category::STRING),
+    Spec::write("delex", -2, ONE_KEY, delex).with(FAST | since(5)).acl(category::STRING),
+    Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)).acl(category::STRING),
 ];
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

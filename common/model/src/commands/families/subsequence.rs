@@ -10,11 +10,12 @@ use bytes::Bytes;
 
 use super::strings::{string, value_of};
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{Spec, TWO_KEYS};
 
-pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs)];
+pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs).acl(category::STRING)];
 
 /// Redis's limit on the table size, including the row and column for the empty prefixes.
 const MOST_CELLS: usize = 128 * 1024 * 1024;

@@ -1,35 +1,35 @@
 //! Commands that tools use to inspect or control a node. They are answered by the node that the
 //! client is connected to.
 
-use crate::commands::spec::{FORMAT_3, NO_KEY, Spec, Verb, since};
+use crate::commands::spec::{ADMIN, FORMAT_3, NO_KEY, Spec, Verb, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
     Spec::family("latency", LATENCY).with(FORMAT_3),
-    Spec::connection("monitor", 1, NO_KEY, Verb::Monitor),
+    Spec::connection("monitor", 1, NO_KEY, Verb::Monitor).with(ADMIN),
     Spec::family("cluster", CLUSTER).with(since(5)),
     Spec::family("module", MODULE).with(since(5)),
-    Spec::connection("sync", 1, NO_KEY, Verb::Sync),
-    Spec::connection("replconf", -1, NO_KEY, Verb::Replconf),
-    Spec::connection("shutdown", -1, NO_KEY, Verb::Shutdown),
+    Spec::connection("sync", 1, NO_KEY, Verb::Sync).with(ADMIN),
+    Spec::connection("replconf", -1, NO_KEY, Verb::Replconf).with(ADMIN),
+    Spec::connection("shutdown", -1, NO_KEY, Verb::Shutdown).with(ADMIN),
 ];
 
 const SLOWLOG: &[Spec] = &[
-    Spec::connection("slowlog|get", -2, NO_KEY, Verb::Node),
+    Spec::connection("slowlog|get", -2, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("slowlog|help", 2, NO_KEY, Verb::Node),
-    Spec::connection("slowlog|len", 2, NO_KEY, Verb::Node),
-    Spec::connection("slowlog|reset", 2, NO_KEY, Verb::Node),
+    Spec::connection("slowlog|len", 2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("slowlog|reset", 2, NO_KEY, Verb::Node).with(ADMIN),
 ];
 
 const LATENCY: &[Spec] = &[
     Spec::connection("latency|help", 2, NO_KEY, Verb::Node),
-    Spec::connection("latency|histogram", -2, NO_KEY, Verb::Node),
-    Spec::connection("latency|history", 3, NO_KEY, Verb::Node),
-    Spec::connection("latency|latest", 2, NO_KEY, Verb::Node),
-    Spec::connection("latency|reset", -2, NO_KEY, Verb::Node),
+    Spec::connection("latency|histogram", -2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("latency|history", 3, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("latency|latest", 2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("latency|reset", -2, NO_KEY, Verb::Node).with(ADMIN),
 ];
 
-const MODULE: &[Spec] = &[Spec::connection("module|list", 2, NO_KEY, Verb::Node)];
+const MODULE: &[Spec] = &[Spec::connection("module|list", 2, NO_KEY, Verb::Node).with(ADMIN)];
 
 const CLUSTER: &[Spec] = &[
     Spec::connection("cluster|help", 2, NO_KEY, Verb::Node),

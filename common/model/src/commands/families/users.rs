@@ -7,7 +7,7 @@ use crate::commands::acl::{Password, User, parse_file};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, quoting};
 use crate::commands::spec::{
-    FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Rule, Spec, Verb, WRAPS, since,
+    ADMIN, FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Rule, Spec, Verb, WRAPS, since,
 };
 use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
 use crate::version::ACLS;
@@ -30,17 +30,17 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 const ACL: &[Spec] = &[
     Spec::connection("acl|cat", -2, NO_KEY, Verb::Node),
-    Spec::write("acl|deluser", -3, NO_KEY, deluser).with(CHANGES).by(Verb::Configure),
-    Spec::connection("acl|dryrun", -4, NO_KEY, Verb::Node),
+    Spec::write("acl|deluser", -3, NO_KEY, deluser).with(CHANGES | ADMIN).by(Verb::Configure),
+    Spec::connection("acl|dryrun", -4, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|genpass", -2, NO_KEY, Verb::Node),
-    Spec::connection("acl|getuser", 3, NO_KEY, Verb::Node),
+    Spec::connection("acl|getuser", 3, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|help", 2, NO_KEY, Verb::Node),
-    Spec::connection("acl|list", 2, NO_KEY, Verb::Node),
-    Spec::connection("acl|load", 2, NO_KEY, Verb::Configure),
-    Spec::connection("acl|log", -2, NO_KEY, Verb::Node),
-    Spec::connection("acl|save", 2, NO_KEY, Verb::Node),
-    Spec::write("acl|setuser", -3, NO_KEY, setuser).with(CHANGES).by(Verb::Configure),
-    Spec::connection("acl|users", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|list", 2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("acl|load", 2, NO_KEY, Verb::Configure).with(ADMIN),
+    Spec::connection("acl|log", -2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("acl|save", 2, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::write("acl|setuser", -3, NO_KEY, setuser).with(CHANGES | ADMIN).by(Verb::Configure),
+    Spec::connection("acl|users", 2, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
 ];
 

@@ -7,6 +7,7 @@ use super::words::{
     LOOKUP_BYTES, bound, help, id, now_ms, open, subcommand_group, subcommand_syntax,
 };
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::spec::{DENY_OOM, Keys, NO_KEY, Spec};
 use crate::settings::Class;
@@ -14,12 +15,14 @@ use crate::settings::Class;
 const KEY: &[Keys] = &[Keys::at(2)];
 
 pub(super) const XGROUP: &[Spec] = &[
-    Spec::write("xgroup|create", -5, KEY, create).with(DENY_OOM),
-    Spec::write("xgroup|setid", -5, KEY, set_id),
-    Spec::write("xgroup|destroy", 4, KEY, destroy),
-    Spec::write("xgroup|createconsumer", 5, KEY, create_consumer).with(DENY_OOM),
-    Spec::write("xgroup|delconsumer", 5, KEY, delete_consumer),
-    Spec::read("xgroup|help", 2, NO_KEY, |_, _| Ok(help(HELP))),
+    Spec::write("xgroup|create", -5, KEY, create).with(DENY_OOM).acl(category::STREAM),
+    Spec::write("xgroup|setid", -5, KEY, set_id).acl(category::STREAM),
+    Spec::write("xgroup|destroy", 4, KEY, destroy).acl(category::STREAM),
+    Spec::write("xgroup|createconsumer", 5, KEY, create_consumer)
+        .with(DENY_OOM)
+        .acl(category::STREAM),
+    Spec::write("xgroup|delconsumer", 5, KEY, delete_consumer).acl(category::STREAM),
+    Spec::read("xgroup|help", 2, NO_KEY, |_, _| Ok(help(HELP))).acl(category::STREAM),
 ];
 
 const HELP: &str = "\

@@ -10,6 +10,7 @@ use super::words::{
     open_to_read, subcommand_group, subcommand_syntax,
 };
 use crate::commands::arguments::{is, number};
+use crate::commands::category;
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Open, Reply};
 use crate::commands::families::changes;
 use crate::commands::spec::{FORMAT_3, Keys, NO_KEY, READS_CHANGES, Spec};
@@ -17,10 +18,12 @@ use crate::commands::spec::{FORMAT_3, Keys, NO_KEY, READS_CHANGES, Spec};
 const KEY: &[Keys] = &[Keys::at(2)];
 
 pub(super) const XINFO: &[Spec] = &[
-    Spec::read("xinfo|stream", -3, KEY, stream).with(READS_CHANGES | FORMAT_3),
-    Spec::read("xinfo|groups", 3, KEY, groups),
-    Spec::read("xinfo|consumers", 4, KEY, consumers),
-    Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help(HELP))),
+    Spec::read("xinfo|stream", -3, KEY, stream)
+        .with(READS_CHANGES | FORMAT_3)
+        .acl(category::STREAM),
+    Spec::read("xinfo|groups", 3, KEY, groups).acl(category::STREAM),
+    Spec::read("xinfo|consumers", 4, KEY, consumers).acl(category::STREAM),
+    Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help(HELP))).acl(category::STREAM),
 ];
 
 const HELP: &str = "\

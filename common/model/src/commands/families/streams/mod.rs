@@ -20,6 +20,7 @@ mod references;
 mod restore;
 mod words;
 
+use crate::commands::category;
 use crate::commands::spec::{
     BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, Keys, ONE_KEY, READS_CHANGES, STANDALONE, Spec,
     since,
@@ -30,22 +31,27 @@ pub(super) use read::demand;
 const STREAMS: &[Keys] = &[Keys::HalfAfter("streams", 1)];
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("xadd", -5, ONE_KEY, entries::xadd).with(DENY_OOM | FAST),
-    Spec::read("xlen", 2, ONE_KEY, entries::xlen).with(FAST),
-    Spec::read("xrange", -4, ONE_KEY, entries::xrange),
-    Spec::read("xrevrange", -4, ONE_KEY, entries::xrevrange),
-    Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST),
-    Spec::write("xdelex", -5, ONE_KEY, references::xdelex).with(FAST | since(5)),
-    Spec::write("xtrim", -4, ONE_KEY, entries::xtrim),
-    Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST),
+    Spec::write("xadd", -5, ONE_KEY, entries::xadd).with(DENY_OOM | FAST).acl(category::STREAM),
+    Spec::read("xlen", 2, ONE_KEY, entries::xlen).with(FAST).acl(category::STREAM),
+    Spec::read("xrange", -4, ONE_KEY, entries::xrange).acl(category::STREAM),
+    Spec::read("xrevrange", -4, ONE_KEY, entries::xrevrange).acl(category::STREAM),
+    Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST).acl(category::STREAM),
+    Spec::write("xdelex", -5, ONE_KEY, references::xdelex)
+        .with(FAST | since(5))
+        .acl(category::STREAM),
+    Spec::write("xtrim", -4, ONE_KEY, entries::xtrim).acl(category::STREAM),
+    Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST).acl(category::STREAM),
     Spec::read("xread", -4, STREAMS, read::xread)
-        .with(BLOCKING | STANDALONE | READS_CHANGES | FORMAT_3),
-    Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING),
-    Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST),
-    Spec::write("xackdel", -6, ONE_KEY, references::xackdel).with(FAST | since(5)),
-    Spec::read("xpending", -3, ONE_KEY, pending::xpending),
-    Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST),
-    Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST),
+        .with(BLOCKING | STANDALONE | READS_CHANGES | FORMAT_3)
+        .acl(category::STREAM),
+    Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING).acl(category::STREAM),
+    Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST).acl(category::STREAM),
+    Spec::write("xackdel", -6, ONE_KEY, references::xackdel)
+        .with(FAST | since(5))
+        .acl(category::STREAM),
+    Spec::read("xpending", -3, ONE_KEY, pending::xpending).acl(category::STREAM),
+    Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST).acl(category::STREAM),
+    Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST).acl(category::STREAM),
     Spec::family("xgroup", groups::XGROUP),
     Spec::family("xinfo", info::XINFO).with(FORMAT_3),
     Spec::write("stream.consumer", 6, ONE_KEY, restore::consumer).with(INTERNAL | DENY_OOM),
