@@ -58,7 +58,9 @@ impl ConfigFile {
         }
         let mut file = ConfigFile { path: path.to_owned(), values: BTreeMap::new() };
         if bytes.len() > MAX_BYTES {
-            return Err(file.error(1, "it is larger than 1 MiB, so it cannot be a configuration file"));
+            return Err(
+                file.error(1, "it is larger than 1 MiB, so it cannot be a configuration file")
+            );
         }
         // Comments may use any encoding, so decode lossily. Values that are not UTF-8 are rejected
         // later, when they are converted to command-line form.

@@ -34,7 +34,8 @@ pub(crate) fn is_piped(path: &Path) -> bool {
 /// Reads the piped text, or returns the `inherited` text from an earlier process. Comments are
 /// replaced by empty lines, which preserves line numbers.
 pub(crate) fn read(path: &Path, inherited: Option<&OsStr>) -> io::Result<OsString> {
-    let too_long = || io::Error::other("a pipe can supply at most 127 KiB of directives: use a file");
+    let too_long =
+        || io::Error::other("a pipe can supply at most 127 KiB of directives: use a file");
     let text = match inherited {
         Some(text) => return Ok(text.to_owned()),
         // Standard input may be a socket, which cannot be opened by a path.

@@ -106,7 +106,9 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
         .ok_or_else(|| format!("`{text}` is not a range: write it like 200ms..400ms"))?;
     let (low, high) = (duration(low)?, duration(high)?);
     if low.is_zero() || high <= low {
-        return Err(format!("`{text}`: the first value must be more than 0 and less than the second"));
+        return Err(format!(
+            "`{text}`: the first value must be more than 0 and less than the second"
+        ));
     }
     Ok((low, high))
 }

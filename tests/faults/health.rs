@@ -213,8 +213,9 @@ fn client_certificates_are_reported_before_and_after_expiry() {
     for (name, when) in [("soon", "expires in "), ("past", "expired 1 d ")] {
         eventually("the client is named", PATIENCE, || {
             it.cluster.client(&format!("--tls-ca ca.pem --tls-identity {name} get a"));
-            let said =
-                format!("hint: a client at 127.0.0.1 presented lb-1 with a certificate that {when}");
+            let said = format!(
+                "hint: a client at 127.0.0.1 presented lb-1 with a certificate that {when}"
+            );
             has(&it.cluster.store("status").out, &said)
         });
     }

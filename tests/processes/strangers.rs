@@ -239,10 +239,7 @@ fn a_server_of_another_cluster_is_refused() {
     // A member does not end because of one that cannot know it.
     cluster.stop("srv-1");
     cluster.start_server_with("srv-1", &lbs);
-    wait_for_log(
-        &cluster.home().join("srv-1"),
-        &["ignoring a load balancer of another cluster"],
-    );
+    wait_for_log(&cluster.home().join("srv-1"), &["ignoring a load balancer of another cluster"]);
     eventually("it serves", PATIENCE, || {
         match cluster.connect("srv-1").set("k", "v").map_err(|error| error.to_string())?.as_str() {
             "STORED" => Ok(()),

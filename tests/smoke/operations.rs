@@ -176,7 +176,9 @@ fn restore_creates_a_new_cluster_from_a_backup() {
     home.store("restore one.backup").expect(1).complains("not empty").complains("lb-1");
     let old = cluster_id(&home);
     home.store("down").expect(0);
-    home.store("backup stopped.backup --from store-data/srv-1").expect(0).complains("is not running");
+    home.store("backup stopped.backup --from store-data/srv-1")
+        .expect(0)
+        .complains("is not running");
     home.store("backup five.backup").expect(3).complains("no load balancer answers");
     fs::rename(home.home(), home.cwd().join("old")).unwrap();
 

@@ -211,13 +211,11 @@ pub(crate) fn is_text_of(text: &str, line: &str) -> bool {
 }
 
 /// The advice given when a port denies this client access.
-pub(crate) const ADVICE_ACCESS: &str =
-    "use --login to specify a file with the user's credentials, and --tls-ca to specify a \
+pub(crate) const ADVICE_ACCESS: &str = "use --login to specify a file with the user's credentials, and --tls-ca to specify a \
          file with the certificate authority";
 
 /// The advice given when a port rejects the login.
-pub(crate) const ADVICE_PASSWORD: &str =
-    "correct the credentials in the --login file or the URL, or ask the store's operator \
+pub(crate) const ADVICE_PASSWORD: &str = "correct the credentials in the --login file or the URL, or ask the store's operator \
          for a user";
 
 /// The advice given when neither a load balancer nor its servers reply.
@@ -229,8 +227,7 @@ pub(crate) const ADVICE_MAJORITY: &str =
     "more than half of the voters must be running; `store status` shows which ones are";
 
 /// The advice given when servers that were specified directly do not reply.
-pub(crate) const ADVICE_SERVER: &str =
-    "check that more than half of the servers are running, and that --server specifies a \
+pub(crate) const ADVICE_SERVER: &str = "check that more than half of the servers are running, and that --server specifies a \
          client address";
 
 /// Summarizes why the client could not use the store. A denial from one port is more informative

@@ -288,8 +288,7 @@ impl Executor<'_, '_> {
         match number {
             Some(number) => self.print(number, || [lines::name(key), ("number", number.into())]),
             None => {
-                let text =
-                    "not found: set the key to a number first, or use Redis's INCR and \
+                let text = "not found: set the key to a number first, or use Redis's INCR and \
                          DECR, which start from 0";
                 self.print_outcome(key, "not_found", SAID_NO, text)
             }

@@ -138,7 +138,9 @@ impl Database {
         if self.chosen.is_none() && matches!(verb, StoreVerb::Set | StoreVerb::Add) {
             // Such a key is usually a mistake, and memcached clients could not read the item.
             check_key(key).map_err(|error| {
-                Stop::Usage(format!("{error}. With --db 0, or after `select 0`, any key is accepted"))
+                Stop::Usage(format!(
+                    "{error}. With --db 0, or after `select 0`, any key is accepted"
+                ))
             })?;
         }
         // memcached's `add` would treat a collection as missing and overwrite it.
@@ -322,7 +324,9 @@ impl Database {
                 return Ok(Some(value));
             }
             if Instant::now() >= until {
-                return Err(refusal("other clients changed the key during every attempt to update it"));
+                return Err(refusal(
+                    "other clients changed the key during every attempt to update it",
+                ));
             }
             read = done.results.swap_remove(0);
         }

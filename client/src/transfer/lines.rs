@@ -496,7 +496,10 @@ fn of_fields(
     }
     let expiries: HashMap<_, _> = expiries.into_iter().flat_map(|pairs| pairs.0).collect();
     if let Some(name) = expiries.keys().find(|name| !names.contains(name)) {
-        return Err(format!("`field_expires_ms` has `{}`, which is not a field", name.escape_ascii()));
+        return Err(format!(
+            "`field_expires_ms` has `{}`, which is not a field",
+            name.escape_ascii()
+        ));
     }
     let element = |(name, value): (Text, Text)| {
         let expires_ms = expiries.get(&name).copied();

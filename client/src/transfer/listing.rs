@@ -119,7 +119,9 @@ impl<'a> Keys<'a> {
         let mut words = vec![b"scan", &cursor[..], b"match", &self.pattern, b"count", SCAN_COUNT];
         words.extend(self.item_type.iter().flat_map(|it| [b"type", it.name().as_bytes()]));
         let (next, mut keys) = page(self.store.command_in_database(self.db, words).await?)
-            .ok_or_else(|| Error::ListingBroken { cause: "the reply to SCAN is not a page of keys".into() })?;
+            .ok_or_else(|| Error::ListingBroken {
+                cause: "the reply to SCAN is not a page of keys".into(),
+            })?;
         self.cursor = Some(next).filter(|next| next != b"0");
         keys.retain(|key| !is_staging(key));
         Ok(Some(keys))
@@ -252,7 +254,11 @@ async fn receive_metadump(
                          version 1.6.9, unless it was started with `-X`)"
                 )));
             }
-            None => return Err(Error::ServerError(format!("unexpected line in the list of keys: {said}"))),
+            None => {
+                return Err(Error::ServerError(format!(
+                    "unexpected line in the list of keys: {said}"
+                )));
+            }
         }
         is_first = false;
         next = connection.line(Instant::now() + LINE_WAIT).await;

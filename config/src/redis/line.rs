@@ -96,10 +96,10 @@ impl Line {
                 .skip(usize::from(self.values.first().is_some_and(|it| !it.is_empty())))
                 .any(is_directive)
         {
-            return Err(
-                self.error("its value contains another directive: give each directive its own \
-                     argument or line")
-            );
+            return Err(self.error(
+                "its value contains another directive: give each directive its own \
+                     argument or line",
+            ));
         }
         match &checked {
             Ok(shown) => self.shown = shown.replace(char::is_control, " "),

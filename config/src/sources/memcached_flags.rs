@@ -166,7 +166,9 @@ fn address(
     has_ip: bool,
 ) -> std::result::Result<Vec<(&'static str, String)>, &'static str> {
     if text.contains(',') {
-        return Err("a node listens on one address, or on all addresses with --listen 0.0.0.0 or ::");
+        return Err(
+            "a node listens on one address, or on all addresses with --listen 0.0.0.0 or ::",
+        );
     }
     let (host, port) = match (text.parse::<SocketAddr>(), text.split_once(':')) {
         (Ok(address), _) => (address.ip().to_string(), Some(address.port().to_string())),

@@ -248,7 +248,10 @@ impl Note {
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
         let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();
         let running = if each.is_empty() { "nothing".to_owned() } else { each.join(", ") };
-        complain!("store: `{}` was killed before it was done; still running: {running}", self.command);
+        complain!(
+            "store: `{}` was killed before it was done; still running: {running}",
+            self.command
+        );
         Ok(())
     }
 }

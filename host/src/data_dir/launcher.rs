@@ -127,7 +127,8 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
         ["store", "up"] => for_all(data_dir),
         ["store", "addsrv", ..] if !command.contains("--name") => host.map(|_| {
             "an additional host that names this one in --join (see high-availability.md in \
-                 the manual)".to_owned()
+                 the manual)"
+                .to_owned()
         }),
         ["store", "start", name] => {
             let dir = data_dir.node(name).dir;

@@ -169,9 +169,9 @@ pub(crate) fn count(options: &Config) -> usize {
 /// Rejects a new standby that has no cluster to follow.
 pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResult {
     match options.get(STANDBY) && !options.has(JOIN) && data_dir.servers()?.is_empty() {
-        true => {
-            Err(Failure::usage("a standby follows a cluster: name that cluster's hosts with --join"))
-        }
+        true => Err(Failure::usage(
+            "a standby follows a cluster: name that cluster's hosts with --join",
+        )),
         false => Ok(()),
     }
 }

@@ -61,8 +61,10 @@ fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir
     let is_in_use = || access::files(data_dir).iter().any(|it| it.users.as_ref() == Some(&file));
     match password {
         None if !options.has(AUTH_FILE) && is_in_use() => {
-            complain!("store: the password of an earlier start still applies: remove it with \
-                 --requirepass ''");
+            complain!(
+                "store: the password of an earlier start still applies: remove it with \
+                 --requirepass ''"
+            );
         }
         Some("") if is_in_use() => options.set_file(AUTH_FILE, None),
         None | Some("") => {}
@@ -108,7 +110,9 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
             );
         }
         Some(port) => {
-            complain!("store: port {port} is served without TLS, as in Redis: set port 0 to close it");
+            complain!(
+                "store: port {port} is served without TLS, as in Redis: set port 0 to close it"
+            );
         }
         None => {}
     }

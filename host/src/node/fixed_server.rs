@@ -91,7 +91,9 @@ pub fn serve_member(
         Progress::Member { id, role, .. } => {
             tell(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
         }
-        Progress::Repairing { what } => tell(format!("{} is repairing its files: {what}", node.name)),
+        Progress::Repairing { what } => {
+            tell(format!("{} is repairing its files: {what}", node.name))
+        }
         Progress::Registered { .. }
         | Progress::Rejoins { .. }
         | Progress::Syncing { .. }

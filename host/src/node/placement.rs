@@ -102,8 +102,10 @@ impl Placement {
         if self.memory().is_none()
             && let Err(error) = node.record(settings)
         {
-            tracing::warn!("cannot record the node's settings, so a restart will need its addresses on \
-                 the command line: {error:#}");
+            tracing::warn!(
+                "cannot record the node's settings, so a restart will need its addresses on \
+                 the command line: {error:#}"
+            );
         }
     }
 

@@ -277,8 +277,10 @@ impl Recorder {
             }
             Progress::Removed => {
                 if let Err(error) = self.node.record_removed() {
-                    warn!("cannot record that this server was removed, so `store up` will start \
-                         it again: {error}");
+                    warn!(
+                        "cannot record that this server was removed, so `store up` will start \
+                         it again: {error}"
+                    );
                 }
             }
             Progress::NotRegistered { .. }

@@ -26,9 +26,7 @@ pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Optio
 /// that the request returned.
 pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if client::is_about_access(error) {
-        return format!(
-            "the load balancer at {address} rejected this command ({error}): {LET_IN}"
-        );
+        return format!("the load balancer at {address} rejected this command ({error}): {LET_IN}");
     }
     // The caller is already reporting a problem, so ignore an unreadable directory.
     let known = data_dir.load_balancers().unwrap_or_default();

@@ -93,7 +93,9 @@ impl Background {
     /// Checks, without blocking, that the node is still running.
     pub fn check(&mut self) -> CommandResult {
         let runs = match &mut self.child {
-            Some(child) => child.try_wait().context("cannot check the status of the process")?.is_none(),
+            Some(child) => {
+                child.try_wait().context("cannot check the status of the process")?.is_none()
+            }
             None => self.node.running().is_some(),
         };
         if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }

@@ -114,8 +114,7 @@ impl Balancer {
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
         if matches!(wanted, Order::Switchover { .. }) && !self.knows_standbys() {
-            let why =
-                "the leader runs an earlier release: restart all servers with the new one \
+            let why = "the leader runs an earlier release: restart all servers with the new one \
                      first";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }

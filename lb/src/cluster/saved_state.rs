@@ -133,7 +133,8 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
 pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
     let SavedState { cluster, voters, introduced } = saved.clone();
     let document = Document { format: FORMAT, cluster, voters, introduced };
-    let mut text = serde_json::to_vec_pretty(&document).context("cannot encode the load balancer's state")?;
+    let mut text =
+        serde_json::to_vec_pretty(&document).context("cannot encode the load balancer's state")?;
     text.push(b'\n');
 
     let path = path(dir);

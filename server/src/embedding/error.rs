@@ -10,8 +10,10 @@ use replica::control::Ending;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The id is not a member of the network.
-    #[error("{0} is not a member of the network: use one of the ids that the network was created \
-         with")]
+    #[error(
+        "{0} is not a member of the network: use one of the ids that the network was created \
+         with"
+    )]
     NotAMember(NodeId),
     /// A replica with this id is already running in this process.
     #[error("{0} is running already: stop it, and wait until it has stopped")]
@@ -84,7 +86,9 @@ pub enum Failure {
     #[error("{0}")]
     Refused(String),
     /// The state machine panicked.
-    #[error("the replica's thread panicked, most likely in its state machine: see the panic message")]
+    #[error(
+        "the replica's thread panicked, most likely in its state machine: see the panic message"
+    )]
     Panicked,
 }
 

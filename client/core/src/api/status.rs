@@ -151,9 +151,11 @@ impl Peer {
         match self {
             // Nodes of release b67f1a9 report this version and provide no status that this client
             // can read.
-            Peer::Memcached(version) if version == "1.1.0" => "it runs release b67f1a9, and upgrading from that release requires stopping \
+            Peer::Memcached(version) if version == "1.1.0" => {
+                "it runs release b67f1a9, and upgrading from that release requires stopping \
                  all nodes: run `store down`, then `store up`"
-                .to_owned(),
+                    .to_owned()
+            }
             _ => format!("it is {self}, not {wanted}"),
         }
     }

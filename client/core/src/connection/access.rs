@@ -267,7 +267,10 @@ impl Access {
         let text = error.to_string();
         let is_it = |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
         let Some(alert) = REFUSALS.into_iter().find(is_it) else { return error };
-        let why = self.own_flaw.as_deref().unwrap_or("no certificate was given; specify one with --tls-identity");
+        let why = self
+            .own_flaw
+            .as_deref()
+            .unwrap_or("no certificate was given; specify one with --tls-identity");
         io::Error::new(error.kind(), format!("{OWN_CERTIFICATE} ({alert:?}): {why}"))
     }
 
@@ -330,7 +333,9 @@ fn identity(path: &Path) -> Result<(SingleCertAndKey, String), FileError> {
     let file = PkiFile::read(path)?;
     let own = pki::identity(&file, &file, Usage::Client)?;
     let flaw = pki::flaw(&own.cert, Usage::Client, UnixTime::now());
-    let why = flaw.as_deref().unwrap_or("it may have been issued by another authority; see the node's log for details");
+    let why = flaw
+        .as_deref()
+        .unwrap_or("it may have been issued by another authority; see the node's log for details");
     Ok((own.into(), FileError::new(path, why).to_string()))
 }
 
@@ -461,7 +466,10 @@ impl User {
             .find_map(|(number, line)| Some((number, line, User::of_line(line.trim())?)))
             .ok_or_else(|| FileError::new(path, "expected a line of the form `name:password`"))?;
         let doubt = (line.trim() != line).then(|| {
-            format!("in line {number} of {}, leading and trailing spaces are ignored", path.display())
+            format!(
+                "in line {number} of {}, leading and trailing spaces are ignored",
+                path.display()
+            )
         });
         Ok(User { doubt, ..user })
     }

@@ -262,7 +262,8 @@ impl Holder<'_, '_> {
             Ok(false) => self.report_lost_lock(),
             Err(why) => {
                 let ttl = self.args.ttl.as_secs();
-                let text = format!("the lock could not be released, and will expire in {ttl} s: {why}");
+                let text =
+                    format!("the lock could not be released, and will expire in {ttl} s: {why}");
                 say(self.console, &text);
                 code
             }

@@ -214,7 +214,11 @@ fn take_quoted<'a>(
             [] => return Err("a quote is not closed"),
             [end, rest @ ..] if *end == quote => {
                 let ends_word = rest.first().is_none_or(u8::is_ascii_whitespace);
-                return if ends_word { Ok(rest) } else { Err("a closing quote must be at the end of an argument") };
+                return if ends_word {
+                    Ok(rest)
+                } else {
+                    Err("a closing quote must be at the end of an argument")
+                };
             }
             _ => quoted_byte(text, quote),
         };

@@ -146,10 +146,10 @@ impl Session {
         let slices = || words.iter().map(Vec::as_slice);
         let spec = Spec::of(slices());
         if matches!(reply, Ok(Reply::Nil)) && spec.is_some_and(|it| it.may_block(slices())) {
-            executor
-                .console
-                .warn(Some("this client does not wait for an element: use redis-cli for blocking \
-                     commands"))?;
+            executor.console.warn(Some(
+                "this client does not wait for an element: use redis-cli for blocking \
+                     commands",
+            ))?;
         }
         let (out, messages) = (&mut *executor.console.stdout, &mut executor.console.stderr);
         match reply {

@@ -87,12 +87,16 @@ impl Survey {
         let (lasting, changing) = left.split_changing();
         let mut problems = lasting.lines();
         problems.extend(reserved.map(|stream| {
-            format!("streams named changes:... are reserved for watches; rename them, such as \
-                 {stream}")
+            format!(
+                "streams named changes:... are reserved for watches; rename them, such as \
+                 {stream}"
+            )
         }));
         if let Some(room) = MemoryStats::of(to).await?.room().filter(|room| *room < bytes) {
             let room = size_text(room);
-            problems.push(format!("the cluster has space for only {room}; raise its memory limit (-m)"));
+            problems.push(format!(
+                "the cluster has space for only {room}; raise its memory limit (-m)"
+            ));
         }
         if spooled_bytes > 0 {
             problems.extend(check_room(spooled_bytes as u64).err().map(|error| error.to_string()));
@@ -173,7 +177,9 @@ pub(super) async fn compare_settings(
     let theirs = link.parameter("proto-max-bulk-len").await?.and_then(|it| it.parse().ok());
     if let Some(theirs) = theirs.filter(|theirs| *theirs > ours) {
         let [theirs, ours] = [theirs, ours].map(|bytes| size_text(bytes as u64));
-        notes.push(format!("it accepts values of up to {theirs}, but the cluster's limit is {ours}"));
+        notes.push(format!(
+            "it accepts values of up to {theirs}, but the cluster's limit is {ours}"
+        ));
     }
     let policy = info.field("maxmemory_policy").filter(|_| info.number("maxmemory") != Some(0));
     match (policy.unwrap_or("noeviction"), &*parameter(to, "maxmemory-policy").await?) {
@@ -202,10 +208,13 @@ pub(super) async fn compare_settings(
     if has_users || link.has_logged_in {
         notes.push(
             "its users and passwords are not copied: create them with `store user add \
-                 NAME` or ACL SETUSER".to_owned(),
+                 NAME` or ACL SETUSER"
+                .to_owned(),
         );
     } else if setting("auth_enabled_ascii") == Some("yes") {
-        notes.push("it requires no login, but the cluster does: give your applications a login".to_owned());
+        notes.push(
+            "it requires no login, but the cluster does: give your applications a login".to_owned(),
+        );
     }
     if let Some(count @ 1..) = info.number("connected_slaves") {
         forecast.problems.push(format!(

@@ -103,8 +103,10 @@ impl Info {
             }
             _ if !self.is_replica() => return Ok(()),
             Some("up") if !is_silent => return Ok(()),
-            Some(_) => "it is a replica whose link is down, so its data is outdated: specify its \
-                 primary instead",
+            Some(_) => {
+                "it is a replica whose link is down, so its data is outdated: specify its \
+                 primary instead"
+            }
             None => {
                 "it is a replica, and may be outdated: allow the user +info, or specify \
                      its primary instead"

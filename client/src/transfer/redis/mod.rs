@@ -185,8 +185,10 @@ impl Source {
         }
         let is_steady = is_unchanged || !keep && counted == reader.counted_lasting();
         Ok((is_steady && read < counted).then(|| {
-            format!("the Redis lists only {read} of {counted} keys without a TTL: log in as a user \
-                 who can see all keys")
+            format!(
+                "the Redis lists only {read} of {counted} keys without a TTL: log in as a user \
+                 who can see all keys"
+            )
         }))
     }
 }

@@ -51,9 +51,13 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
                 "enlarge that disk, or delete keys: at the limit, writes that add data are refused";
             found.push(Finding::new(Kind::DiskNearlyFull, cause, advice).at(name));
         } else if let Some(free) = said.vitals.last_disk_bytes() {
-            let cause =
-                format!("the disk of {name} has {} free: its log will soon be unable to grow", size(free));
-            found.push(Finding::new(Kind::DiskNearlyFull, cause, "free up space on that disk").at(name));
+            let cause = format!(
+                "the disk of {name} has {} free: its log will soon be unable to grow",
+                size(free)
+            );
+            found.push(
+                Finding::new(Kind::DiskNearlyFull, cause, "free up space on that disk").at(name),
+            );
         }
     }
     found

@@ -90,18 +90,18 @@ fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
 pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
     let beside_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
     let files = beside_files.map(|(name, ..)| {
-        let cause =
-            format!("{name} found Redis files that it has neither loaded nor written");
+        let cause = format!("{name} found Redis files that it has neither loaded nor written");
         let advice = "its log lists the files: if you need their data, import it with the migrate \
              command; then move the files away";
         Finding::new(Kind::RedisFilesNotLoaded, cause, advice).at(name)
     });
     let stuck = status.live().find(|(.., said)| said.condition.no_way_back).map(|(name, ..)| {
-        let cause =
-            "the Redis that this store replaced would no longer be able to load the data".to_owned();
-        let advice =
-            format!("the log of {name} says what that Redis does not support: remove it before you \
-                 switch back");
+        let cause = "the Redis that this store replaced would no longer be able to load the data"
+            .to_owned();
+        let advice = format!(
+            "the log of {name} says what that Redis does not support: remove it before you \
+                 switch back"
+        );
         Finding::new(Kind::NoWayBack, cause, advice).at(name)
     });
     files.chain(stuck).chain(unfinished_move(status)).collect()
@@ -135,9 +135,10 @@ pub(super) fn check_queues(status: &Status) -> Vec<Finding> {
         1 => "1 blocking pop is".to_owned(),
         count => format!("{count} blocking pops are"),
     };
-    let cause =
-        format!("{pops} in doubt: a node was lost before it could confirm that a client received \
-             the reply");
+    let cause = format!(
+        "{pops} in doubt: a node was lost before it could confirm that a client received \
+             the reply"
+    );
     let advice = "in a Redis client, list them with `INDOUBT LIST`, then put them back with `INDOUBT \
          RETURN *` or discard them with `INDOUBT DROP *`; the setting return-in-doubt puts \
          such jobs back automatically";

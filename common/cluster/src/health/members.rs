@@ -41,7 +41,8 @@ fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
     let ListedLb { name, client, state, .. } = lb;
     let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
     (*state == LbState::Silent && !answers).then(|| {
-        let cause = format!("the load balancer {name} at {client} is down, or cannot reach a leader");
+        let cause =
+            format!("the load balancer {name} at {client} is down, or cannot reach a leader");
         let advice = format!(
             "look at the end of its server.log, then start it: `store start {name}`; if it \
                  is permanently gone: `store removelb {name}`"
@@ -59,7 +60,9 @@ fn no_cluster(status: &Status) -> Finding {
         (status.live().filter(|it| !it.2.standby_option).count(), lb.expect, lb.peer);
     let advice = match live < expected {
         true => format!("add a server with `store addsrv --join {peer}`"),
-        false => "if this persists, each server's server.log says what it is waiting for".to_owned(),
+        false => {
+            "if this persists, each server's server.log says what it is waiting for".to_owned()
+        }
     };
     let cause = format!("there is no cluster yet: {live} of {expected} servers have registered");
     Finding::new(Kind::NoCluster, cause, advice)
@@ -239,7 +242,9 @@ fn majority(status: &Status) -> Option<Finding> {
         return Some(stalled);
     }
     if status.live().any(|(.., said)| said.condition.memory_only) {
-        let cause = format!("{leader} has its data in memory only: the data is lost when its process exits");
+        let cause = format!(
+            "{leader} has its data in memory only: the data is lost when its process exits"
+        );
         let advice = "to make the data durable, start it without --memory-only";
         return Some(Finding::new(Kind::NoSpareServer, cause, advice));
     }
@@ -268,7 +273,9 @@ fn stalled(status: &Status, leader: &str) -> Option<Finding> {
     (secs >= STALLED_AFTER_SECS).then(|| {
         Finding::new(
             Kind::WritesStalled,
-            format!("writes are waiting, but the leader {leader} has committed nothing for {secs} s"),
+            format!(
+                "writes are waiting, but the leader {leader} has committed nothing for {secs} s"
+            ),
             "check for hung disks, and for dropped UDP packets between the servers",
         )
     })

@@ -50,7 +50,11 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
             Some(_) => return None,
         };
         let cause = format!("the certificate that {name} presents to {peers} {when}");
-        Some(Finding::new(kind, cause, format!("replace {files}: the node reloads them automatically")))
+        Some(Finding::new(
+            kind,
+            cause,
+            format!("replace {files}: the node reloads them automatically"),
+        ))
     })
 }
 
@@ -120,8 +124,10 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
 
 fn plain_port(node: &Node<'_>) -> Option<Finding> {
     let port = node.vitals.open_plain_port?;
-    let cause =
-        format!("{} asks for client certificates, but accepts any client on port {port}", node.name);
+    let cause = format!(
+        "{} asks for client certificates, but accepts any client on port {port}",
+        node.name
+    );
     Some(Finding::new(Kind::PlainPortOpen, cause, "start it with `port 0`, or with a password"))
 }
 
@@ -132,8 +138,7 @@ fn replica(node: &Node<'_>) -> Option<Finding> {
              If a sentinel promotes it, clients will see stale data",
         node.name
     );
-    let advice =
-        "stop Redis's sentinels, and then its replicas; this finding clears a minute after \
+    let advice = "stop Redis's sentinels, and then its replicas; this finding clears a minute after \
              the last attempt";
     Some(Finding::new(Kind::ReplicaRefused, cause, advice))
 }

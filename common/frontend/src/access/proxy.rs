@@ -48,7 +48,9 @@ impl FromStr for ProxyPlace {
         }
         let one = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
         text.parse().or_else(one).map(ProxyPlace::Network).map_err(|_| {
-            format!("`{text}` is not a proxy address: use a form like 10.0.0.7, 10.0.0.0/24 or unix")
+            format!(
+                "`{text}` is not a proxy address: use a form like 10.0.0.7, 10.0.0.0/24 or unix"
+            )
         })
     }
 }

@@ -122,8 +122,10 @@ pub(super) fn refusal(error: &io::Error) -> Option<String> {
                 .to_owned()
         }
         rustls::Error::AlertReceived(alert) => {
-            format!("it sent the alert {alert:?}: does it know the authority and the name of \
-                 --tls-cert?")
+            format!(
+                "it sent the alert {alert:?}: does it know the authority and the name of \
+                 --tls-cert?"
+            )
         }
         rustls::Error::PeerIncompatible(why) => {
             format!("it has no TLS version, cipher or key type in common with this node ({why:?})")

@@ -104,7 +104,10 @@ pub fn note_act(log: &Path, act: &str) {
     let line = format!("{now}  INFO {target}: {act} who={who:?}\n");
     let written = append_to(log).and_then(|mut file| file.write_all(line.as_bytes()));
     if let Err(error) = written {
-        complain(&format!("store: cannot record this action in the audit log in {}: {error}", log.display()));
+        complain(&format!(
+            "store: cannot record this action in the audit log in {}: {error}",
+            log.display()
+        ));
     }
 }
 

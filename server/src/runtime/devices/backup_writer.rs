@@ -108,7 +108,9 @@ impl Finish for Confirmation {
     fn finish(&self, finished: Finished) {
         let result = match finished.complete {
             true => Ok(()),
-            false => Err("the server cannot currently confirm that its data is up to date".to_owned()),
+            false => {
+                Err("the server cannot currently confirm that its data is up to date".to_owned())
+            }
         };
         self.inbox.push(Arrival::BackupConfirmed(self.asker.clone(), result));
     }
@@ -243,7 +245,9 @@ impl LogShipper {
             match told.recv_timeout(STALLED_AFTER) {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => break format!("{error:#}"),
-                Err(RecvTimeoutError::Timeout) => break "the backup location is too slow".to_owned(),
+                Err(RecvTimeoutError::Timeout) => {
+                    break "the backup location is too slow".to_owned();
+                }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         };

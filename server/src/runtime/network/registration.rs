@@ -114,7 +114,10 @@ impl Receive for LbReceiver {
             Lane::Request => return self.route(frame),
             Lane::Urgent | Lane::Large => return self.route_once(frame, lane == Lane::Large),
             Lane::Bulk | Lane::Snapshot => {
-                return self.link.link.close("unexpected message from a load balancer on this lane");
+                return self
+                    .link
+                    .link
+                    .close("unexpected message from a load balancer on this lane");
             }
         }
         match ToServer::from_json(&frame) {

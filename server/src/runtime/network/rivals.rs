@@ -72,7 +72,9 @@ pub(crate) async fn concede(endpoint: &Endpoint, address: SocketAddr, own: Claim
             send(&link, Claim { has_stopped: true, ..own });
             let _ = timeout(PROBE_TIMEOUT, link.closed()).await;
         }
-        Err(error) => tracing::warn!(%error, "this server's last writes were not reported to the rival cluster"),
+        Err(error) => {
+            tracing::warn!(%error, "this server's last writes were not reported to the rival cluster")
+        }
     }
 }
 

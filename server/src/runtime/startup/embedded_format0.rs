@@ -113,8 +113,12 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
     let (index, term) = (state.meta.index, state.meta.term);
     let mut found = log_file::read_unconverted(path, index)?;
     let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
-    ensure!(is_reached, "{} begins after the end of the snapshot in the same directory: restore the matching \
-         snapshot", path.display());
+    ensure!(
+        is_reached,
+        "{} begins after the end of the snapshot in the same directory: restore the matching \
+         snapshot",
+        path.display()
+    );
     for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
         ensure_same_members(path, membership, state)?;
     }

@@ -20,8 +20,11 @@ use crate::config::ServerConfig;
 /// server has the data, or if a file operation fails.
 pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
     anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
-    anyhow::ensure!(!config.is_alone, "{why}. There is no other server to recover the data from. Restore the damaged files \
-         from a copy, or create a new cluster from a backup with `store restore`");
+    anyhow::ensure!(
+        !config.is_alone,
+        "{why}. There is no other server to recover the data from. Restore the damaged files \
+         from a copy, or create a new cluster from a backup with `store restore`"
+    );
     let aside = config.dir.join("damaged-1");
     files::create_dir_all(&aside)?;
     let keystore = &config.keystore_file;

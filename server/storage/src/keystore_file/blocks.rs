@@ -158,10 +158,13 @@ impl<'a, R: Read> Blocks<'a, R> {
                 self.has_sessions = true;
             }
             SETTINGS => {
-                *settings =
-                    Arc::new(serde_json::from_slice(body).or(Err("the settings cannot be decoded"))?);
+                *settings = Arc::new(
+                    serde_json::from_slice(body).or(Err("the settings cannot be decoded"))?,
+                );
             }
-            DATABASES => *databases = Databases::decode(body).ok_or("the databases cannot be decoded")?,
+            DATABASES => {
+                *databases = Databases::decode(body).ok_or("the databases cannot be decoded")?
+            }
             HISTORY => {
                 take_event_id(&mut body)
                     .filter(|id| history.get_or_insert_with(|| History::after(*id)).restore(body))
@@ -176,7 +179,9 @@ impl<'a, R: Read> Blocks<'a, R> {
                     .filter(|id| ring.get_or_insert_with(|| Ring::after(*id)).restore(body))
                     .ok_or("the messages cannot be decoded")?;
             }
-            PART if Part::new(0, false, body).is_none() => return Err("the effects cannot be decoded"),
+            PART if Part::new(0, false, body).is_none() => {
+                return Err("the effects cannot be decoded");
+            }
             PART => parts.push(Bytes::copy_from_slice(body)),
             PROGRAM => self.program.extend_from_slice(body),
             POSITION => return Err("it has two position blocks"),

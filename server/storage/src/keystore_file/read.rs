@@ -101,7 +101,8 @@ pub fn read_from<R: Read>(
         let keystore = Keystore::restored(start.hasher, start.position.clone(), parts, sections);
         let found = keystore.position().sum;
         if found.items != footer.items || found.items != start.position.sum.items {
-            return Err(blocks.damaged(&footer.block, "the number of items differs from the recorded count"));
+            return Err(blocks
+                .damaged(&footer.block, "the number of items differs from the recorded count"));
         }
         if contents.unwrap_or(found.contents) != footer.contents {
             let what = "the items are not those that were written";
@@ -329,7 +330,9 @@ pub fn read_in_parts<R: Read>(
     };
     finish(part);
     if items != footer.items {
-        return Err(blocks.damaged(&footer.block, "the number of items differs from the recorded count"));
+        return Err(
+            blocks.damaged(&footer.block, "the number of items differs from the recorded count")
+        );
     }
     Ok(start.meta)
 }

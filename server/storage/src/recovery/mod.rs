@@ -341,7 +341,9 @@ fn describe(
     let kept = match repair {
         LogRepair::Keep if floor.is_none() && !checkpoint_lost => return None,
         LogRepair::Keep => "the log is unchanged".to_owned(),
-        LogRepair::Cut { first, last } if last < first => format!("entries before {first} are discarded"),
+        LogRepair::Cut { first, last } if last < first => {
+            format!("entries before {first} are discarded")
+        }
         LogRepair::Cut { first, last } => format!("entries {first} to {last} are kept"),
         LogRepair::Restart(index) => format!("the log restarts after entry {index}"),
     };

@@ -346,8 +346,7 @@ impl Survivor {
         }
         if let Some(floor) = restored.floor {
             let (from, to) = (self.last().index + 1, floor.index);
-            losses
-                .push(format!("some or all of entries {from} to {to} are lost"));
+            losses.push(format!("some or all of entries {from} to {to} are lost"));
         }
         losses
     }

@@ -75,8 +75,10 @@ fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
     let mut unaware =
         unaware.filter(|(node, settings)| !knows(settings) && node.running().is_some()).peekable();
     if unaware.peek().is_some() {
-        say!("The running servers do not know this load balancer yet. Restart them one at a \
-             time:");
+        say!(
+            "The running servers do not know this load balancer yet. Restart them one at a \
+             time:"
+        );
         for (Node { name, .. }, _) in unaware {
             let stop = suggestions::line(&format!("store stop {name}"));
             say!("  {stop} && {}", suggestions::line(&format!("store start {name}")));

@@ -119,8 +119,10 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
     if let Some((other, _)) = live.find(|(_, server)| server.peer.ip() == own)
         && status.servers.values().any(|server| server.peer.ip() != own)
     {
-        complain!("store: warning: {other} is on this host, too: if the host fails, two votes are \
-             lost");
+        complain!(
+            "store: warning: {other} is on this host, too: if the host fails, two votes are \
+             lost"
+        );
     }
     Ok(())
 }

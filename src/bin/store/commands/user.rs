@@ -69,8 +69,10 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     } else if !settings.needs_login() {
         say!("From now on, clients must log in. `client --login FILE` reads a line name:password.");
     } else if logins.is_empty() && settings.user_names().len() == 1 {
-        say!("No users are left, so no client can log in. `store config unset users` allows all \
-             clients to connect without a login.");
+        say!(
+            "No users are left, so no client can log in. `store config unset users` allows all \
+             clients to connect without a login."
+        );
     }
     Ok(())
 }

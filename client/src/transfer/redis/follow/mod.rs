@@ -131,7 +131,8 @@ impl Follower {
         );
         if link.parameter("lua-replicate-commands").await?.as_deref() == Some("no") {
             found.push(
-                "it replicates scripts instead of their writes: set lua-replicate-commands".to_owned(),
+                "it replicates scripts instead of their writes: set lua-replicate-commands"
+                    .to_owned(),
             );
         }
         found.retain(|problem| !forecast.problems.contains(problem));

@@ -126,7 +126,9 @@ fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiF
         // Do not quote the line in the error, because it may be a shared key.
         let named = line.split_once(char::is_whitespace).filter(|(word, _)| WORDS.contains(word));
         let Some((word, path)) = named else {
-            return Err(format!("line {number} must be `ca`, `cert`, `key` or `crl`, followed by a file name"));
+            return Err(format!(
+                "line {number} must be `ca`, `cert`, `key` or `crl`, followed by a file name"
+            ));
         };
         let file = PkiFile::read(&folder.join(path.trim()));
         if files.insert(word, file.map_err(|error| format!("cannot read {error}"))?).is_some() {

@@ -234,7 +234,9 @@ fn secret(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
     }
     let mut key = [0; KEY_BYTES];
     for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-        let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or("it contains non-hexadecimal characters");
+        let digit = |at: usize| {
+            char::from(pair[at]).to_digit(16).ok_or("it contains non-hexadecimal characters")
+        };
         *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two digits make a byte");
     }
     Ok(key)

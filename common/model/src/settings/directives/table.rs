@@ -28,71 +28,130 @@ const PROCESS: &str = "they concern Redis's own process";
 
 /// All directives.
 pub static ALL: &[Directive] = &[
-    used("acl-pubsub-default", OneOf("allchannels resetchannels"), "resetchannels", ACLS).scope(Cluster).lenient(),
+    used("acl-pubsub-default", OneOf("allchannels resetchannels"), "resetchannels", ACLS)
+        .scope(Cluster)
+        .lenient(),
     used("aclfile", Path, "", ACLS),
     used("acllog-max-len", Between(0, i64::MAX), "128", SAME).scope(Port).lenient(),
     used("aof-load-truncated", YesNo, "yes", FILES).scope(Cluster).lenient(),
     used("appenddirname", FileName, "appendonlydir", FILES).lenient(),
     used("appendfilename", FileName, "appendonly.aof", FILES).lenient(),
     used("appendonly", YesNo, "yes", FILES).scope(Cluster).lenient(),
-    used("bind", List, "* -::*",
+    used(
+        "bind",
+        List,
+        "* -::*",
         "clients are served at every address, and with only `::` also at 127.0.0.1. The additional ports \
          use `0.0.0.0` if it is listed, or else the first address that other hosts can reach. Any \
-         other address that the host does not have is skipped"),
-    used("client-output-buffer-limit", OutputLimits,
-        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", CLIENTS).scope(Port).lenient(),
-    used("client-query-buffer-limit", BytesFrom(1024 * 1024), "1073741824", CLIENTS).scope(Port).lenient(),
-    used("daemonize", YesNo, "no",
+         other address that the host does not have is skipped",
+    ),
+    used(
+        "client-output-buffer-limit",
+        OutputLimits,
+        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
+        CLIENTS,
+    )
+    .scope(Port)
+    .lenient(),
+    used("client-query-buffer-limit", BytesFrom(1024 * 1024), "1073741824", CLIENTS)
+        .scope(Port)
+        .lenient(),
+    used(
+        "daemonize",
+        YesNo,
+        "no",
         "`store redis-server` returns once it is ready, unless it is a container's first process, or \
-         is `supervised` by systemd"),
-    used("databases", Between(1, i32::MAX as i64), "16",
+         is `supervised` by systemd",
+    ),
+    used(
+        "databases",
+        Between(1, i32::MAX as i64),
+        "16",
         "there are always 256. A higher value causes a warning, and `SELECT` of a database \
-         beyond those closes the connection").lenient(),
+         beyond those closes the connection",
+    )
+    .lenient(),
     used("dbfilename", FileName, "", FILES).lenient(),
-    used("dir", Text, "",
+    used(
+        "dir",
+        Text,
+        "",
         "the data is in its subdirectory `store-data`. `--dir` may name either of the two, or a \
-         directory created by `store up` or `store restore`"),
+         directory created by `store up` or `store restore`",
+    ),
     used("hide-user-data-from-log", YesNo, "no", "slow requests are not logged"),
     used("include", Path, "", SAME).scope(File),
-    used("logfile", Path, "",
-        "the log also goes to standard error. A file that cannot be written causes a warning").lenient(),
-    used("maxclients", Between(1, u32::MAX as i64), "10000", SAME).scope(Port).option("max-connections"),
+    used(
+        "logfile",
+        Path,
+        "",
+        "the log also goes to standard error. A file that cannot be written causes a warning",
+    )
+    .lenient(),
+    used("maxclients", Between(1, u32::MAX as i64), "10000", SAME)
+        .scope(Port)
+        .option("max-connections"),
     used("maxmemory", Bytes, "0", SAME).scope(Cluster).option("memory-limit"),
     used("maxmemory-clients", BytesOrPercent, "0", CLIENTS).scope(Port).lenient(),
     used("maxmemory-policy", Text, "noeviction", SAME).scope(Cluster),
     used("notify-keyspace-events", Text, "", SAME).scope(Cluster).option("notify-keyspace-events"),
     used("pidfile", Path, "", "a file that cannot be written causes a warning").lenient(),
-    used("port", Text, "6379",
+    used(
+        "port",
+        Text,
+        "6379",
         "[additional ports](security.md#what-listens) are open. With `port 0` and no `tls-port`, clients \
-         are served only at the `unixsocket`"),
-    used("protected-mode", YesNo, "yes",
+         are served only at the `unixsocket`",
+    ),
+    used(
+        "protected-mode",
+        YesNo,
+        "yes",
         "without a password, the store listens only on 127.0.0.1 and `::1`. The image turns this off with \
-         `STORE_PROTECTED_MODE=no`"),
-    used("rdbchecksum", YesNo, "yes", "with `no`, a load skips the checksum").scope(Cluster).lenient(),
+         `STORE_PROTECTED_MODE=no`",
+    ),
+    used("rdbchecksum", YesNo, "yes", "with `no`, a load skips the checksum")
+        .scope(Cluster)
+        .lenient(),
     used("rename-command", List, "", ACLS).scope(File),
     used("requirepass", Password, "", "the password of the user `default`").scope(Cluster),
     used("save", Numbers(2), "", FILES).scope(Cluster).lenient(),
-    used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", SAME).scope(Port).lenient(),
-    used("slowlog-max-len", Between(0, i64::MAX), "128", "up to 16,384 entries").scope(Port).lenient(),
+    used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", SAME)
+        .scope(Port)
+        .lenient(),
+    used("slowlog-max-len", Between(0, i64::MAX), "128", "up to 16,384 entries")
+        .scope(Port)
+        .lenient(),
     used("supervised", OneOf("no auto systemd upstart"), "no", "see `daemonize`").lenient(),
     used("timeout", Seconds, "0", SAME).scope(Port).option("idle-timeout"),
     used("tls-auth-clients", Text, "yes", TLS),
     used("tls-ca-cert-file", Path, "", TLS),
     used("tls-cert-file", Path, "", TLS),
     used("tls-key-file", Path, "", TLS),
-    used("tls-port", Text, "0",
+    used(
+        "tls-port",
+        Text,
+        "0",
         "`port` and the Unix socket stay open without TLS. If clients need certificates and no \
          password, `port` must be set explicitly; with `--ip`, `--listen` or `--join`, give \
-         `--plain-port`. The Sentinel port requires TLS, and reports the `tls-port`"),
+         `--plain-port`. The Sentinel port requires TLS, and reports the `tls-port`",
+    ),
     used("unixsocket", Path, "", SAME).option("unix-socket"),
     used("unixsocketgroup", Text, "", SAME).option("unix-group"),
     used("unixsocketperm", Text, "0", SAME).option("unix-mask"),
     used("user", List, "", ACLS).scope(File),
     refused("bind-source-addr", "", &["", "0"], "nodes send from the address of --ip"),
     refused("cluster-enabled", "no", &["no"], "the setting cluster-clients serves cluster clients"),
-    refused("import-mode", "no", &["no"], "the command migrate holds expiries during a move").lenient(),
+    refused("import-mode", "no", &["no"], "the command migrate holds expiries during a move")
+        .lenient(),
     refused("loadmodule", "", &[], "there are no modules").scope(File),
-    refused("locale-collate", "", &["", "c", "posix", "c.utf-8", "c.utf8"], "texts are ordered by their bytes").lenient(),
+    refused(
+        "locale-collate",
+        "",
+        &["", "c", "posix", "c.utf-8", "c.utf8"],
+        "texts are ordered by their bytes",
+    )
+    .lenient(),
     refused("rdma-port", "0", &["0"], "clients use TCP").lenient(),
     refused("replicaof", "", &["no one"], "--join adds this host to a cluster").alias("slaveof"),
     refused("sentinel", "", &[], "--sentinel-port answers Sentinel's clients").scope(File),
@@ -102,7 +161,12 @@ pub static ALL: &[Directive] = &[
     refused("tls-ciphers", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
     refused("tls-ciphersuites", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
     refused("tls-key-file-pass", "", &[""], "give a key that is not encrypted"),
-    refused("tls-protocols", "", &["", "tlsv1.2", "tlsv1.2 tlsv1.3"], "clients may use TLS 1.2 and 1.3"),
+    refused(
+        "tls-protocols",
+        "",
+        &["", "tlsv1.2", "tlsv1.2 tlsv1.3"],
+        "clients may use TLS 1.2 and 1.3",
+    ),
     // Redis still accepts these three obsolete directives in files.
     ignored("list-max-ziplist-entries", Number, "", PROCESS).scope(File),
     ignored("list-max-ziplist-value", Number, "", PROCESS).scope(File),
@@ -120,8 +184,18 @@ pub static ALL: &[Directive] = &[
     ignored("rdb-save-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("rdb-version-check", Text, "strict", DURABLE),
     ignored("rdbcompression", YesNo, "yes", FORM),
-    ignored("shutdown-on-sigint", ListOf("default save nosave now force safe failover"), "default", DURABLE),
-    ignored("shutdown-on-sigterm", ListOf("default save nosave now force safe failover"), "default", DURABLE),
+    ignored(
+        "shutdown-on-sigint",
+        ListOf("default save nosave now force safe failover"),
+        "default",
+        DURABLE,
+    ),
+    ignored(
+        "shutdown-on-sigterm",
+        ListOf("default save nosave now force safe failover"),
+        "default",
+        DURABLE,
+    ),
     ignored("shutdown-timeout", Number, "10", DURABLE),
     ignored("stop-writes-on-bgsave-error", YesNo, "yes", DURABLE),
     ignored("availability-zone", Text, "", RAFT),
@@ -150,7 +224,8 @@ pub static ALL: &[Directive] = &[
     ignored("cluster-port", Text, "0", RAFT),
     ignored("cluster-preferred-endpoint-type", Text, "ip", RAFT),
     ignored("cluster-replica-no-failover", YesNo, "no", RAFT).alias("cluster-slave-no-failover"),
-    ignored("cluster-replica-validity-factor", Number, "10", RAFT).alias("cluster-slave-validity-factor"),
+    ignored("cluster-replica-validity-factor", Number, "10", RAFT)
+        .alias("cluster-slave-validity-factor"),
     ignored("cluster-require-full-coverage", YesNo, "yes", RAFT),
     ignored("cluster-slot-migration-handoff-max-lag-bytes", Number, "1048576", RAFT),
     ignored("cluster-slot-migration-log-max-len", Number, "1000", RAFT),
@@ -165,7 +240,12 @@ pub static ALL: &[Directive] = &[
     ignored("repl-backlog-size", Number, "1048576", RAFT),
     ignored("repl-backlog-ttl", Number, "3600", RAFT),
     ignored("repl-disable-tcp-nodelay", YesNo, "no", RAFT),
-    ignored("repl-diskless-load", OneOf("disabled on-empty-db swapdb flushdb flush-before-load"), "disabled", RAFT),
+    ignored(
+        "repl-diskless-load",
+        OneOf("disabled on-empty-db swapdb flushdb flush-before-load"),
+        "disabled",
+        RAFT,
+    ),
     ignored("repl-diskless-sync", YesNo, "yes", RAFT),
     ignored("repl-diskless-sync-delay", Number, "5", RAFT),
     ignored("repl-diskless-sync-max-replicas", Number, "0", RAFT),

@@ -216,8 +216,7 @@ impl Snapshots {
         shutdown: &mut Shutdown,
     ) {
         if driver.local.awaits_state {
-            let why =
-                "a snapshot was received completely but cannot be read, and the previous \
+            let why = "a snapshot was received completely but cannot be read, and the previous \
                      state was already discarded to free memory for it";
             return shutdown.end(NeedsRestart::memory_failed(why).into());
         }
@@ -285,7 +284,10 @@ impl Snapshots {
                     tracing::warn!(error, "the checkpoint cannot be sent now: it is tried again");
                 }
                 Unread::Damaged(error) => {
-                    tracing::error!(error, "the checkpoint cannot be sent, so a new one will be written");
+                    tracing::error!(
+                        error,
+                        "the checkpoint cannot be sent, so a new one will be written"
+                    );
                     checkpoints.renew();
                 }
             }

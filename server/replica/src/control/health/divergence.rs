@@ -44,8 +44,10 @@ impl Divergence {
         );
         if driver.node().membership().voters().all(|voter| voter == driver.node().id()) {
             // This server is the only voter, so there is no other copy to fetch.
-            return tracing::error!("{why}, but no other voting server is left to fetch the data from, so this \
-                 server continues with its own");
+            return tracing::error!(
+                "{why}, but no other voting server is left to fetch the data from, so this \
+                 server continues with its own"
+            );
         }
         tracing::error!("{why}: this server serves no requests until it has fetched their data");
         let is_noted = devices.want_refetch(&why);

@@ -389,6 +389,7 @@ pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
         Order::Introduce { .. } => "introduction",
     };
     let name = &driver.process().info.name;
-    let why = format!("{name} cannot forward the {what}, because it currently has no link to the leader");
+    let why =
+        format!("{name} cannot forward the {what}, because it currently has no link to the leader");
     Some(ToLb::Operated { number: *number, outcome: OrderOutcome::Pending(why) })
 }

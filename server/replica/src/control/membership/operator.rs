@@ -174,7 +174,11 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
             let voters = status.peers.iter().filter(|peer| peer.suffrage == Suffrage::Voter);
             match voters.filter(there).max_by_key(|peer| peer.matched) {
                 Some(peer) => (peer.id, name_of(driver, peer.id)),
-                None => return OrderOutcome::Refused("no other voter has responded recently".to_owned()),
+                None => {
+                    return OrderOutcome::Refused(
+                        "no other voter has responded recently".to_owned(),
+                    );
+                }
             }
         }
     };
@@ -193,7 +197,9 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
         ));
     }
     if !status.membership.is_voter(to) {
-        return OrderOutcome::Refused(format!("{name} is a learner: it can become the leader once it is a voter"));
+        return OrderOutcome::Refused(format!(
+            "{name} is a learner: it can become the leader once it is a voter"
+        ));
     }
     match driver.local.transfer(now, Some(to), HandOver::Operator) {
         Ok(()) => OrderOutcome::HandsOver(name),

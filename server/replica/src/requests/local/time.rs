@@ -348,7 +348,11 @@ impl Clock {
         now: Now,
         context: Context<'_>,
     ) -> Result<Option<u64>, OrderOutcome> {
-        let silent = || OrderOutcome::Pending("a majority of the servers has not reported its clocks yet".to_owned());
+        let silent = || {
+            OrderOutcome::Pending(
+                "a majority of the servers has not reported its clocks yet".to_owned(),
+            )
+        };
         let time_ms = self.time_ms(now, context).ok_or_else(silent)?;
         let within_ms = RESET_WITHIN_MS.cast_signed();
         let Some(wall_ms) = self.leading.poll.agreed_wall_ms(now.mono_us, now.wall_ms, within_ms)

@@ -98,9 +98,10 @@ impl Repository {
         }
         findings.extend(gaps(generation).into_iter().map(|(first, last)| {
             let path = self.location.path(&format!("*-{cluster}-{first}-{last}{SUFFIX}"));
-            let what =
-                format!("the log lacks entries {first} to {last}: a restore cannot continue past \
-                     this gap");
+            let what = format!(
+                "the log lacks entries {first} to {last}: a restore cannot continue past \
+                     this gap"
+            );
             Finding { entries: Some((first, last)), ..Finding::new(&path, Health::Missing, what) }
         }));
         Ok(())

@@ -123,7 +123,10 @@ impl Repository {
         let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
         let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
         let (begin, end) = log.range();
-        ensure!(begin <= own.last() + 1, "the entries before {begin} are neither at the backup location nor on this server");
+        ensure!(
+            begin <= own.last() + 1,
+            "the entries before {begin} are neither at the backup location nor on this server"
+        );
         let mut next = own.excerpts.iter().map(|excerpt| excerpt.last + 1).fold(begin, Index::max);
         while next <= commit.min(end) {
             next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), date_ms)? + 1;

@@ -71,7 +71,11 @@ fn nothing_runs(nodes: &[LocalNode]) -> Finding {
         true => "start each node with the command that started it before",
         false => "`store up` starts them",
     };
-    Finding::hint(ABOUT, "the nodes of this directory are not running, and no other node replies", advice)
+    Finding::hint(
+        ABOUT,
+        "the nodes of this directory are not running, and no other node replies",
+        advice,
+    )
 }
 
 /// Collects the findings about all load balancers other than `asked`. Each must be queried, because

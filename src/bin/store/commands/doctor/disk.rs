@@ -142,7 +142,10 @@ mod tests {
         assert_eq!(uneven.state, Grade::Problem);
         assert!(uneven.what.contains("200ms"), "{uneven:?}");
         let slow = judged(&[50, 60, 60]);
-        assert!(slow.state == Grade::Problem && slow.what.contains("transfers leadership"), "{slow:?}");
+        assert!(
+            slow.state == Grade::Problem && slow.what.contains("transfers leadership"),
+            "{slow:?}"
+        );
     }
 
     #[test]

@@ -55,9 +55,7 @@ fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     }
     let inner = nodes.iter().map(|known| known.node.dir.clone());
     match open_to_others(dir, inner) {
-        None => {
-            Finding::ok(ABOUT, format!("{shown} is writable, and other users cannot read it"))
-        }
+        None => Finding::ok(ABOUT, format!("{shown} is writable, and other users cannot read it")),
         Some(open) => Finding::problem(
             ABOUT,
             format!("other users can look into {}", open.display()),

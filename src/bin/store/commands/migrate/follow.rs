@@ -66,9 +66,10 @@ pub(super) async fn run(
     } else {
         ", and its keys do not expire until `store migrate --repair`"
     };
-    let advice =
-        format!("do not switch: the cluster has no accurate copy{copy}. Empty the cluster before \
-             you try again");
+    let advice = format!(
+        "do not switch: the cluster has no accurate copy{copy}. Empty the cluster before \
+             you try again"
+    );
     Err(failure(url, error, &advice))
 }
 
@@ -76,8 +77,10 @@ pub(super) async fn run(
 pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
     let repaired = redis::repair(cluster).await;
     repaired.map_err(|error| failure(&"", error, "some keys may not be able to expire yet"))?;
-    say!("All keys expire at their times. A migration that ended before the switch may be \
-         missing writes.");
+    say!(
+        "All keys expire at their times. A migration that ended before the switch may be \
+         missing writes."
+    );
     Ok(())
 }
 
@@ -170,7 +173,9 @@ fn conclude(comparison: &Comparison) -> Result<(), CopyError> {
         )));
     }
     match comparison.is_sample {
-        true => say!("Both sides have the same number of keys, and the {items} compared items are equal."),
+        true => say!(
+            "Both sides have the same number of keys, and the {items} compared items are equal."
+        ),
         false => say!("Both sides have the same {items} items."),
     }
     say!("Switch now: start the programs with the address of a load balancer.");

@@ -39,7 +39,8 @@ pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
         .context("cannot start a thread")?;
     let shown = Terminal::enter()
         .and_then(|terminal| show(&terminal, Screen::new(is_wide), &update, &stopped));
-    Ok(shown.context("cannot draw on this terminal: `store status` prints the same information once")?)
+    Ok(shown
+        .context("cannot draw on this terminal: `store status` prints the same information once")?)
 }
 
 /// Polls the cluster every second until the receiver is dropped.

@@ -54,8 +54,9 @@ pub(crate) fn run(
     if output::can_prompt() {
         output::wait_for_enter(&format!("Press Enter to kill the leader, {name}: "))?;
     }
-    kill(Pid::from_raw(pid as i32), Signal::SIGKILL)
-        .map_err(|error| Failure::refused(format!("{name} (pid {pid}) could not be killed: {error}")))?;
+    kill(Pid::from_raw(pid as i32), Signal::SIGKILL).map_err(|error| {
+        Failure::refused(format!("{name} (pid {pid}) could not be killed: {error}"))
+    })?;
     let rough = query::wait_for(load(&client))?.map_err(failed)?;
     let next = leader(&status()?)?;
     say!("{name} (pid {pid}) was killed, and {next} leads now. The client saw no error:");
@@ -123,11 +124,15 @@ fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
     let name = leader(status)?;
     let live = status.servers.values().filter(|server| server.state.is_live()).count();
     if live < 3 {
-        return Err(Failure::refused("the demo needs three servers: with fewer, no server can take over"));
+        return Err(Failure::refused(
+            "the demo needs three servers: with fewer, no server can take over",
+        ));
     }
     match data_dir.node(&name).running() {
         Some(pid) => Ok((name, pid)),
-        None => Err(Failure::refused(format!("{name} is the leader, but does not run from this directory"))),
+        None => Err(Failure::refused(format!(
+            "{name} is the leader, but does not run from this directory"
+        ))),
     }
 }
 

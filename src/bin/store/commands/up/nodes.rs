@@ -140,7 +140,8 @@ impl Nodes {
     pub(super) fn finish(self) -> CommandResult {
         if let Some(first) = self.failures.first() {
             let each = Failure::messages(&self.failures);
-            let message = format!("{each}\nThe other nodes keep running: `store status` shows them.");
+            let message =
+                format!("{each}\nThe other nodes keep running: `store status` shows them.");
             return Err(Failure { message, ..*first });
         }
         let which = match self.differing.as_slice() {
