@@ -102,8 +102,9 @@ fn resp_parser_survives_fuzzing() {
         let mut replies = Replies::default();
         Protocol::Resp.relay(bytes::Bytes::copy_from_slice(input).into(), &mut replies);
         assert!(Protocol::Resp.count_refusals(&replies) <= input.len() as u64);
-        let (mut codec, mut buffer, mut requests) =
-            (RedisDecoder::before_login(), BytesMut::new(), 0);
+        let mut codec = RedisDecoder::before_login();
+        let mut buffer = BytesMut::new();
+        let mut requests = 0;
         if input.len() % 8 != 0 {
             codec.admit(1024);
         }
@@ -112,7 +113,8 @@ fn resp_parser_survives_fuzzing() {
             loop {
                 match codec.decode(&mut buffer) {
                     Parsed::Request(request) => {
-                        let (requests, mut frame) = (vec![request], Vec::new());
+                        let requests = vec![request];
+                        let mut frame = Vec::new();
                         encode_requests(&requests, model::version::NEWEST, &mut frame);
                         assert_eq!(decode_requests(frame.into()), Ok(requests), "it is forwarded");
                     }

@@ -19,11 +19,13 @@ pub(crate) type Figures = [f64; 6];
 
 /// Five clients write at `healthy`, before and after `begin`. What it returns is kept until the end.
 pub(crate) fn around<T>(healthy: SocketAddr, begin: impl FnOnce() -> T) -> Figures {
-    let (pulse, load) = (Pulse::start(vec![healthy]), Load::at(healthy, 4, "load"));
+    let pulse = Pulse::start(vec![healthy]);
+    let load = Load::at(healthy, 4, "load");
     let mut server = Connection::open(healthy).unwrap();
     let mut leader = || server.stats().unwrap().remove("raft_leader").filter(|id| id != "0");
     sleep(4 * SECOND);
-    let (mut known, mut changes) = (leader(), Vec::new());
+    let mut known = leader();
+    let mut changes = Vec::new();
     let onset = Instant::now();
     let _slow = begin();
     while onset.elapsed() < 5 * SECOND {

@@ -39,7 +39,8 @@ impl Cluster {
         let mut cluster = Cluster { replicas, now, to_lb };
         for (id, (replica, devices)) in (1..).zip(&mut cluster.replicas) {
             for peer in (1..=SERVERS).filter(|peer| *peer != id) {
-                let (peer, incarnation) = (NodeId(peer), None);
+                let peer = NodeId(peer);
+                let incarnation = None;
                 let link = Input::LinkUp { peer, incarnation, newest: NEWEST, replaces: false };
                 replica.handle_input(now, link, devices);
             }
@@ -93,7 +94,8 @@ impl Cluster {
     }
 
     fn turn(&mut self, at: usize) {
-        let (now, (replica, devices)) = (self.now, &mut self.replicas[at]);
+        let now = self.now;
+        let (replica, devices) = &mut self.replicas[at];
         loop {
             replica.handle_timeout(now, devices);
             let mut turn = replica.poll_turn(now, devices);

@@ -70,7 +70,8 @@ impl Links for Memory {
     fn send(&mut self, envelope: &Envelope<Payload>) {
         let mut frame = BytesMut::with_capacity(wire::size_hint(&envelope.message));
         wire::encode(envelope, &mut frame);
-        let (to, lane) = (envelope.to, wire::lane_of(&envelope.message));
+        let to = envelope.to;
+        let lane = wire::lane_of(&envelope.message);
         self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
     }
     fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {

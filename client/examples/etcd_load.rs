@@ -158,7 +158,8 @@ async fn prefill(
     mut requests: Requests,
     handle: &SendRequest<Bytes>,
 ) -> Result<(), Failure> {
-    let (mut txn, mut puts) = (BytesMut::new(), 0);
+    let mut txn = BytesMut::new();
+    let mut puts = 0;
     for number in 0..plan.keys {
         requests.push_put(&mut txn, &requests.key(number as u32));
         puts += 1;
@@ -279,7 +280,8 @@ struct Requests {
 impl Requests {
     fn draw(&mut self) -> Request {
         let number = self.sampler.key();
-        let (key, is_get) = (self.key(number), self.sampler.is_get());
+        let key = self.key(number);
+        let is_get = self.sampler.is_get();
         let mut message = BytesMut::new();
         let path = if is_get {
             // Field 1 of `RangeRequest` is the key. Reads are linearizable by default.

@@ -47,7 +47,8 @@ pub struct Console<'a> {
 /// Runs `client` within this process, like [`crate::run`].
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let Console { stdin, stdout, stderr, interactive } = console;
-    let (interactive, is_process) = (*interactive, false);
+    let interactive = *interactive;
+    let is_process = false;
     crate::run(arguments, &mut crate::Console { stdin, stdout, stderr, interactive, is_process })
 }
 

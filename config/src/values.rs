@@ -104,7 +104,8 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
     let (low, high) = text
         .split_once("..")
         .ok_or_else(|| format!("`{text}` is not a range: write it like 200ms..400ms"))?;
-    let (low, high) = (duration(low)?, duration(high)?);
+    let low = duration(low)?;
+    let high = duration(high)?;
     if low.is_zero() || high <= low {
         return Err(format!(
             "`{text}`: the first value must be more than 0 and less than the second"

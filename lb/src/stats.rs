@@ -31,7 +31,8 @@ use crate::cluster::registry::{Contact, Entry};
 
 /// Returns the complete status as structured data. `counters` belongs to the client port.
 pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: Duration) -> Status {
-    let (settings, registry) = (balancer.settings(), balancer.registry());
+    let settings = balancer.settings();
+    let registry = balancer.registry();
     let cluster = balancer.cluster();
     let members = cluster.map_or(&[][..], |cluster| registry.membership(cluster));
     let leading = cluster.and_then(|cluster| known_leader(registry, cluster));

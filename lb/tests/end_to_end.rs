@@ -57,7 +57,8 @@ impl Running {
     async fn start(dir: &Path, (client, server): (SocketAddr, SocketAddr)) -> Running {
         let server = UdpSocket::bind(server).unwrap();
         let sockets = Sockets::new(TcpListener::bind(client).unwrap(), server).unwrap();
-        let (client, server) = (sockets.client_address, sockets.peer_address);
+        let client = sockets.client_address;
+        let server = sockets.peer_address;
         let shutdown = CancellationToken::new();
         let (ready, is_ready) = oneshot::channel();
         let task = tokio::spawn(lb::run(

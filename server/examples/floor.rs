@@ -87,7 +87,8 @@ impl Log {
 }
 
 fn follow(mut leader: std::net::TcpStream, mut log: Log) {
-    let (mut items, mut batch) = (Items::default(), Vec::new());
+    let mut items = Items::default();
+    let mut batch = Vec::new();
     let mut header = [0; HEADER_BYTES];
     leader.set_nodelay(true).expect("the link works");
     while leader.read_exact(&mut header).is_ok() {
@@ -125,7 +126,8 @@ struct Leader {
 
 async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
-    let (leader, work) = (Rc::new(RefCell::new(Leader::default())), Rc::new(Notify::new()));
+    let leader = Rc::new(RefCell::new(Leader::default()));
+    let work = Rc::new(Notify::new());
     let mut links = Vec::new();
     for follower in followers {
         let link = TcpStream::connect(follower).await?;
@@ -134,7 +136,8 @@ async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result
         let (sender, frames) = unbounded_channel();
         links.push(sender);
         tokio::task::spawn_local(send(to_follower, frames));
-        let (leader, work) = (Rc::clone(&leader), Rc::clone(&work));
+        let leader = Rc::clone(&leader);
+        let work = Rc::clone(&work);
         tokio::task::spawn_local(async move {
             while let Ok(number) = answers.read_u64_le().await {
                 leader.borrow_mut().acknowledged(number);
@@ -150,18 +153,21 @@ async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result
             let _ = synced.send(number);
         }
     });
-    let (own, rings) = (Rc::clone(&leader), Rc::clone(&work));
+    let own = Rc::clone(&leader);
+    let rings = Rc::clone(&work);
     tokio::task::spawn_local(async move {
         while let Some(number) = is_synced.recv().await {
             own.borrow_mut().acknowledged(number);
             rings.notify_one();
         }
     });
-    let (served, rings) = (Rc::clone(&leader), Rc::clone(&work));
+    let served = Rc::clone(&leader);
+    let rings = Rc::clone(&work);
     tokio::task::spawn_local(async move {
         while let Ok((client, _)) = listener.accept().await {
             let _ = client.set_nodelay(true);
-            let (leader, work) = (Rc::clone(&served), Rc::clone(&rings));
+            let leader = Rc::clone(&served);
+            let work = Rc::clone(&rings);
             tokio::task::spawn_local(serve(Rc::new(client), leader, work));
         }
     });
@@ -180,7 +186,8 @@ async fn serve(client: Rc<TcpStream>, leader: Rc<RefCell<Leader>>, work: Rc<Noti
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => return,
         }
-        let (mut whole, mut only_reads) = (0, true);
+        let mut whole = 0;
+        let mut only_reads = true;
         while let Some((request, length)) = parse(&input[whole..]) {
             whole += length;
             only_reads &= !matches!(request, Request::Set { .. });
@@ -257,7 +264,8 @@ enum Request<'a> {
 fn parse(input: &[u8]) -> Option<(Request<'_>, usize)> {
     let end = input.iter().position(|byte| *byte == b'\n')? + 1;
     let mut words = input[..end].trim_ascii_end().split(|byte| *byte == b' ');
-    let (command, key) = (words.next(), words.next().unwrap_or_default());
+    let command = words.next();
+    let key = words.next().unwrap_or_default();
     match command {
         Some(b"set") => {
             let digits = words.nth(2).unwrap_or_default();

@@ -46,7 +46,8 @@ impl Two {
 
     fn add(&mut self, name: &str) {
         let [first, second] = self.lbs();
-        let (cport, sport) = (free_port(), free_port());
+        let cport = free_port();
+        let sport = free_port();
         let line = format!("--join {first},{second} --cport {cport} --sport {sport}");
         self.cluster.start_server_with(name, &line);
     }
@@ -98,7 +99,8 @@ fn either_load_balancer_can_serve_the_cluster() {
     two.cluster.start_lb();
     let named = |lb| Connection::open(lb).unwrap().servers().unwrap();
     eventually("the same rotation", PATIENCE, || {
-        let (first, second) = (named(first), named(two.second_client));
+        let first = named(first);
+        let second = named(two.second_client);
         match first.len() == 3 && first == second {
             true => Ok(()),
             false => Err(format!("{first:?}, {second:?}")),
@@ -151,7 +153,8 @@ fn load_balancer_unknown_to_members_creates_no_second_cluster() {
     cluster.kill_lb();
     let (_, second, _process) = cluster.another_lb("lb-2");
     for name in ["srv-8", "srv-9"] {
-        let (cport, sport) = (free_port(), free_port());
+        let cport = free_port();
+        let sport = free_port();
         let line = format!("--join {second},{first} --cport {cport} --sport {sport}");
         cluster.start_server_with(name, &line);
     }
@@ -179,7 +182,8 @@ fn opposite_load_balancer_orders_create_one_cluster() {
     let (second_client, second, _process) = cluster.another_lb("lb-2");
     let first = cluster.lb_server();
     for (name, lbs) in [("srv-1", [first, second]), ("srv-2", [second, first])] {
-        let (cport, sport) = (free_port(), free_port());
+        let cport = free_port();
+        let sport = free_port();
         let line = format!("--join {},{} --cport {cport} --sport {sport}", lbs[0], lbs[1]);
         cluster.start_server_with(name, &line);
     }
@@ -209,9 +213,11 @@ fn client_library_survives_loss_of_load_balancers_and_leader() {
     let leader = two.cluster.wait_for_leader(PATIENCE);
     assert_eq!(two.cluster.connect(&leader).set("n", "0").unwrap(), "STORED");
     let lbs = vec![two.cluster.lb_client(), two.second_client];
-    let (stop, counted) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let counted = Arc::new(AtomicU64::new(0));
     let counting = {
-        let (stop, counted) = (Arc::clone(&stop), Arc::clone(&counted));
+        let stop = Arc::clone(&stop);
+        let counted = Arc::clone(&counted);
         std::thread::spawn(move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -318,8 +324,10 @@ fn added_load_balancer_is_announced_to_the_servers() {
     let elsewhere = cluster.cwd().join("elsewhere");
     std::fs::create_dir(&elsewhere).unwrap();
     std::fs::copy(cluster.home().join("cluster.key"), elsewhere.join("cluster.key")).unwrap();
-    let (cport, sport) = (free_port().to_string(), free_port().to_string());
-    let (dir, join) = (elsewhere.display().to_string(), cluster.lb_server().to_string());
+    let cport = free_port().to_string();
+    let sport = free_port().to_string();
+    let dir = elsewhere.display().to_string();
+    let join = cluster.lb_server().to_string();
     let line = ["addlb", "--foreground", "--name", "lb-2", "--dir", &dir, "--join", &join];
     let args = [&line[..], &["--cport", &cport, "--sport", &sport]].concat();
     let args: Vec<_> = args.into_iter().map(str::to_owned).collect();

@@ -11,7 +11,8 @@ use support::process::signal;
 #[test]
 fn nodes_are_added_by_hand_with_short_options() {
     let home = Background::new();
-    let (cport, sport) = (free_port(), free_port());
+    let cport = free_port();
+    let sport = free_port();
     home.store(&format!("addlb -cip 127.0.0.1 -cport {cport} -sip 127.0.0.1 -sport {sport}"))
         .expect(0)
         .says("Distributed Key Value Store.")

@@ -107,7 +107,9 @@ fn start(run: &Run) -> Arena {
 fn targets(arena: &Arena) -> Vec<Target> {
     let mut targets = Vec::new();
     for node in &arena.nodes[..arena.spare()] {
-        let (name, address, is_lb) = (node.name.clone(), node.client_address(), node.is_lb);
+        let name = node.name.clone();
+        let address = node.client_address();
+        let is_lb = node.is_lb;
         for _ in 0..if is_lb { CLIENTS_OF_LB } else { 1 } {
             targets.push(Target { name: name.clone(), address, is_lb });
         }

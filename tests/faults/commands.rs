@@ -454,7 +454,8 @@ fn recover_as_root_preserves_file_ownership() {
     let home = Background::new();
     home.up(1);
     home.store("down").expect(0);
-    let (cwd, data) = (home.cwd(), home.home());
+    let cwd = home.cwd();
+    let data = home.home();
     std::fs::set_permissions(cwd, std::fs::Permissions::from_mode(0o755)).unwrap();
     let owner = NOBODY.to_string();
     let program = |name: &str, words: &[&str]| run(name, cwd, words).expect(0);

@@ -57,7 +57,8 @@ fn original_directory_is_rejected_after_its_copy_has_run() {
     let (mut cluster, leader, [copied, other]) = three();
 
     cluster.stop(copied);
-    let (folder, kept) = (cluster.home().join(copied), cluster.cwd().join("kept"));
+    let folder = cluster.home().join(copied);
+    let kept = cluster.cwd().join("kept");
     copy_folder(&folder, &kept);
     // The test does not control which of the two continues.
     cluster.start_server(copied);
@@ -99,7 +100,8 @@ fn original_directory_is_rejected_after_its_copy_has_run() {
 #[test]
 fn rolled_back_directory_is_rejected_by_the_other_servers() {
     let mut trio = Trio::start();
-    let (folder, kept) = (trio.folder(2), trio.folder(2).with_file_name("kept"));
+    let folder = trio.folder(2);
+    let kept = trio.folder(2).with_file_name("kept");
     trio.kill9(&[2]);
     copy_folder(&folder, &kept);
     for round in 0..2 {
@@ -183,7 +185,8 @@ fn fixed_cluster_rejects_a_wiped_server_and_can_be_restored() {
     assert!(log.contains("turned this server away") && log.contains("`store backup`"), "{log}");
     assert_eq!(connection.set("k", "still").unwrap(), "STORED");
 
-    let (well, dir) = (trio.folder(0), trio.folder(0).with_file_name("new"));
+    let well = trio.folder(0);
+    let dir = trio.folder(0).with_file_name("new");
     let backup = dir.with_file_name("k.backup");
     let [well, dir, backup] = [well, dir, backup].map(|path| path.display().to_string());
     let store = |args: &[&str]| run(store_program(), Path::new("/"), args).expect(0);

@@ -253,7 +253,8 @@ fn wait_status(cluster: &Background, what: &str, says: bool) {
 
 #[test]
 fn new_server_that_cannot_start_reports_why_and_exits() {
-    let (cluster, errors) = (Background::new(), Errors::build());
+    let cluster = Background::new();
+    let errors = Errors::build();
     let calls = [Call::Write];
     errors.fail(&Fault { calls: &calls, errno: ENOSPC, times: None, path: "/srv-1/identity" });
     up(&cluster, &errors)
@@ -265,7 +266,8 @@ fn new_server_that_cannot_start_reports_why_and_exits() {
 
 #[test]
 fn existing_server_reports_a_disk_error_at_startup_and_recovers() {
-    let (cluster, errors) = (Background::new(), Errors::build());
+    let cluster = Background::new();
+    let errors = Errors::build();
     up(&cluster, &errors).expect(0);
     cluster.store("down").expect(0);
     let calls = [Call::Write];
@@ -282,7 +284,8 @@ fn existing_server_reports_a_disk_error_at_startup_and_recovers() {
 
 #[test]
 fn background_server_keeps_restarting_until_stopped() {
-    let (cluster, errors) = (Background::new(), Errors::build());
+    let cluster = Background::new();
+    let errors = Errors::build();
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
     let pid = base::os::folder_lock::holder(&folder);
@@ -316,7 +319,8 @@ fn background_server_keeps_restarting_until_stopped() {
 
 #[test]
 fn server_removed_while_waiting_to_restart_exits() {
-    let (cluster, errors) = (Background::new(), Errors::build());
+    let cluster = Background::new();
+    let errors = Errors::build();
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
     let mut workload = Workload::start(&[cluster.lb]);

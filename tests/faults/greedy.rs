@@ -44,7 +44,8 @@ fn expect(socket: &mut TcpStream, expected: &str, times: usize) {
 /// The bytes that the kernel keeps for this client at the other end of its connection.
 fn unsent_bytes(client: &TcpStream) -> usize {
     let port = |address: std::io::Result<SocketAddr>| format!(":{:04X}", address.unwrap().port());
-    let (from, to) = (port(client.peer_addr()), port(client.local_addr()));
+    let from = port(client.peer_addr());
+    let to = port(client.local_addr());
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     // The table may change while it is read, and then a line is missing.

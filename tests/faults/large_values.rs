@@ -20,7 +20,8 @@ fn expect(client: &mut Redis, value: &str, (line, wanted): (&str, &str)) {
 
 #[test]
 fn large_values_survive_a_failover_and_reach_a_new_server() {
-    let (mut cluster, value) = (TestCluster::start(3), value());
+    let mut cluster = TestCluster::start(3);
+    let value = value();
     let mut clients = cluster.nodes().map(|node| Redis::open(node).unwrap());
     let writes = [
         ("SET string V", "+OK"),
@@ -54,7 +55,8 @@ fn large_values_survive_a_failover_and_reach_a_new_server() {
 
 #[test]
 fn a_job_is_pushed_and_popped_once_while_leaders_die() {
-    let (mut cluster, value) = (TestCluster::start(3), value());
+    let mut cluster = TestCluster::start(3);
+    let value = value();
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     std::thread::scope(|scope| {
         let faults = scope.spawn(|| (0..2).for_each(|_| cluster.fail_over()));
@@ -73,7 +75,8 @@ fn a_job_is_pushed_and_popped_once_while_leaders_die() {
 
 #[test]
 fn subscribers_receive_messages_that_exceed_the_usual_ring_size() {
-    let (cluster, value) = (TestCluster::start(3), value());
+    let cluster = TestCluster::start(3);
+    let value = value();
     let subscribers = cluster.nodes().map(|node| subscriber(node, "news"));
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     let messages = ["first", &value, &value, &value, "last"];

@@ -52,7 +52,8 @@ fn kill_9(child: &mut Child) {
 #[test]
 fn one_command_runs_at_a_time_while_leaders_are_killed() {
     let mut cluster = TestCluster::start(3);
-    let (rivals, times) = (3, 8);
+    let rivals = 3;
+    let times = 8;
     let cwd = cluster.cwd().to_owned();
     let fighting: Vec<_> = (0..rivals)
         .map(|_| {

@@ -76,7 +76,8 @@ fn endless_scripts_end_with_an_error_and_cause_no_election() {
         let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
         Connection::open(leader).unwrap().stats().unwrap()["raft_term"].clone()
     };
-    let (before, lb) = (term(), cluster.lb_client());
+    let before = term();
+    let lb = cluster.lb_client();
     let script = "redis.call('SET', 'begun', 1) while true do pcall(function() end) end";
     std::thread::scope(|scope| {
         for _ in 0..10 {

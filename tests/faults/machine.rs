@@ -146,7 +146,8 @@ fn blocked_log_output_does_not_prevent_elections() {
 #[test]
 fn blocked_log_output_does_not_prevent_a_restart_after_a_panic() {
     let (reader, writer) = full_pipe();
-    let (mut single, errors) = (Single::new(), Errors::build());
+    let mut single = Single::new();
+    let errors = Errors::build();
     let mut command = single.command();
     let words = errors.prefix();
     command.stderr(writer).envs(words.iter().filter_map(|word| word.split_once('=')));
@@ -205,7 +206,8 @@ fn file_size_limit_does_not_terminate_the_node() {
     let mut command = single.command_within("-f 4096");
     command.stderr(Stdio::null());
     single.start(command);
-    let (mut client, value) = (single.connect(), "x".repeat(500_000));
+    let mut client = single.connect();
+    let value = "x".repeat(500_000);
     while client.set("key", &value).unwrap() == "STORED" {}
     // The outcome of that write is unknown. The next ones are refused.
     let refused = client.set("key", "x").unwrap();

@@ -325,7 +325,8 @@ fn two_servers_keep_serving_after_five_of_seven_die_in_turn() {
     let mut addresses = vec![cluster.lb_client()];
     addresses.extend(left.iter().map(|name| cluster.client_address(name)));
     for (number, address) in addresses.into_iter().enumerate() {
-        let (key, value) = (format!("key-{number}"), number.to_string());
+        let key = format!("key-{number}");
+        let value = number.to_string();
         eventually("service", PATIENCE, || {
             let mut connection = Connection::open(address).map_err(|error| error.to_string())?;
             match connection.set(&key, &value).map_err(|error| error.to_string())?.as_str() {

@@ -79,7 +79,8 @@ fn a_third_party_client_sees_no_error_while_leaders_die() {
         let players = PROTOCOLS.map(|protocol| {
             let killing = Arc::downgrade(&killing);
             scope.spawn(move || {
-                let (client, counter) = (third_party(lb, protocol), format!("{protocol}-rounds"));
+                let client = third_party(lb, protocol);
+                let counter = format!("{protocol}-rounds");
                 client.set(&counter, 0, 1000).unwrap();
                 let mut count = 0;
                 while killing.strong_count() > 0 {

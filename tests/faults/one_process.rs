@@ -104,8 +104,8 @@ fn multiplex(client: &mut Redis, lines: &[&str]) -> Vec<String> {
 fn count_during(address: SocketAddr, faults: impl FnOnce()) {
     let is_over = AtomicBool::new(false);
     let count = |at_once: usize| {
-        let (mut client, incr) =
-            (Redis::open(address).unwrap(), format!("INCR {}", rand::random::<u64>()));
+        let mut client = Redis::open(address).unwrap();
+        let incr = format!("INCR {}", rand::random::<u64>());
         let goes_on = |first: &usize| *first < 10 || !is_over.load(Ordering::Relaxed);
         for first in (1..).step_by(at_once).take_while(goes_on) {
             let counts =
@@ -175,7 +175,8 @@ fn commands_stay_ordered_after_a_write_that_waits_for_its_sync() {
 
 #[test]
 fn after_a_failed_sync_only_the_server_restarts() {
-    let (home, errors) = (Background::new(), Errors::build());
+    let home = Background::new();
+    let errors = Errors::build();
     let mut host = Host::new(&home, errors.prefix());
     host.start().wait_until_ready();
     let mut waiter = host.connect();
@@ -217,8 +218,8 @@ fn await_colocation(hosts: &[Host<'_>]) -> usize {
     eventually("the leader is on the master's host", PATIENCE, || {
         let mut sentinel =
             Redis::open((hosts[0].address.ip(), 26379).into()).map_err(|it| it.to_string())?;
-        let (master, status) =
-            (sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"), hosts[0].status());
+        let master = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+        let status = hosts[0].status();
         let has_both = |it: &Host<'_>| {
             master == format!("[{}, 6379]", it.address.ip()) && status["leader"] == it.server()
         };
@@ -235,7 +236,8 @@ fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
     start_together(&mut hosts);
 
     let first = await_colocation(&hosts);
-    let (master, other) = (&hosts[first], &hosts[(first + 1) % 3]);
+    let master = &hosts[first];
+    let other = &hosts[(first + 1) % 3];
     eventually("the other hosts are replicas", PATIENCE, || {
         let [info, role] = [master.connect().ask("INFO replication"), other.connect().ask("ROLE")];
         let follows = role.starts_with(&format!("[slave, {}, :6379,", master.address.ip()));
@@ -269,7 +271,8 @@ fn small_disk_accepts_overwrites_and_full_disk_accepts_deletes() {
     let Some(disk) = SmallDisk::mount(host.dir().as_ref(), 128) else { return };
     host.prefix = disk.prefix().to_vec();
     host.start().wait_until_ready();
-    let (mut client, value) = (host.connect(), "v".repeat(10_000));
+    let mut client = host.connect();
+    let value = "v".repeat(10_000);
     let mut set = |key: usize| client.call(&["SET", &key.to_string(), &value]);
     (0..40_000).for_each(|number| assert_eq!(set(number % 100), "+OK", "write {number}"));
 

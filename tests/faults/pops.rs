@@ -147,7 +147,8 @@ fn stop_reports_unsettled_pops_and_the_next_start_settles_them() {
 fn a_server_that_stops_keeps_the_acks_of_its_own_port() {
     let mut cluster = TestCluster::start(1);
     let open = |cluster: &TestCluster| Redis::open(cluster.client_address("srv-1")).unwrap();
-    let (mut client, mut worker) = (open(&cluster), open(&cluster));
+    let mut client = open(&cluster);
+    let mut worker = open(&cluster);
     // The worker does not read, and its socket cannot take all of this.
     assert_eq!(client.call(&["RPUSH", "jobs", &"j".repeat(32 << 20)]), ":1");
     worker.send(command(&["BLPOP", "jobs", "0"])).unwrap();

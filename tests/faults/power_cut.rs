@@ -293,7 +293,8 @@ fn interrupted_replacing_restore_loses_neither_old_nor_new_data() {
     story.store(&start);
     let Recording { journal, lb, .. } = story.end();
     let mut random = SmallRng::seed_from_u64(variable("STORE_POWER_CUT_SEED", 1));
-    let (mut disk, mut cuts) = (Disk::default(), 0);
+    let mut disk = Disk::default();
+    let mut cuts = 0;
     for (at, op) in journal.iter().enumerate() {
         disk.apply(op);
         if at < given || !is_moment(&journal, at) {

@@ -50,7 +50,8 @@ struct Far {
 
 impl Far {
     async fn connect(path: Path) -> Far {
-        let (a, b) = (endpoint("a"), endpoint("b"));
+        let a = endpoint("a");
+        let b = endpoint("b");
         let relay = Relay::start(b.local_addr().unwrap(), path, 1).expect("a relay");
         let dial = a.connect_with_timeout(relay.address(), PATIENCE);
         let (dialled, accepted) = tokio::join!(dial, timeout(PATIENCE, b.accept()));

@@ -72,7 +72,8 @@ impl Counting {
 #[test]
 fn counts_exactly_while_leaders_are_killed() {
     let mut cluster = TestCluster::start(3);
-    let (lb, stop) = (cluster.lb_client(), Arc::new(AtomicBool::new(false)));
+    let lb = cluster.lb_client();
+    let stop = Arc::new(AtomicBool::new(false));
     let clients = ["resp2", "resp3"]
         .map(|protocol| Counting::start(connect(lb, protocol).unwrap(), stop.clone()));
     clients.iter().for_each(Counting::wait_for_rounds);

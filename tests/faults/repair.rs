@@ -116,7 +116,8 @@ fn up_restarts_the_cluster_despite_empty_or_torn_files() {
     let mut workload = Workload::start(&[home.lb]);
     home.store("down").expect(0);
     let [lb, one, other] = ["lb-1", "srv-1", "srv-2"].map(|name| home.home().join(name));
-    let (of_lb, of_server) = (files(&lb), files(&one));
+    let of_lb = files(&lb);
+    let of_server = files(&one);
     for (round, file) in of_server.iter().enumerate() {
         let of_lb = lb.join(&of_lb[round % of_lb.len()]);
         println!("{} and {}", file.display(), of_lb.display());

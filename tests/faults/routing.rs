@@ -95,7 +95,8 @@ fn whom_clients_are_sent_to(cluster: &TestCluster, policy: &str) {
         assert!(first.len() > 1, "{first:?}");
     }
     for number in 0..3 {
-        let (key, value) = (format!("native-{number}"), number.to_string());
+        let key = format!("native-{number}");
+        let value = number.to_string();
         cluster.client(&format!("set {key} {value}")).expect(0);
         cluster.client(&format!("get {key}")).expect(0).says(&value);
     }

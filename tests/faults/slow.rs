@@ -128,7 +128,8 @@ fn slow_requests_and_clients_are_logged_with_the_cause() {
     );
     assert!(slow["majority_ms"].as_u64() > Some(100), "{slow}");
     for command in [r#""command":"set""#, r#""command":"scan""#] {
-        let (there, here) = (logged("lb-1", command), logged(&leader, command));
+        let there = logged("lb-1", command);
+        let here = logged(&leader, command);
         assert!(here["trace"].is_string() && here["trace"] == there["trace"], "{here} {there}");
     }
 

@@ -140,7 +140,8 @@ fn request(manner: Manner, rng: &mut SmallRng) -> Vec<u8> {
 /// all do so at the same moment.
 fn misbehave(mut clients: Vec<Client>, seed: u64, stop: &AtomicBool) {
     let pause = Duration::from_millis(setting("STORE_SOAK_STEP_MS", 500) as u64);
-    let (mut rng, mut buffer) = (SmallRng::seed_from_u64(seed), vec![0; 64 << 10]);
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut buffer = vec![0; 64 << 10];
     let gap = pause / clients.len() as u32;
     while !stop.load(Ordering::Relaxed) {
         for client in &mut clients {
@@ -164,10 +165,14 @@ struct Behaved {
 
 /// Plays a well-behaved client for this time. Calls `each_minute` now and then.
 fn behave(address: SocketAddr, time: Duration, mut each_minute: impl FnMut(&Behaved)) -> Behaved {
-    let (mut client, began) = (Connection::open(address).unwrap(), Instant::now());
-    let (mut behaved, mut number, mut told) = (Behaved::default(), 0, began);
+    let mut client = Connection::open(address).unwrap();
+    let began = Instant::now();
+    let mut behaved = Behaved::default();
+    let mut number = 0;
+    let mut told = began;
     while began.elapsed() < time {
-        let (asked, value) = (Instant::now(), number.to_string());
+        let asked = Instant::now();
+        let value = number.to_string();
         let stored = client.set("good", &value).unwrap_or_else(|error| error.to_string());
         let read = client.get("good").unwrap_or_else(|error| Some(error.to_string()));
         if stored == "STORED" && read.as_ref() == Some(&value) {
@@ -213,7 +218,8 @@ fn behave_among(
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         for thread in 0..2 {
-            let (clients, stop) = (clients(thread), &stop);
+            let clients = clients(thread);
+            let stop = &stop;
             scope.spawn(move || misbehave(clients, thread as u64, stop));
         }
         behave(targets[1], time, each_minute)
@@ -245,7 +251,8 @@ fn misbehaving_clients_cause_no_errors_for_others_and_no_election() {
     let is_short = std::env::var_os("STORE_SOAK_SECONDS").is_none();
     let mut cluster = TestCluster::start_undisturbed(3, "");
     let leader = cluster.wait_for_leader(PATIENCE);
-    let (pid, address) = (cluster.server(&leader).pid(), cluster.client_address(&leader));
+    let pid = cluster.server(&leader).pid();
+    let address = cluster.client_address(&leader);
     let targets = [address, cluster.lb_client()];
     let term =
         |cluster: &TestCluster| cluster.connect(&leader).stats().unwrap()["raft_term"].clone();
@@ -254,7 +261,8 @@ fn misbehaving_clients_cause_no_errors_for_others_and_no_election() {
 
     let calm_time = (time / 4).min(Duration::from_secs(60));
     let calm = behave(targets[1], calm_time, |_| {});
-    let (before, began_in) = (usage(pid), term(&cluster));
+    let before = usage(pid);
+    let began_in = term(&cluster);
     let names = cluster.running();
     let mut pids: Vec<_> = names.iter().map(|name| cluster.server(name).pid()).collect();
     pids.push(cluster.lb_pid());
@@ -264,7 +272,8 @@ fn misbehaving_clients_cause_no_errors_for_others_and_no_election() {
         let mut minute = so_far.latencies[told..].to_vec();
         told = so_far.latencies.len();
         minute.sort_unstable();
-        let (figures, failed) = (figures(&minute), &so_far.failures);
+        let figures = figures(&minute);
+        let failed = &so_far.failures;
         println!(
             "servers and load balancer (MiB, files): {usages:?}; {figures}; failed: {failed:?}"
         );

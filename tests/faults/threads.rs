@@ -11,11 +11,13 @@ use support::{Stop, eventually};
 fn clients_on_worker_threads_get_each_counter_value_once() {
     let options = "--threads 3";
     let mut cluster = TestCluster::start_nodes(3, options, options);
-    let (leader, lb) = (cluster.wait_for_servers(3), cluster.lb_client());
+    let leader = cluster.wait_for_servers(3);
+    let lb = cluster.lb_client();
     let others = cluster.running().into_iter().filter(|name| *name != leader);
     let nodes: Vec<_> = others.map(|name| cluster.client_address(&name)).chain([lb]).collect();
     Redis::open(lb).unwrap().expect(&[("SET n 0", "+OK")]);
-    let (highest, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let highest = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let count = |client: usize| {
         let node = nodes[client % nodes.len()];
         let mut incr: Box<dyn FnMut() -> String> = if client.is_multiple_of(2) {

@@ -110,7 +110,8 @@ fn expect_time_to_be_right(at: SocketAddr) {
     let sent = Instant::now();
     store(at, "brief", 1);
     expect_end(&[at], "brief", sent + SECOND - ROUGHLY, Instant::now() + SECOND + ROUGHLY);
-    let (now, now_ms) = (Instant::now(), unix_ms());
+    let now = Instant::now();
+    let now_ms = unix_ms();
     let at_s = now_ms / 1000 + 2;
     store(at, "dated", at_s);
     let deadline = now + Duration::from_millis(at_s * 1000 - now_ms);
@@ -137,7 +138,8 @@ fn expiry_and_delayed_flush_are_accurate_to_the_millisecond() {
 #[test]
 fn a_leader_whose_clock_is_a_day_ahead_does_no_harm() {
     let (cluster, clocks) = with_clocks(&SERVERS);
-    let (lb, leader) = (cluster.lb_client(), cluster.wait_for_leader(PATIENCE));
+    let lb = cluster.lb_client();
+    let leader = cluster.wait_for_leader(PATIENCE);
     let clock = &clocks[SERVERS.iter().position(|name| *name == leader).unwrap()];
     store(lb, "hour", 3600);
     clock.set_ahead(DAY_S);
@@ -236,7 +238,8 @@ fn items_expire_while_the_disks_are_full() {
     let sent = Instant::now();
     seconds.clone().for_each(|ttl| store(addresses[0], &format!("k{ttl}"), ttl));
     let stored = Instant::now();
-    let (mut server, value) = (Connection::open(addresses[0]).unwrap(), "a".repeat(100_000));
+    let mut server = Connection::open(addresses[0]).unwrap();
+    let value = "a".repeat(100_000);
     let mut answers = (0..10_000).map(|_| server.set("filler", &value).unwrap());
     trio.disk()
         .keep_full(|| answers.find(|answer| answer.contains("disk")))
@@ -244,7 +247,8 @@ fn items_expire_while_the_disks_are_full() {
 
     let ttl = sent.elapsed().as_secs() + 2;
     assert!(seconds.contains(&ttl), "the disk took {ttl} s to get full");
-    let (key, ttl) = (format!("k{ttl}"), Duration::from_secs(ttl));
+    let key = format!("k{ttl}");
+    let ttl = Duration::from_secs(ttl);
     expect_end(&addresses, &key, sent + ttl, stored + ttl + ROUGHLY + ROUGHLY);
     assert!(is_there(addresses[1], "kept"));
     trio.disk().free();

@@ -40,7 +40,8 @@ pub(crate) fn commands() -> Vec<Vec<u8>> {
         StoreVerb::PREPEND,
         StoreVerb::Cas(7),
     ];
-    let (key, value) = (b"key".as_slice(), b"12".as_slice());
+    let key = b"key".as_slice();
+    let value = b"12".as_slice();
     let store = |verb| Operation::Store(Store { verb, key, flags: 3, exptime: 5, value });
     let mut operations: Vec<_> = verbs.into_iter().map(store).collect();
     operations.push(Operation::Delete(Delete { key }));
@@ -54,7 +55,8 @@ pub(crate) fn commands() -> Vec<Vec<u8>> {
     actions.push(Action::Configure { change: br#"{"source":"options","values":{"keep":"3"}}"# });
     actions.push(Action::Evict { up_to: 6, keys: b"\x03key\x01k" });
     let encode = |id: Option<RequestId>, action| {
-        let (mut out, clock_ms) = (Vec::new(), 1_700_000_000_000);
+        let mut out = Vec::new();
+        let clock_ms = 1_700_000_000_000;
         let (version, offset_ms) = if id.is_some() { (2, 123) } else { (1, 0) };
         Command { clock_ms, offset_ms, version, id, reads: &[], action }.encode(&mut out);
         out
@@ -217,7 +219,8 @@ pub(crate) fn forwards() -> Vec<Bytes> {
 }
 
 fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
-    let (id, address) = (record.id, record.info.peer);
+    let id = record.id;
+    let address = record.info.peer;
     Report {
         unlinked: Vec::new(),
         standbys: vec![(ServerId(4), cluster::control::StandbyLag { ms: 150, bytes: 4096 })],
@@ -276,7 +279,9 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
 /// Every control message, as JSON.
 pub(crate) fn controls() -> Vec<Vec<u8>> {
     let address: SocketAddr = "127.0.0.1:6001".parse().expect("an address");
-    let (folder, cluster, id) = (FolderId(5), ClusterId(6), ServerId(1));
+    let folder = FolderId(5);
+    let cluster = ClusterId(6);
+    let id = ServerId(1);
     let info = || MemberInfo {
         folder,
         name: "srv-1".to_owned(),

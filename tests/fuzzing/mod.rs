@@ -76,7 +76,8 @@ pub(crate) fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>, other: &[u8]) {
             4 => drop(bytes.drain(at..at + dice.below(left.min(32) + 1))),
             // Lengths and counts, in either byte order and at any place.
             5..=7 if left >= 4 => {
-                let (number, wide) = (dice.number(), left >= 8 && dice.below(2) == 0);
+                let number = dice.number();
+                let wide = left >= 8 && dice.below(2) == 0;
                 let width = if wide { 8 } else { 4 };
                 let little = number.to_le_bytes();
                 let mut word = little[..width].to_vec();

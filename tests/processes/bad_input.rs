@@ -92,7 +92,8 @@ fn port_conflict_error_names_the_requested_port() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let tcp = taken.local_addr().unwrap().to_string();
     let port = |address: &str| address.rsplit(':').next().unwrap().to_owned();
-    let (cport, sport) = (port(&tcp), port(&udp));
+    let cport = port(&tcp);
+    let sport = port(&udp);
     home.store(&format!("addlb --cport {cport} --sport {}", free_port()))
         .expect(2)
         .complains(&tcp)

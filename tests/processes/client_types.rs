@@ -55,7 +55,8 @@ fn client_commands_handle_every_data_type() {
     for db in ["--db=0", "--db=3"] {
         let client = |line: &str| store.client(&format!("{db}|{line}"));
         for (name, create, printed) in TYPES {
-            let (key, create) = (format!("u:{name}"), create.replace('K', &format!("u:{name}")));
+            let key = format!("u:{name}");
+            let create = create.replace('K', &format!("u:{name}"));
             store.shell(db, &create).expect(0);
             client(&format!("add|{key}|x")).expect(1).complains("exists already");
             client(&format!("cas|{key}|999999|x")).expect(1).complains("was changed");
@@ -266,7 +267,8 @@ fn large_collections_are_paged_and_named_by_the_library() {
 
 /// The elements under this member of all lines of JSON. Those of an object are sorted.
 fn elements(lines: &str, member: &str) -> Vec<Value> {
-    let (mut all, mut pairs) = (Vec::new(), BTreeMap::new());
+    let mut all = Vec::new();
+    let mut pairs = BTreeMap::new();
     for line in lines.lines() {
         let line: Value = serde_json::from_str(line).unwrap();
         match &line[member] {

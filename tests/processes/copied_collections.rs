@@ -66,7 +66,8 @@ fn dumps_and_backups_preserve_collections_of_any_size() {
         assert!(wanted == found, "{line}: {:?}", parts.find(|(_, (a, b))| a != b));
     }
 
-    let (lb, counted) = (cluster.lb_client(), format!(" {} items", 2 * all));
+    let lb = cluster.lb_client();
+    let counted = format!(" {} items", 2 * all);
     cluster.store(&format!("backup a.backup --lb {lb}")).expect(0).complains(&counted);
     cluster.store("verify a.backup").expect(0).says(&counted);
     cluster.store("restore a.backup --dir restored").expect(0).says(&counted);

@@ -21,7 +21,8 @@ impl Poller {
         let answer = Connection::open(node).and_then(|mut node| node.config());
         let answer = answer.map_err(|error| error.to_string())?;
         let (version, list) = answer.split_once('\n').unwrap();
-        let (version, list) = (version.parse().unwrap(), list.trim_end());
+        let version = version.parse().unwrap();
+        let list = list.trim_end();
         assert!(version != self.version || list == self.list, "{list} and {}", self.list);
         if version > self.version {
             (self.version, self.list) = (version, list.to_owned());
@@ -47,7 +48,8 @@ impl Poller {
 #[test]
 fn discovery_tracks_voters_through_joins_moves_restarts_and_removals() {
     let mut cluster = TestCluster::start_with(1, "--dead-after 0");
-    let (mut poller, mut servers) = (Poller::default(), vec![cluster.client_address("srv-1")]);
+    let mut poller = Poller::default();
+    let mut servers = vec![cluster.client_address("srv-1")];
     let first = poller.follow(&cluster, &servers);
     assert!(first >= 2_000_000_000, "clients may know a Unix time from an earlier release");
     for name in ["srv-2", "srv-3"] {

@@ -21,7 +21,8 @@ fn client(home: &Background, line: &str) -> Finished {
 #[test]
 fn clients_use_the_unix_sockets_of_load_balancers_and_servers() {
     let home = Background::new();
-    let (lb, server) = (home.cwd().join("lb.sock"), home.cwd().join("srv.sock"));
+    let lb = home.cwd().join("lb.sock");
+    let server = home.cwd().join("srv.sock");
     let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     home.store(&format!("up --servers 1 -l {} -s lb.sock", home.lb.ip())).expect(0);
     client(&home, "-s lb.sock set color blue").expect(0);

@@ -107,7 +107,8 @@ fn redis_server_keeps_connections_across_restarts_and_upgrades() {
     let own = Some(up.process.id());
     let newer = home.cwd().join("newer");
     finish(&mut command("cp", home.cwd(), &[store_program(), "newer"])).expect(0);
-    let (mut client, mut waiter) = (connect(home.lb), connect(home.lb));
+    let mut client = connect(home.lb);
+    let mut waiter = connect(home.lb);
     client.expect(&[("SELECT 3", "+OK")]);
     waiter.send("BLPOP jobs 0\r\n").unwrap();
     let steps: [&dyn Fn(); 4] = [
@@ -178,7 +179,8 @@ fn daemon_restarts_servers_and_exits_when_directory_and_nodes_are_gone() {
 fn rewrite_reclaims_the_disk_space_of_deleted_data() {
     let home = Background::new();
     let _up = start(&home, "redis-server --ip IP --port 5002", &[]);
-    let (mut client, value) = (connect(home.lb), "v".repeat(100_000));
+    let mut client = connect(home.lb);
+    let value = "v".repeat(100_000);
     (0..200).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), "+OK"));
     client.expect(&[
         ("FLUSHALL", "+OK"),

@@ -108,7 +108,8 @@ fn check(address: SocketAddr, who: &str) {
         let (extras, body) = body.split_at(header[4].into());
         let (key, value) = body.split_at(header[3].into());
         let extras: String = extras.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (key, value) = (key.escape_ascii(), value.escape_ascii());
+        let key = key.escape_ascii();
+        let value = value.escape_ascii();
         answers[number] = format!("{:x}|{extras}|{key}|{value}", header[7]);
         rest = next;
     }

@@ -58,10 +58,13 @@ fn the_checkpoint_has_the_events_beside(version: &Path) {
     let (keystore, _) = checkpoint.unwrap().unwrap();
     let events = keystore.history().pieces().flat_map(Events).map(|event| {
         let Event { id, kind, db, key, item_type, value, flags, cas, deadline_ms, .. } = event;
-        let (kind, key, value) = (kind.name(), key.escape_ascii(), value.escape_ascii());
+        let kind = kind.name();
+        let key = key.escape_ascii();
+        let value = value.escape_ascii();
         format!("{id} {kind} {db} {key} {item_type:?} {flags} {cas} {deadline_ms} \"{value}\"\n")
     });
-    let (events, file) = (events.collect::<Vec<_>>().concat(), version.join("history.txt"));
+    let events = events.collect::<Vec<_>>().concat();
+    let file = version.join("history.txt");
     if updates() && !events.is_empty() {
         fs::write(&file, &events).unwrap();
     }

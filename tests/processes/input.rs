@@ -131,8 +131,10 @@ fn control_characters_are_escaped_on_a_terminal() {
 
 #[test]
 fn up_on_one_of_several_loopback_hosts_starts_only_its_own_nodes() {
-    let (a, b) = (Background::new(), Background::new());
-    let (ip_a, ip_b) = (a.lb.ip(), b.lb.ip());
+    let a = Background::new();
+    let b = Background::new();
+    let ip_a = a.lb.ip();
+    let ip_b = b.lb.ip();
     a.store(&format!("addlb --cip {ip_a} --sip {ip_a} --expect 1")).expect(0);
     fs::create_dir(b.home()).unwrap();
     fs::copy(a.home().join("cluster.key"), b.home().join("cluster.key")).unwrap();

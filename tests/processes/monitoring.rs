@@ -200,7 +200,8 @@ fn node_is_ready_only_while_it_can_serve_clients() {
 /// As in the manifests for Kubernetes.
 #[test]
 fn ipv6_wildcard_address_also_accepts_ipv4() {
-    let (mut cluster, port) = (TestCluster::empty(1), free_port());
+    let mut cluster = TestCluster::empty(1);
+    let port = free_port();
     cluster.start_lb_with(&format!("--http [::]:{port}"));
     assert_eq!(get(([127, 0, 0, 1], port).into(), "/health").unwrap().status, 200);
 }
@@ -334,7 +335,8 @@ impl Updates {
         let mut stream = http::open(address).unwrap();
         let request = format!("GET /api/stream HTTP/1.1\r\nHost: {address}\r\n\r\n");
         stream.write_all(request.as_bytes()).unwrap();
-        let (mut stream, mut line) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut line = String::new();
         stream.read_line(&mut line).unwrap();
         if line.contains(" 200 ") { Ok(Updates { stream, events: Vec::new() }) } else { Err(line) }
     }

@@ -231,7 +231,8 @@ impl Wire {
         }
         self.0.write_all(LAST).unwrap();
         self.0.write_all(b"version\r\n").unwrap();
-        let (mut answer, mut piece) = (Vec::new(), [0; 65536]);
+        let mut answer = Vec::new();
+        let mut piece = [0; 65536];
         loop {
             let read = self.0.read(&mut piece).unwrap_or_else(|error| {
                 panic!("{error} behind {}", String::from_utf8_lossy(&answer))
@@ -254,7 +255,8 @@ impl Wire {
     /// A dump and nothing behind it: what follows, memcached takes only when more comes.
     fn dump(&mut self) -> String {
         self.0.write_all(b"lru_crawler metadump all\r\n").unwrap();
-        let (mut answer, mut piece) = (Vec::new(), [0; 4096]);
+        let mut answer = Vec::new();
+        let mut piece = [0; 4096];
         let is_refusal = |answer: &[u8]| answer.starts_with(b"BUSY") && answer.ends_with(b"\r\n");
         while !answer.ends_with(b"END\r\n") && !is_refusal(&answer) {
             let read = self.0.read(&mut piece).unwrap();

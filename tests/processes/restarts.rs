@@ -20,7 +20,8 @@ fn pid(home: &Background, name: &str) -> Option<u32> {
 fn clients_see_no_error_while_all_servers_restart() {
     let home = Background::new();
     home.store(&format!("up --ip {}", home.lb.ip())).expect(0);
-    let (lb, before) = (pid(&home, "lb-1"), SERVERS.map(|name| pid(&home, name)));
+    let lb = pid(&home, "lb-1");
+    let before = SERVERS.map(|name| pid(&home, name));
     let load = Load::at(home.lb, 2, "rolling");
     let restarted = home.store("restart srv-1 srv-2 srv-3 --log-slow 7s").expect(0);
     let written = load.finish();

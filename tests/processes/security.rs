@@ -36,7 +36,8 @@ fn the_cluster_key_is_replaced_while_clients_write() {
         fs::write(home.join("other.key"), text).unwrap();
         ClusterKey::read(&home.join("other.key")).unwrap().fingerprint()
     };
-    let (ours, next) = (shown(&old), shown(&new));
+    let ours = shown(&old);
+    let next = shown(&new);
     for (keys, accepts) in [
         (format!("{old}{new}"), format!("uses=\"{ours}\" accepts=\"{ours} {next}\"")),
         (format!("{new}{old}"), format!("uses=\"{next}\" accepts=\"{next} {ours}\"")),
@@ -71,7 +72,8 @@ fn certificates_replace_the_cluster_key_while_clients_write() {
         return;
     }
     let mut cluster = TestCluster::start(3);
-    let (home, pulse) = (cluster.home(), Pulse::start(vec![cluster.lb_client()]));
+    let home = cluster.home();
+    let pulse = Pulse::start(vec![cluster.lb_client()]);
     let strangers = cluster.cwd().join("strangers");
     fs::create_dir(&strangers).unwrap();
     fs::copy(home.join("cluster.key"), strangers.join("cluster.key")).unwrap();

@@ -114,7 +114,8 @@ fn limits_apply_under_any_leader_and_can_change_at_runtime() {
     home.store("addsrv").expect(0);
     home.store("addsrv -m 64").expect(0);
     home.store("transfer srv-2").expect(0);
-    let (mut client, value) = (Connection::open(home.lb).unwrap(), "x".repeat(900_000));
+    let mut client = Connection::open(home.lb).unwrap();
+    let value = "x".repeat(900_000);
     let mut set = |key: &str, value: &str| client.set(key, value).unwrap();
     assert_eq!([set("a", &value), set("b", &value)], ["STORED"; 2]);
     assert!(set("c", &value).starts_with(NO_MEMORY));

@@ -44,7 +44,8 @@ fn form(value: &str) -> Form {
 
 /// All that the tools read, by name.
 fn figures(address: SocketAddr) -> BTreeMap<String, String> {
-    let (mut connection, mut figures) = (Connection::open(address).unwrap(), BTreeMap::new());
+    let mut connection = Connection::open(address).unwrap();
+    let mut figures = BTreeMap::new();
     for what in ["", " items", " slabs", " settings"] {
         let lines = connection.ask_until(&format!("stats{what}\r\n"), "END").unwrap();
         for line in lines {

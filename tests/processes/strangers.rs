@@ -123,7 +123,8 @@ fn serves(cluster: &TestCluster) {
 #[test]
 fn a_newer_protocol_version_is_refused_by_load_balancers_and_servers() {
     let cluster = TestCluster::start(2);
-    let (lb, server) = (cluster.lb_server(), peer_address(&cluster, "srv-1"));
+    let lb = cluster.lb_server();
+    let server = peer_address(&cluster, "srv-1");
     for (to, name) in [(lb, "lb-1"), (server, "srv-1")] {
         let mut stranger = Stranger::new(&cluster);
         let from = Party::Fresh { folder: OWN_FOLDER };
@@ -162,8 +163,10 @@ fn ids_and_addresses_of_live_servers_are_refused() {
     let member = (id, ServerId(1));
     let mut report = Report::fresh(stranger.info(), 1);
     (report.member, report.role) = (Some(member), Role::Follower);
-    let (cluster_id, peer) = (id, stranger.address);
-    let (folder, incarnations) = (OWN_FOLDER, Vec::new());
+    let cluster_id = id;
+    let peer = stranger.address;
+    let folder = OWN_FOLDER;
+    let incarnations = Vec::new();
     let party = Party::Member {
         cluster: cluster_id,
         id: ServerId(1),
@@ -196,7 +199,8 @@ fn ids_and_addresses_of_live_servers_are_refused() {
 fn a_server_of_another_cluster_is_refused() {
     let mut cluster = TestCluster::start(2);
     // Another cluster of one server, with the same key.
-    let (client, server) = (free_port(), free_port());
+    let client = free_port();
+    let server = free_port();
     let home = cluster.home().display().to_string();
     let dir = cluster.cwd().join("other");
     std::fs::create_dir(&dir).unwrap();

@@ -46,7 +46,8 @@ fn transfer(store: &Library, client: usize, all: &AtomicI64, stop: &AtomicBool) 
         let balances: Vec<_> = read.iter().map(|it| it.item().unwrap().number().unwrap()).collect();
         assert_eq!(balances.iter().sum::<i64>(), 4 * BALANCE, "{balances:?}");
         assert!(balances.iter().all(|balance| *balance >= 0), "{balances:?}");
-        let (from, to) = (round % 4, (round + 1 + round / 4 % 3) % 4);
+        let from = round % 4;
+        let to = (round + 1 + round / 4 % 3) % 4;
         let amount = balances[from] * 2 / 3;
         let transfer = Transaction::new()
             .when([Condition::token(ACCOUNTS[from], read[from].item().unwrap().token)])
@@ -69,7 +70,8 @@ fn transfers_keep_the_sum_and_take_effect_once_while_leaders_die() {
     let lb = cluster.lb_client();
     let store = Library::new(client::Cluster::new, lb);
     store.results(ACCOUNTS.map(|account| Op::set(account, BALANCE.to_string())));
-    let (all, stop) = (&AtomicI64::new(0), &AtomicBool::new(false));
+    let all = &AtomicI64::new(0);
+    let stop = &AtomicBool::new(false);
     let counts = std::thread::scope(|scope| {
         let stopper = Stop(stop);
         // The last one sends its transactions through the load balancer.
@@ -121,7 +123,8 @@ fn a_transaction_is_all_or_nothing() {
 }
 
 fn each_operation_has_its_result(store: &Library) {
-    let (key, hour) = (b"\0 \r\n", Duration::from_secs(3600));
+    let key = b"\0 \r\n";
+    let hour = Duration::from_secs(3600);
     let run = |operations: &[Op]| {
         store.run(&Transaction::in_database(9).then(operations.to_vec())).unwrap().results
     };

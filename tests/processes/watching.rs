@@ -35,8 +35,8 @@ struct Library {
 impl Library {
     fn new(cluster: &TestCluster) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (runtime, (ends, ended)) =
-            (std::sync::Arc::new(runtime), tokio::sync::oneshot::channel());
+        let runtime = std::sync::Arc::new(runtime);
+        let (ends, ended) = tokio::sync::oneshot::channel();
         let theirs = runtime.clone();
         std::thread::spawn(move || theirs.block_on(ended));
         let options = Options { deadline: 3 * PATIENCE, ..Options::default() };
@@ -169,7 +169,8 @@ fn commands_locks_and_examples_use_watches() {
 }
 
 fn the_examples_run(library: &Library) {
-    let (store, mut said) = (&library.store, Vec::new());
+    let store = &library.store;
+    let mut said = Vec::new();
     library.run(configuration::run(store, |line| said.push(line))).unwrap();
     library.run(service_discovery::run(store, |line| said.push(line))).unwrap();
     library.run(leader_election::run(store, |line| said.push(line))).unwrap();

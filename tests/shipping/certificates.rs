@@ -191,7 +191,8 @@ fn wrong_file_is_identified_in_the_error() {
 fn unsupported_keys_are_reported_and_the_advice_replaces_them() {
     let dir = tempfile::tempdir().unwrap();
     let Some(ca) = Authority::new(dir.path()) else { return };
-    let (mut at_port, mut at_node) = (String::new(), String::new());
+    let mut at_port = String::new();
+    let mut at_node = String::new();
     for (kind, name) in [
         ("ec -pkeyopt ec_paramgen_curve:P-521", "P-521"),
         ("ec -pkeyopt ec_paramgen_curve:secp256k1", "secp256k1"),
@@ -257,7 +258,8 @@ fn rejected_client_learns_why_and_logging_is_rate_limited() {
     let tls = "--tls-cert port.pem --tls-key port.key --tls-client-ca ca.pem";
     home.store(&format!("up --servers 1 --ip {ip} {tls}")).expect(0);
     let with = "--tls-ca ca.pem --tls-identity both.pem";
-    let (flawed, began) = (flawed(&ca), std::time::Instant::now());
+    let flawed = flawed(&ca);
+    let began = std::time::Instant::now();
     let mut message = String::new();
     for (cert, key, cause) in flawed.iter().rev() {
         ca.client(cert, key).unwrap();
@@ -284,7 +286,8 @@ fn certificate_may_match_the_given_name_or_the_address() {
     let mut cluster = TestCluster::empty(1);
     let in_folder = |name: &str| dir.path().join(name).display().to_string();
     let tls = |name: &str| {
-        let (cert, key) = (in_folder(&format!("{name}.pem")), in_folder(&format!("{name}.key")));
+        let cert = in_folder(&format!("{name}.pem"));
+        let key = in_folder(&format!("{name}.key"));
         format!("--tls-cert {cert} --tls-key {key}")
     };
     cluster.start_lb_with(&tls("good"));

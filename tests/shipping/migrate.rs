@@ -19,7 +19,8 @@ fn fill(stock: &Stock) {
     let mut connection = Connection::open(stock.address).unwrap();
     let mut text = Vec::new();
     for n in 0..ITEMS {
-        let (exptime, value) = (if n % 5 == 0 { 3600 } else { 0 }, value(n));
+        let exptime = if n % 5 == 0 { 3600 } else { 0 };
+        let value = value(n);
         write!(text, "set {} {n} {exptime} {} noreply\r\n", key(n), value.len()).unwrap();
         text.extend_from_slice(&value);
         text.extend_from_slice(b"\r\n");
@@ -133,7 +134,8 @@ fn dump_and_load_copy_items_between_memcached_servers() {
         (Some(a), Some(b)) => a.abs_diff(b) <= PATIENCE.as_secs(),
         (a, b) => a == b,
     };
-    let (again, before) = (sorted(&again.out), sorted(&dumped.out));
+    let again = sorted(&again.out);
+    let before = sorted(&dumped.out);
     assert_eq!(again.len(), before.len());
     for ((item, expires), (item_before, expires_before)) in again.into_iter().zip(before) {
         assert!(item == item_before && is_near(expires, expires_before), "{item} {item_before}");
@@ -209,8 +211,8 @@ fn a_memcached_with_a_login_and_tls_is_copied() {
     let set = "--tls-ca ca.pem --tls-name localhost --login users set a b";
     at(&stock, cluster.cwd(), &set.split(' ').collect::<Vec<_>>()).expect(0);
     fs::write(cluster.cwd().join("wrong"), "app:guess\n").unwrap();
-    let (name, address) =
-        (format!("localhost:{}", stock.address.port()), stock.address.to_string());
+    let name = format!("localhost:{}", stock.address.port());
+    let address = stock.address.to_string();
     let run = |from, options| finish(&mut migrate(&cluster, from, options));
     run(&name, "").expect(3).complains("--from-tls-ca");
     run(&name, "--from-tls-ca ca.pem").expect(3).complains("--from-login");

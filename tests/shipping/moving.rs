@@ -32,7 +32,8 @@ impl Move {
 
     fn start_with(cluster: &TestCluster, stock: &Stock, options: &[&str]) -> Move {
         let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let (from, lb) = (stock.address.to_string(), cluster.lb_client().to_string());
+        let from = stock.address.to_string();
+        let lb = cluster.lb_client().to_string();
         let serve = at.to_string();
         let words = ["migrate", "--from", &from, "--lb", &lb, "--serve", &serve];
         let mut command = command(store_program(), cluster.cwd(), &[&words, options].concat());
@@ -41,7 +42,8 @@ impl Move {
         }
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = Running::start(command);
-        let (keys, said) = (child.stdin.take().unwrap(), Said::by(&mut child));
+        let keys = child.stdin.take().unwrap();
+        let said = Said::by(&mut child);
         Move { child, keys, said, at }
     }
 
@@ -52,7 +54,8 @@ impl Move {
     /// Presses Enter until the clients are switched. On a busy machine, copying may be too slow at
     /// first.
     fn switch(&mut self) {
-        let (keys, (waiting, over)) = (&mut self.keys, mpsc::channel::<()>());
+        let keys = &mut self.keys;
+        let (waiting, over) = mpsc::channel::<()>();
         thread::scope(|scope| {
             // Pressing ends with the wait, also if that fails.
             let _waiting = waiting;
@@ -128,9 +131,12 @@ fn no_write_is_lost_when_clients_move() {
     let tokens = [token("kept"), token("changed")];
     client.set("changed", "1").unwrap();
 
-    let (stop, done, at) = (AtomicBool::new(false), AtomicU64::new(0), moving.at);
+    let stop = AtomicBool::new(false);
+    let done = AtomicU64::new(0);
+    let at = moving.at;
     let (visits, guarded) = thread::scope(|scope| {
-        let (stop, done) = (&stop, &done);
+        let stop = &stop;
+        let done = &done;
         let ways = [0, 1, 2, 3, 3];
         let stopping = Stop(stop);
         let counting = ways.map(|way| scope.spawn(move || count(at, way, stop, done)));
@@ -248,7 +254,8 @@ fn clients_that_log_in_move_with_their_logins() {
     let options = "--from-tls-ca ca.pem --from-tls-name localhost --from-login users";
     let options: Vec<_> = options.split(' ').collect();
     let refused = |options: &[&str]| {
-        let (from, lb) = (stock.address.to_string(), cluster.lb_client().to_string());
+        let from = stock.address.to_string();
+        let lb = cluster.lb_client().to_string();
         let words = ["migrate", "--from", &from, "--lb", &lb, "--serve", "127.0.0.1:0"];
         finish(&mut command(store_program(), cluster.cwd(), &[&words, options].concat())).expect(1)
     };

@@ -68,7 +68,8 @@ fn servers_follow_a_load_balancer_name_to_its_new_address() {
 fn fixed_cluster_follows_its_names_to_new_addresses() {
     let home = Background::new();
     let hosts = home.cwd().join("hosts");
-    let (peer, client) = (free_port(), free_port());
+    let peer = free_port();
+    let client = free_port();
     let site = |host: u8| SocketAddr::from(([127, 0, 7, host], client));
     let write_hosts = |first: u8| {
         let lines = (1..=3).map(|id| format!("127.0.7.{} srv-{id}.test\n", first + id));
@@ -85,7 +86,8 @@ fn fixed_cluster_follows_its_names_to_new_addresses() {
         }
     };
     let server = |id: u8| {
-        let (url, client) = (format!("srv-{id}.test:{peer}"), format!("srv-{id}.test:{client}"));
+        let url = format!("srv-{id}.test:{peer}");
+        let client = format!("srv-{id}.test:{client}");
         format!(r#"{{"mypid": {id}, "url": "{url}", "client": "{client}"}}"#)
     };
     let servers = [1, 2, 3].map(server).join(",");

@@ -41,7 +41,8 @@ fn sorted(text: &str) -> Vec<(&str, Option<u64>)> {
 /// Asserts that both have the same items, whose expiry times differ by at most `slack_ms`.
 #[track_caller]
 fn assert_same(found: &str, wanted: &str, slack_ms: u64) {
-    let (found, wanted) = (sorted(found), sorted(wanted));
+    let found = sorted(found);
+    let wanted = sorted(wanted);
     for ((line, at), (wanted, wanted_at)) in found.iter().zip(&wanted) {
         assert_eq!((line, at.is_some()), (wanted, wanted_at.is_some()));
         assert!(at.unwrap_or(0).abs_diff(wanted_at.unwrap_or(0)) <= slack_ms, "{line}: {at:?}");
@@ -51,7 +52,8 @@ fn assert_same(found: &str, wanted: &str, slack_ms: u64) {
 
 /// One item of each kind, and more hashes than a page of `SCAN` has.
 fn items() -> String {
-    let (odd, long) = ("o ".repeat(100), "l".repeat(65536));
+    let odd = "o ".repeat(100);
+    let long = "l".repeat(65536);
     let hash = |n| format!("{{\"db\":2,\"key\":\"{n}\",\"hash\":{{\"n\":\"{n}\"}}}}\n");
     (0..2500).map(hash).collect::<String>()
         + &format!(
@@ -71,7 +73,8 @@ fn items() -> String {
 #[test]
 fn a_dump_has_all_types_and_databases() {
     let cluster = empty_cluster("-I 512k");
-    let (items, here) = (items(), cluster.cwd());
+    let items = items();
+    let here = cluster.cwd();
     // The last line with a key counts, and a refused one does not affect its neighbours.
     let large = "v".repeat((1 << 20) + 1);
     let before = format!(
@@ -156,7 +159,8 @@ fn hashes_that_the_cluster_evicts_do_not_count_as_loaded() {
 
 /// Stores items of each kind. Returns the lines of those that can be copied.
 fn fill(original: &Stock) -> String {
-    let (large, long) = ("x".repeat(70_000), "k".repeat(65537));
+    let large = "x".repeat(70_000);
+    let long = "k".repeat(65537);
     let mut commands = vec![
         "AUTH s3/cret".to_owned(),
         "ACL SETUSER reader on >w0rd ~* +@read +@connection".to_owned(),
@@ -194,7 +198,9 @@ fn migrate_copies_a_redis_and_counts_skipped_items() {
     let options = ["--databases", "300", "--requirepass", "s3/cret"];
     let Some(original) = Stock::start_redis(&options) else { return };
     let cluster = empty_cluster("-I 64k");
-    let (items, at, lb) = (fill(&original), original.address, cluster.lb_client());
+    let items = fill(&original);
+    let at = original.address;
+    let lb = cluster.lb_client();
     let migrate = |from: &str| {
         let ended = cluster.store(&format!("migrate --lb {lb} --from {from}"));
         assert!(!format!("{ended:?}").contains("cret"), "{ended:?}");

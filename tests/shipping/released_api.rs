@@ -36,7 +36,8 @@ fn finish<T>(program: impl Future<Output = T>) -> T {
 #[test]
 fn clients_for_each_release_use_a_cluster() {
     let cluster = TestCluster::start(1);
-    let (lb, nobody) = (cluster.lb_client(), SocketAddr::from(([127, 0, 0, 1], free_port())));
+    let lb = cluster.lb_client();
+    let nobody = SocketAddr::from(([127, 0, 0, 1], free_port()));
     finish(b67f1a9::use_cluster(lb, nobody)).unwrap();
     b67f1a9::measure();
     let servers = finish(b67f1a9_v0::use_cluster(lb)).unwrap();

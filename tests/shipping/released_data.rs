@@ -172,8 +172,8 @@ fn crashed_format_0_cluster_restarts_with_identical_servers() {
     let keystore = state_at(&stored.path("store-data/srv-1"), log.range().1).keystore;
     let outcomes = [Outcome::Number(42), Outcome::NonNumeric, Outcome::NotStored];
     for (sequence, outcome) in (1..).zip(outcomes) {
-        let (id, now) =
-            (RequestId { session: 0xabc, sequence, done_below: 1 }, keystore.clock_ms());
+        let id = RequestId { session: 0xabc, sequence, done_below: 1 };
+        let now = keystore.clock_ms();
         assert_eq!(keystore.sessions().look(id, now, now), Known::Applied(outcome));
     }
 

@@ -38,7 +38,8 @@ fn steps(script: &str) -> Vec<Step> {
         match (line.split_once(' ').unwrap_or((line, "")), steps.last_mut()) {
             (("" | "#", _), _) => {}
             ((sign @ ("$" | "@"), command), _) => {
-                let (command, is_repeated) = (command.to_owned(), sign == "@");
+                let command = command.to_owned();
+                let is_repeated = sign == "@";
                 steps.push(Step { command, is_repeated, ..Step::default() });
             }
             (("?", code), Some(step)) => step.code = code.parse().unwrap(),

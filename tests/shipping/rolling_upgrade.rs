@@ -187,7 +187,8 @@ impl Upgrade<'_> {
     /// Lets srv-3 miss so much that it needs a snapshot from the leader.
     fn leave_behind(&mut self, program: &[String]) {
         self.cluster.stop("srv-3");
-        let (needed, value) = (self.commit() + 1, "v".repeat(256 * 1024));
+        let needed = self.commit() + 1;
+        let value = "v".repeat(256 * 1024);
         eventually("the others have freed what it needs", PATIENCE, || {
             let lb = Connection::open(self.cluster.lb_client());
             lb.and_then(|mut lb| lb.set("large", &value)).map_err(|error| error.to_string())?;

@@ -141,7 +141,8 @@ fn a_bucket_takes_backups_and_the_log() {
     cluster.store("status").expect(0).says("the log beside it ends ");
 
     // Such a backup is uploaded in parts, and the service checks the checksum of each.
-    let (mut client, large) = (cluster.connect("srv-1"), "x".repeat(1_000_000));
+    let mut client = cluster.connect("srv-1");
+    let large = "x".repeat(1_000_000);
     for number in 0..9 {
         assert_eq!(client.set(&format!("large-{number}"), &large).unwrap(), "STORED");
     }

@@ -50,7 +50,8 @@ impl Supervisor {
             None => net::SocketAddr::from_pathname(name),
         };
         let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
-        let (reader, (sender, messages)) = (socket.try_clone().unwrap(), mpsc::channel());
+        let reader = socket.try_clone().unwrap();
+        let (sender, messages) = mpsc::channel();
         let reading = Arc::new(Mutex::new(()));
         let pause = Arc::clone(&reading);
         std::thread::spawn(move || {
@@ -101,7 +102,8 @@ impl Supervisor {
 
     /// Reads messages up to the one that contains `wanted`, and returns all of them.
     fn wait_for(&self, wanted: &str) -> String {
-        let (until, mut all) = (Instant::now() + PATIENCE, String::new());
+        let until = Instant::now() + PATIENCE;
+        let mut all = String::new();
         while !all.contains(wanted) {
             let message = self.messages.recv_timeout(until.duration_since(Instant::now()));
             all += &message.unwrap_or_else(|_| panic!("no {wanted} in {all}"));
@@ -209,7 +211,8 @@ fn wait_for_ready(address: SocketAddr, status: u16, text: &str) {
 #[test]
 fn a_server_is_ready_when_it_has_caught_up_and_can_write() {
     let mut cluster = TestCluster::start_with(3, "--dead-after 10m");
-    let (errors, supervisor) = (Errors::build(), Supervisor::new());
+    let errors = Errors::build();
+    let supervisor = Supervisor::new();
     let stat = |cluster: &TestCluster, server: &str, name: &str| -> u64 {
         cluster.connect(server).stats().unwrap()[name].parse().unwrap()
     };
@@ -251,7 +254,8 @@ fn a_server_that_starts_on_a_full_disk_is_ready() {
     cluster.start_lb();
     let mut supervisor = Supervisor::new();
     supervisor.prefix = [disk.prefix(), &supervisor.prefix].concat();
-    let (key, lb) = (cluster.home().join("cluster.key"), cluster.lb_server());
+    let key = cluster.home().join("cluster.key");
+    let lb = cluster.lb_server();
     supervisor.prefix.push(format!("STORE_KEY_FILE={}", key.display()));
     let line = format!("addsrv --join {lb} --cport {} --sport {}", free_port(), free_port());
     let start = || supervisor.start_in(&cluster.cwd().join("disk"), cluster.cwd(), "srv-1", &line);
@@ -268,7 +272,8 @@ fn a_server_that_starts_on_a_full_disk_is_ready() {
 #[test]
 fn repeated_restarts_fail_startup_but_continue_once_started() {
     let mut cluster = TestCluster::start(1);
-    let (errors, mut supervisor) = (Errors::build(), Supervisor::new());
+    let errors = Errors::build();
+    let mut supervisor = Supervisor::new();
     cluster.stop("srv-1");
     errors.fail(&Fault { calls: &[Call::Sync], errno: EIO, times: None, path: "/srv-1/" });
     supervisor.prefix.extend(errors.prefix());

@@ -60,7 +60,9 @@ fn down_stops_nodes_whose_directory_was_deleted() {
 #[test]
 fn listen_address_may_differ_from_advertised_address() {
     let home = Background::new();
-    let (ip, cport, sport) = (home.lb.ip(), free_port(), free_port());
+    let ip = home.lb.ip();
+    let cport = free_port();
+    let sport = free_port();
     let place = |cport, sport| {
         format!("--cip {ip} --cport {cport} --sip {ip} --sport {sport} --listen 0.0.0.0")
     };

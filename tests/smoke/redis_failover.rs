@@ -24,10 +24,13 @@ fn failover_preserves_redis_connections_and_transactions() {
         "redis.call('INCR', 'all') return redis.call('INCR', KEYS[1])",
     ]);
 
-    let (stop, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let rounds = AtomicU64::new(0);
     thread::scope(|scope| {
         let _stop = Stop(&stop);
-        let (sha, stop, rounds) = (&sha, &stop, &rounds);
+        let sha = &sha;
+        let stop = &stop;
+        let rounds = &rounds;
         let clients: Vec<_> = (0..CLIENTS)
             .map(|number| scope.spawn(move || count(lb, number, sha, stop, rounds)))
             .collect();
@@ -52,7 +55,9 @@ fn failover_preserves_redis_connections_and_transactions() {
 
 /// Counts in a key of its own in all ways, and expects each number. Each round adds 2 to `all`.
 fn count(lb: SocketAddr, number: u64, sha: &str, stop: &AtomicBool, rounds: &AtomicU64) {
-    let (mut client, key, mut n) = (Redis::open(lb).unwrap(), format!("n/{number}"), 0);
+    let mut client = Redis::open(lb).unwrap();
+    let key = format!("n/{number}");
+    let mut n = 0;
     while !stop.load(Ordering::Relaxed) {
         let round = [
             (vec!["INCR", &key], format!(":{}", n + 1)),

@@ -203,7 +203,9 @@ fn modules_have_no_import_cycles() {
 /// The paths of several segments in `code`. A group such as `a::{b, c}` gives one for each member.
 fn paths(code: &str) -> Vec<Vec<&str>> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '*';
-    let (mut found, mut groups, mut path) = (Vec::new(), Vec::<Vec<&str>>::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut groups = Vec::<Vec<&str>>::new();
+    let mut path = Vec::new();
     let mut rest = code;
     while !rest.is_empty() {
         let (word, after) = rest.split_at(rest.find(|c| !is_word(c)).unwrap_or(rest.len()));

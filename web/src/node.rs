@@ -89,7 +89,9 @@ impl Node {
     /// Creates a handle from the service and the counters behind the node's client port.
     pub fn new(kind: NodeKind, service: Arc<dyn Service>, counters: Arc<Counters>) -> Self {
         let (hosts, follows_clients, answers, readiness) = Default::default();
-        let (token, orders, watchers) = (None, None, Semaphore::new(MAX_WATCHERS));
+        let token = None;
+        let orders = None;
+        let watchers = Semaphore::new(MAX_WATCHERS);
         Node {
             kind,
             service,

@@ -32,7 +32,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// Reports the start and the state of `node` until the future is dropped. Returns immediately if
 /// there is no supervisor.
 pub async fn report_start(node: Node) {
-    let (mut told, mut start) = (String::new(), Start::default());
+    let mut told = String::new();
+    let mut start = Start::default();
     while systemd::listens() {
         let (needs, status) = match node.ready().await {
             Ok(()) => (None, "takes clients".to_owned()),
@@ -78,7 +79,8 @@ mod tests {
 
     #[test]
     fn only_time_without_a_leader_completes_the_start_of_a_node_that_is_not_ready() {
-        let (began, mut start) = (Instant::now(), Start::default());
+        let began = Instant::now();
+        let mut start = Start::default();
         for (second, needs, expected) in [
             (0, Needs::Leader, false),
             (1, Needs::Time, false),

@@ -264,7 +264,8 @@ mod tests {
     #[test]
     fn unreachable_message_prefers_access_errors() {
         let said = |all: &[&str]| {
-            let (address, kind) = (([127, 0, 0, 1], 1).into(), NodeKind::LoadBalancer);
+            let address = ([127, 0, 0, 1], 1).into();
+            let kind = NodeKind::LoadBalancer;
             let tried = all.iter().map(|said| Tried { address, kind, said: (*said).to_owned() });
             let text = Error::Unreachable { tried: tried.collect(), advice: "" }.to_string();
             text.split(':').next().unwrap().to_owned()

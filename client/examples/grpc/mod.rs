@@ -44,7 +44,8 @@ pub(crate) async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failu
         // In `StatusResponse`, field 1 is the header, whose field 2 is `member_id`, and field 4 is
         // `leader`.
         let header = field_bytes(&reply, 1).unwrap_or_default();
-        let (member, leads) = (field_number(header, 2), field_number(&reply, 4));
+        let member = field_number(header, 2);
+        let leads = field_number(&reply, 4);
         if member.is_some() && member == leads {
             return Ok(*endpoint);
         }

@@ -125,7 +125,8 @@ impl Printer<'_, '_> {
     fn head(&mut self, key: &[u8], item_type: ItemType, token: u64, length: i64) -> io::Result<()> {
         let token = if self.with_tokens { format!(" {token}") } else { String::new() };
         let (_, one, several) = names(item_type);
-        let (type_name, noun) = (item_type.name(), if length == 1 { one } else { several });
+        let type_name = item_type.name();
+        let noun = if length == 1 { one } else { several };
         writeln!(self.console.stdout, "{}{token} ({type_name}, {length} {noun})", shown(key))
     }
 }

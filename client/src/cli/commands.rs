@@ -72,7 +72,8 @@ impl Executor<'_, '_> {
         let cluster = self.database.cluster.clone();
         match request {
             Request::Get(args) | Request::Gets(args) => {
-                let (keys, with_tokens) = (args.keys(), matches!(request, Request::Gets(_)));
+                let keys = args.keys();
+                let with_tokens = matches!(request, Request::Gets(_));
                 self.check_style(&keys, args.style)?;
                 let hits = self.database.get(&keys, with_tokens).await?;
                 self.print_hits(&keys, &hits, args.style, with_tokens).await
@@ -90,7 +91,8 @@ impl Executor<'_, '_> {
             Request::Append(args) => self.store(StoreVerb::APPEND, args).await,
             Request::Prepend(args) => self.store(StoreVerb::PREPEND, args).await,
             Request::Cas(args) => {
-                let (key, verb) = (bytes(&args.key), StoreVerb::Cas(args.token));
+                let key = bytes(&args.key);
+                let verb = StoreVerb::Cas(args.token);
                 self.store_value(verb, &key, args.value.as_ref(), &args.with).await
             }
             Request::Delete(args) if args.prefix().is_some() => {
@@ -217,7 +219,8 @@ impl Executor<'_, '_> {
         typed: Option<&OsString>,
         with: &ValueArgs,
     ) -> Result<Option<Vec<u8>>, Stop> {
-        let (limit, mut value) = (self.database.cluster.options().max_value_bytes, Vec::new());
+        let limit = self.database.cluster.options().max_value_bytes;
+        let mut value = Vec::new();
         let mut read = |input: &mut dyn Read| input.take(limit as u64 + 1).read_to_end(&mut value);
         match (&with.file, typed) {
             (Some(path), _) => {
@@ -311,7 +314,8 @@ impl Executor<'_, '_> {
         with_tokens: bool,
     ) -> Result<u8, Stop> {
         for (key, found) in hits {
-            let (out, token) = (&mut *self.console.stdout, with_tokens.then_some(found.token));
+            let out = &mut *self.console.stdout;
+            let token = with_tokens.then_some(found.token);
             match found.value() {
                 Some(_) if self.json => ItemLine::of(key, found, token).write(out)?,
                 Some(value) => print_string(key, token, value, style, out)?,

@@ -35,7 +35,8 @@ impl<'a> Keys<'a> {
     }
 
     async fn page(&mut self, database: &Database) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
-        let (cluster, after) = (&database.cluster, self.after.take());
+        let cluster = &database.cluster;
+        let after = self.after.take();
         if self.is_plain {
             let page = cluster.list_up_to(SHORT_PAGE_KEYS, self.prefix, after.as_deref()).await?;
             (self.has_ended, self.after) = (page.next.is_none(), page.next);
@@ -58,7 +59,8 @@ impl Executor<'_, '_> {
         while !keys.has_ended {
             for (key, item_type) in keys.page(&self.database).await? {
                 is_empty = false;
-                let (name, type_name) = (shown(&key), item_type.name());
+                let name = shown(&key);
+                let type_name = item_type.name();
                 if args.types || self.json && item_type != ItemType::String {
                     let members = || [lines::name(&key), ("type", type_name.into())];
                     self.print(format_args!("{type_name} {name}"), members)?;

@@ -41,7 +41,8 @@ pub(super) fn dump(
         let mut batches = batches;
         let reading = transfer::read_records(cluster, &prefix, out);
         let reading = scope.spawn(move || runtime.block_on(reading));
-        let (mut items, mut text) = (0, Vec::new());
+        let mut items = 0;
+        let mut text = Vec::new();
         while let Some(batch) = batches.blocking_recv() {
             text.clear();
             for record in &batch {
@@ -153,7 +154,8 @@ fn read_into(
     out: &Batches,
     progress: &Progress,
 ) -> Result<(), (u64, String)> {
-    let (mut number, mut input) = (0, Lines::new(input, limit));
+    let mut number = 0;
+    let mut input = Lines::new(input, limit);
     loop {
         number += 1;
         let Some(line) = input.next_line().map_err(|error| (number, error.to_string()))? else {

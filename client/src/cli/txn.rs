@@ -67,7 +67,9 @@ pub(super) fn run(
     let cluster = database.cluster.clone();
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     // Standard input may carry the transaction, so the operations get an empty input.
-    let (none, interactive, is_process) = (&mut std::io::empty(), *interactive, *is_process);
+    let none = &mut std::io::empty();
+    let interactive = *interactive;
+    let is_process = *is_process;
     let console = &mut Console { stdin: none, stdout, stderr, interactive, is_process };
     let executor = &mut Executor { database, console, json, is_shell: true };
     if args.conditions.is_empty() && args.then.is_empty() {
@@ -186,7 +188,8 @@ struct Parser {
 
 impl Parser {
     fn new(db: u8) -> Self {
-        let (transaction, shell) = (Transaction::in_database(db), Line::command());
+        let transaction = Transaction::in_database(db);
+        let shell = Line::command();
         Parser {
             transaction,
             labels: Default::default(),
@@ -362,7 +365,8 @@ fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
         let (word, rest) = match first {
             b'"' | b'\'' => {
                 let end = memchr::memchr(*first, inner)?;
-                let (word, rest) = (&inner[..end], &inner[end + 1..]);
+                let word = &inner[..end];
+                let rest = &inner[end + 1..];
                 if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
                     return None;
                 }

@@ -334,7 +334,8 @@ impl<'a> Record<'a> {
             Some(item) => ItemLine::of(self.key, item, Some(item.token)),
             None => ItemLine::of_key(self.key),
         };
-        let (id, line) = (self.id.map(|id| id.to_string()), line.expiring(self.expires_ms()));
+        let id = self.id.map(|id| id.to_string());
+        let line = line.expiring(self.expires_ms());
         let mut json = serde_json::to_vec(&Members { id, event: self.name(), line })?;
         json.push(b'\n');
         Ok(json)

@@ -47,7 +47,8 @@ impl Backend {
         let dialled = timeout(CONNECT_TIMEOUT, async {
             let store = TcpStream::connect(&self.at[..]).await?;
             store.set_nodelay(true)?;
-            let (own, address) = (store.local_addr()?.ip().to_canonical(), store.peer_addr()?);
+            let own = store.local_addr()?.ip().to_canonical();
+            let address = store.peer_addr()?;
             Ok((self.access.secure(address, store).await?, own))
         });
         dialled.await?

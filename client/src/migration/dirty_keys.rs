@@ -78,7 +78,8 @@ mod tests {
     fn delayed_flush_marks_everything_dirty_once_due() {
         const NOON_MS: u64 = 1_772_366_400_000;
         let flush: Operation<&[u8]> = Operation::Flush(Flush { exptime: 30 });
-        let (mut changed, mut noted) = (DirtyKeys::default(), DirtyKeys::default());
+        let mut changed = DirtyKeys::default();
+        let mut noted = DirtyKeys::default();
         noted.note(&flush, NOON_MS);
         changed.add(noted);
         assert!(!changed.take(NOON_MS + 29_000).has_everything());

@@ -202,10 +202,12 @@ impl Migration {
         let patient = |store: &Cluster| {
             store.another(Options { deadline: transfer::COPY_DEADLINE, ..store.options().clone() })
         };
-        let (from, to) = (patient(&self.memcached), patient(&self.cluster));
+        let from = patient(&self.memcached);
+        let to = patient(&self.cluster);
         to.flush_all(0).await?;
         let progress = Progress::new("migrate", transfer::count(&from).await?);
-        let (which, mut done) = (Which::Listed { prefix: Vec::new() }, 0);
+        let which = Which::Listed { prefix: Vec::new() };
+        let mut done = 0;
         let show = |more| {
             done += more;
             progress.show(done, done);
@@ -327,7 +329,8 @@ async fn check_logins(
     cluster_asks: bool,
 ) -> Result<IpAddr, String> {
     let checked = memcached.check().await.map_err(|why| format!("the memcached {why}"))?;
-    let (at, lb) = (memcached.at[0], cluster.at[0]);
+    let at = memcached.at[0];
+    let lb = cluster.at[0];
     if !checked.asks_for_login {
         return match cluster_asks {
             true => Err(format!(

@@ -61,7 +61,8 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
         true => Some(admit(migration, &mut client, &mut received).await?),
         false => None,
     };
-    let (mut requests, mut end) = (Requests::new(received), None);
+    let mut requests = Requests::new(received);
+    let mut end = None;
     let mut connected: Option<(Upstream, Stream)> = None;
     loop {
         let next = tokio::select! {
@@ -275,7 +276,8 @@ mod tests {
     /// Returns the chunks in which the requests are forwarded, each with the keys that it changes.
     async fn cut(reads: &[&'static [u8]]) -> Vec<(Vec<u8>, Vec<String>)> {
         let (mut client, mut server) = tokio::io::duplex(1024);
-        let (mut requests, mut pieces) = (Requests::new(BytesMut::new()), Vec::new());
+        let mut requests = Requests::new(BytesMut::new());
+        let mut pieces = Vec::new();
         for read in reads {
             tokio::io::AsyncWriteExt::write_all(&mut client, read).await.unwrap();
             let next = requests.next(&mut server);

@@ -179,7 +179,8 @@ impl DumpedElement {
                 command(&words)
             }
             DumpedElement::Group(Group { name, last_id, entries_read }) => {
-                let (id, read) = (last_id.as_bytes(), digits(*entries_read));
+                let id = last_id.as_bytes();
+                let read = digits(*entries_read);
                 command(&[b"xgroup", b"create", key, name, id, b"entriesread", &read])
             }
             DumpedElement::Consumer(Consumer { group, name, seen_ms, active_ms }) => {

@@ -53,7 +53,8 @@ impl MemoryStats {
             let found = stats.iter().find(|(name, _)| name == wanted);
             found.and_then(|(_, number)| number.parse().ok()).unwrap_or(0)
         };
-        let (bytes, limit) = (number("bytes"), number("limit_maxbytes"));
+        let bytes = number("bytes");
+        let limit = number("limit_maxbytes");
         Ok(MemoryStats { evictions: number("evictions"), bytes, limit })
     }
 
@@ -117,7 +118,8 @@ impl Copied {
         }
         let Some(keys) = keys else { return Ok(memory.evictions.saturating_sub(before)) };
         let mut keys = keys.read().map_err(spool_failed)?;
-        let (mut batch, mut evicted) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut evicted = 0;
         while let Some(listed) = keys.next().map_err(spool_failed)? {
             let bytes = listed.bytes;
             if let Some(full) = batch.push(listed, bytes) {

@@ -26,7 +26,8 @@ pub(super) async fn get_valid(
         // A memcached server without cas tokens (`-C`) reports 0. Skip that case, because the
         // request could invalidate a newer value.
         if let Ok(Some(Item { wins: true, cas: cas @ 1.., .. })) = item {
-            let (compare, invalidate) = (Some(*cas), Some(None));
+            let compare = Some(*cas);
+            let invalidate = Some(None);
             let back = MetaDelete { compare, invalidate, ..MetaDelete::default() };
             orders.push(back.call(&listed.key)?);
         }
@@ -59,7 +60,9 @@ pub(super) async fn fetch(cluster: &Cluster, keys: Vec<Listed>) -> Result<Vec<En
         let listed_at =
             listed.expires.filter(|at| expires.is_some_and(|now| now.abs_diff(*at) <= 2));
         let expires = listed_at.or(expires);
-        let (key, flags, value) = (listed.key, item.flags, item.value);
+        let key = listed.key;
+        let flags = item.flags;
+        let value = item.value;
         entries.push(Entry { key, value, flags, expires, line: 0 });
     }
     Ok(entries)

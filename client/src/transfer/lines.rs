@@ -233,7 +233,8 @@ impl<'a> Line<'a> {
 
     fn read(line: &'a [u8]) -> Result<Self, String> {
         let mut line: Self = serde_json::from_slice(line).map_err(|error| {
-            let (text, column) = (error.to_string(), error.column());
+            let text = error.to_string();
+            let column = error.column();
             let text = text.split(" at line").next().unwrap_or_default();
             format!("{text} (column {column})")
         })?;
@@ -319,7 +320,8 @@ pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
 pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()> {
     let (key, key_base64) = texts(&entry.key);
     let (value, value_base64) = texts(&entry.value);
-    let (flags, expires) = (entry.flags, entry.expires);
+    let flags = entry.flags;
+    let expires = entry.expires;
     Line { key, key_base64, value, value_base64, flags, expires, cas, ..Line::default() }.write(out)
 }
 
@@ -370,7 +372,8 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
 pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     let mut line = Line::read(line)?;
     line.check_deadlines()?;
-    let (is_entry, part) = (line.is_entry(), line.part()?);
+    let is_entry = line.is_entry();
+    let part = line.part()?;
     let Line { db, flags, expires, expires_ms, .. } = line;
     let key = bytes(line.key.take(), line.key_base64.take(), "key")?;
     let contents = line.into_contents()?;
@@ -531,7 +534,8 @@ mod tests {
     #[test]
     fn print_and_parse_round_trip() {
         let text = |key: &[u8], value: &[u8], flags, expires| {
-            let (key, value) = (key.to_vec(), value.to_vec());
+            let key = key.to_vec();
+            let value = value.to_vec();
             let entry = Entry { key, value, flags, expires, line: 0 };
             let mut line = Vec::new();
             print(&entry, Some(5), &mut line).unwrap();
@@ -568,7 +572,8 @@ mod tests {
             (r#"{"key":"a","stream":{"entries":[{"id":"1-0","fields":{"f":"","f":""}}]}}"#, false),
             (r#"{"key":"a","stream_base64":{"groups":[{"name":"/w==","last_id":"0"}]}}"#, false),
         ] {
-            let (record, mut again) = (parse_record(line.as_bytes(), 1).unwrap(), Vec::new());
+            let record = parse_record(line.as_bytes(), 1).unwrap();
+            let mut again = Vec::new();
             assert_eq!(matches!(record, Record::Plain(_)), is_plain, "{line}");
             print_record(&record, &mut again).unwrap();
             assert_eq!(String::from_utf8(again).unwrap(), format!("{line}\n"));

@@ -215,7 +215,8 @@ fn parse(line: &[u8]) -> Option<Listed> {
     let mut listed = Listed::default();
     for word in line.split(|byte| *byte == b' ') {
         let at = memchr::memchr(b'=', word)?;
-        let (name, value) = (&word[..at], &word[at + 1..]);
+        let name = &word[..at];
+        let value = &word[at + 1..];
         match name {
             b"key" => listed.key = base::input::percent_decoded(value)?,
             // `-1`, which means no expiry, does not parse and becomes `None`.
@@ -235,7 +236,8 @@ async fn receive_metadump(
 ) -> Result<Result<Spooled, String>, Error> {
     let mut connection = cluster.open().await?;
     let mut next = begin(&mut connection).await;
-    let (mut spool, mut is_first) = (Spool::new(), true);
+    let mut spool = Spool::new();
+    let mut is_first = true;
     loop {
         let line = match next {
             Ok(line) if line == b"END" => return spool.read().map(Ok).map_err(spool_failed),

@@ -157,7 +157,8 @@ impl Items<'_> {
         let mut before: Option<Digest> = None;
         'attempts: for bytes in PAGE_BYTES {
             let mut gathered = Gathered::new(item_type, self.purpose);
-            let (mut first_token, mut cursor) = (None, None);
+            let mut first_token = None;
+            let mut cursor = None;
             for number in 0.. {
                 let page = match item_type {
                     ItemType::String => self.page_of_string(key, number).await?,

@@ -90,7 +90,9 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
     let cluster = from.clone();
     tasks.spawn(async move { Ok((list(&cluster, which, keys).await?, Vec::new())) });
     for _ in 0..LANES {
-        let (cluster, batches, out) = (from.clone(), batches.clone(), out.clone());
+        let cluster = from.clone();
+        let batches = batches.clone();
+        let out = out.clone();
         tasks.spawn(async move {
             let mut large = Vec::new();
             loop {
@@ -138,7 +140,8 @@ pub(super) async fn list(
     which: Which,
     out: mpsc::Sender<Vec<Listed>>,
 ) -> Result<Written, Error> {
-    let (mut batch, mut unread) = (Batch::new(), Written::default());
+    let mut batch = Batch::new();
+    let mut unread = Written::default();
     match which {
         Which::Keys(keys) => {
             for key in keys {

@@ -58,7 +58,8 @@ impl Plan {
     /// Checks that the clusters are distinct and that the user can see all their items. Returns the
     /// total number of items.
     async fn check(&self) -> Result<u64, RebalanceError> {
-        let (mut ids, mut items) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut items = 0;
         for (at, (name, cluster)) in self.clusters.iter().enumerate() {
             // `DBSIZE` is refused for a user who is restricted to a prefix and so would not see all
             // keys.
@@ -343,7 +344,8 @@ impl<'a> Mover<'a> {
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
         let bytes = originals.iter().flatten().map(|(whole, _)| whole.bytes).sum();
         self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
-        let (mut steps, mut moving) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut moving = Vec::new();
         for ((key, original), owned) in keys.iter().zip(originals).zip(owned) {
             let step = self.step(key, original.as_ref(), owned.as_ref());
             steps.push(step);
@@ -397,7 +399,8 @@ impl<'a> Mover<'a> {
             return self.copy_large(copy, large).await.map_err(|error| (self.to, error));
         }
         // For each item, the index of the result that contains its token.
-        let (mut count, mut tokens_at) = (0, Vec::new());
+        let mut count = 0;
+        let mut tokens_at = Vec::new();
         for Whole { last: item, .. } in &wanted {
             let mut operations = item.put();
             if operations.len() > 1 {
@@ -480,7 +483,8 @@ impl<'a> Mover<'a> {
     }
 
     fn count(&self, key: &[u8], step: Step, report: &mut Report) {
-        let (from, to) = (self.name(self.from), self.name(self.to));
+        let from = self.name(self.from);
+        let to = self.name(self.to);
         match step {
             Step::Nothing => {}
             Step::Move | Step::Finish | Step::Replace => {
@@ -562,7 +566,8 @@ mod tests {
     async fn play(source: Vec<Act>, owner: Vec<Act>) -> (Report, Vec<String>) {
         let writes = Arc::new(Mutex::new(Vec::new()));
         let fakes = [("a", source), ("b", owner)].map(|(name, acts)| {
-            let (mut acts, writes) = (acts.into_iter(), writes.clone());
+            let mut acts = acts.into_iter();
+            let writes = writes.clone();
             let fake = Fake::start(move |_, body| {
                 // Each connection starts with an empty transaction as a probe.
                 let Some(last) = commands_of(body).pop() else { return met([]) };
@@ -575,7 +580,8 @@ mod tests {
         });
         let cluster = |fake: &Fake| Cluster::with_servers(vec![fake.address], Options::default());
         let clusters = fakes.iter().map(|(name, fake)| (name.to_string(), cluster(fake))).collect();
-        let (plan, mut report) = (Plan { clusters, ..Plan::default() }, Report::default());
+        let plan = Plan { clusters, ..Plan::default() };
+        let mut report = Report::default();
         let copied = Copied::default();
         Mover::new(&plan, 0, (0, 1), &copied)
             .move_keys(&[b"k".to_vec()], &mut report)

@@ -146,7 +146,8 @@ impl Extended {
     /// Returns the operations that store the item in the selected database. Any item that format 3
     /// supports takes a single `item.put`.
     pub(super) fn put(&self) -> Vec<Op> {
-        let (key, expiry) = (&self.key, self.expiry());
+        let key = &self.key;
+        let expiry = self.expiry();
         let put = |item_type, value: &[u8]| Op::put(key, item_type, value, self.flags, expiry);
         match &self.contents {
             Contents::String(value) => vec![put(ItemType::String, value)],

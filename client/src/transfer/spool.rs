@@ -112,7 +112,8 @@ impl Spooled {
         if self.0.fill_buf()?.is_empty() {
             return Ok(None);
         }
-        let (bytes, expires) = (self.number()? as usize, self.number()?);
+        let bytes = self.number()? as usize;
+        let expires = self.number()?;
         let key = self.next_bytes()?.ok_or(io::ErrorKind::UnexpectedEof)?;
         Ok(Some(Listed { key, bytes, expires: (expires != 0).then_some(expires) }))
     }

@@ -15,7 +15,8 @@ fn cluster(store: &Fake) -> Cluster {
 }
 
 fn entry(key: &str, value: &str, expires: Option<u64>) -> Entry {
-    let (key, value) = (key.as_bytes().to_vec(), value.as_bytes().to_vec());
+    let key = key.as_bytes().to_vec();
+    let value = value.as_bytes().to_vec();
     Entry { key, value, flags: 7, expires, line: 0 }
 }
 
@@ -99,7 +100,8 @@ async fn unencodable_key_is_refused_and_others_are_read() {
             })
         })
     };
-    let (old, new) = (start(), start());
+    let old = start();
+    let new = start();
     let (out, mut batches) = channel();
     let unread = read(&cluster(&old), everything(), out).await.unwrap();
     assert_eq!((unread.all(), unread.refused), (1, 1));
@@ -368,7 +370,8 @@ async fn invalidated_items_are_skipped_and_stay_invalidated() {
     assert_eq!(read, [entry("valid", "y", None)]);
     assert_eq!(commands(&old, "md"), ["md invalid C7 I"]);
 
-    let (old, new) = (with_invalidated(), Fake::start(|_, _| reply("HD\r\n")));
+    let old = with_invalidated();
+    let new = Fake::start(|_, _| reply("HD\r\n"));
     mirror(&cluster(&old), &cluster(&new), these(&IN_EACH_STATE), &Copied::default(), |_| {})
         .await
         .unwrap();

@@ -80,12 +80,15 @@ async fn write_all(
     for _ in 0..LANES {
         let (lane, mut batches) = mpsc::channel::<Vec<Record>>(1);
         lanes.push(lane);
-        let (cluster, copied, progress) = (to.clone(), copied.clone(), progress.clone());
+        let cluster = to.clone();
+        let copied = copied.clone();
+        let progress = progress.clone();
         tasks.spawn(async move {
             let mut written = Written::default();
             let mut unfinished = Unfinished::new(&cluster, existing != Existing::Replace, &copied);
             while let Some(batch) = batches.recv().await {
-                let (before, mut whole) = (written.all(), Vec::new());
+                let before = written.all();
+                let mut whole = Vec::new();
                 for record in batch {
                     match record {
                         Record::Extended(item @ Extended { part: Some(part), .. }) => {
@@ -142,7 +145,9 @@ async fn store(
     copied: &Copied,
     written: &mut Written,
 ) -> Result<(), Error> {
-    let (all, now_ms, keep) = (records.len(), unix_ms(), existing != Existing::Replace);
+    let all = records.len();
+    let now_ms = unix_ms();
+    let keep = existing != Existing::Replace;
     records.retain(|record| !record.has_expired(now_ms));
     written.expired += (all - records.len()) as u64;
     if existing == Existing::KeepAnyType {
@@ -159,7 +164,8 @@ async fn store(
         }
     }
     while !records.is_empty() {
-        let (mut entries, mut items) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut items = Vec::new();
         for record in records.drain(..reorderable(&records)) {
             match record {
                 Record::Plain(entry) => entries.push(entry),
@@ -193,7 +199,8 @@ async fn store_plain(
     written: &mut Written,
 ) -> Result<(), Error> {
     let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
-    let (mut calls, mut sent) = (Vec::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut sent = Vec::new();
     for entry in entries {
         let exptime = entry.expires.map_or(0, |at| at.cast_signed());
         let how = MetaSet { flags: entry.flags, exptime, ..MetaSet::default() };
@@ -275,7 +282,8 @@ async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u
             Err(_) => parts.extend(part.chunks(1).rev()),
         }
     }
-    let (all, mut found) = (records.len(), found.into_iter());
+    let all = records.len();
+    let mut found = found.into_iter();
     records.retain(|_| found.next() == Some(false));
     Ok((all - records.len()) as u64)
 }

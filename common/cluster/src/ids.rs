@@ -92,7 +92,8 @@ impl ClusterId {
 
     /// Returns whether this cluster has replaced `other` through one or more recoveries.
     pub fn supersedes(self, other: ClusterId) -> bool {
-        let ((own, family), (theirs, their_family)) = (self.descent(), other.descent());
+        let (own, family) = self.descent();
+        let (theirs, their_family) = other.descent();
         family == their_family && own.wrapping_sub(theirs).cast_signed() > 0
     }
 
@@ -120,7 +121,8 @@ mod tests {
     #[test]
     fn a_cluster_supersedes_its_ancestors_and_no_other() {
         for first in [0, 7, 0x7fff << 64, u128::MAX].map(ClusterId) {
-            let (second, twin) = (first.successor(1), first.successor(u64::MAX));
+            let second = first.successor(1);
+            let twin = first.successor(u64::MAX);
             let third = second.successor(3);
             assert!(
                 second.supersedes(first) && third.supersedes(first) && third.supersedes(second)

@@ -260,7 +260,8 @@ mod tests {
     #[test]
     fn stale_accepts_only_the_recorded_copy() {
         for starts in [1, 5, 60] {
-            let (mut one, mut other) = (folder(starts), folder(starts));
+            let mut one = folder(starts);
+            let mut other = folder(starts);
             let noted = one.begin(1_000);
             other.begin(2_000);
             assert_eq!(stale(Some(noted), &one.chain()), None);
@@ -279,7 +280,8 @@ mod tests {
             }
             // A copy taken before the recorded incarnation is reported as older, and as a copy once
             // it has been started.
-            let (mut copy, noted) = (one.clone(), one.begin(5_000));
+            let mut copy = one.clone();
+            let noted = one.begin(5_000);
             assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Older));
             copy.begin(6_000);
             assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Copy));
@@ -306,8 +308,8 @@ mod tests {
         let chain: Vec<_> = (1..=1_000).map(|count| Incarnation { count, nonce: count }).collect();
         assert_eq!(newest(&chain).len(), MAX_CHAIN);
         assert_eq!(newest(&chain).last(), chain.last());
-        let (first, third) =
-            (Incarnation { count: 1, nonce: 1 }, Incarnation { count: 3, nonce: 3 });
+        let first = Incarnation { count: 1, nonce: 1 };
+        let third = Incarnation { count: 3, nonce: 3 };
         assert_eq!(
             stale(Some(Incarnation { count: 2, nonce: 2 }), &[first, third]),
             Some(Stale::Copy)

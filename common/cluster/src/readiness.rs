@@ -203,8 +203,10 @@ mod tests {
     use crate::ids::{ClusterId, FolderId, ServerId};
 
     fn fresh() -> Report {
-        let (peer, client) = (([127, 0, 0, 1], 6001).into(), ([127, 0, 0, 1], 7001).into());
-        let (folder, name) = (FolderId(1), "srv-1".to_owned());
+        let peer = ([127, 0, 0, 1], 6001).into();
+        let client = ([127, 0, 0, 1], 7001).into();
+        let folder = FolderId(1);
+        let name = "srv-1".to_owned();
         Report::fresh(
             MemberInfo { folder, name, peer, client, incarnation: None, standby: false },
             1,

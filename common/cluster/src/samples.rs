@@ -72,7 +72,9 @@ impl Samples {
 
     /// Adds a sample, and returns it.
     pub fn add(&mut self, status: &Status, now_ms: u64) -> Sample {
-        let (mut reads, mut writes, mut hits) = (0.0, 0.0, 0.0);
+        let mut reads = 0.0;
+        let mut writes = 0.0;
+        let mut hits = 0.0;
         let lb = status.lb.as_ref();
         let lb_times = lb.map(|lb| lb.request_times);
         let mut times = match (lb_times, self.lb_times) {
@@ -86,7 +88,8 @@ impl Samples {
             }
             _ => 0.0,
         };
-        let (mut connections, mut memory_bytes) = (lb.map_or(0, |lb| lb.connections), 0);
+        let mut connections = lb.map_or(0, |lb| lb.connections);
+        let mut memory_bytes = 0;
         for port in &status.other_lb_ports {
             connections += port.connections;
             let before = self.other_lb_ports.iter().find(|before| before.process == port.process);
@@ -97,7 +100,9 @@ impl Samples {
             }
         }
         self.other_lb_ports.clone_from(&status.other_lb_ports);
-        let (mut log_written_bytes, mut log_bytes, mut checkpoint_bytes) = (0.0_f64, 0, 0);
+        let mut log_written_bytes = 0.0_f64;
+        let mut log_bytes = 0;
+        let mut checkpoint_bytes = 0;
         let mut sync_us = 0;
         let mut servers = HashMap::new();
         for server in status.servers.values().filter(|server| server.state == State::Live) {
@@ -167,7 +172,8 @@ mod tests {
     /// half of them.
     fn report(pid: u32, reads: u64) -> Report {
         let address = "127.0.0.1:1".parse().unwrap();
-        let (folder, name) = (FolderId(1), "srv-1".to_owned());
+        let folder = FolderId(1);
+        let name = "srv-1".to_owned();
         let info = MemberInfo {
             folder,
             name,

@@ -679,8 +679,10 @@ mod tests {
 
     fn record(id: u64) -> MemberRecord {
         let address = |port: u64| SocketAddr::from(([127, 0, 0, 1], port as u16));
-        let (peer, client) = (address(6000 + id), address(7000 + id));
-        let (folder, name) = (FolderId(u128::from(id)), format!("srv-{id}"));
+        let peer = address(6000 + id);
+        let client = address(7000 + id);
+        let folder = FolderId(u128::from(id));
+        let name = format!("srv-{id}");
         let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
         MemberRecord { id: ServerId(id), voter: id != 3, info }
     }
@@ -714,7 +716,8 @@ mod tests {
 
     #[test]
     fn a_live_server_has_its_own_name() {
-        let (gone, mut live) = (report(1, 1, None), report(5, 1, None));
+        let gone = report(1, 1, None);
+        let mut live = report(5, 1, None);
         live.info.name = "srv-1".to_owned();
         let heard = [(&gone, State::Silent), (&live, State::Live)];
         let heard = heard.map(|(report, state)| Heard { report, state, ago: Duration::ZERO });

@@ -184,7 +184,8 @@ impl Totals {
 
     /// Computes the totals of packed entries.
     pub fn of(packed: &[u8]) -> Totals {
-        let (mut totals, mut entries) = (Totals::default(), Entries(packed));
+        let mut totals = Totals::default();
+        let mut entries = Entries(packed);
         while let one @ [_, ..] = entries.split_off(1) {
             totals = totals.plus(Totals { len: 1, bytes: one.len(), hash: xxh3_64(one) });
         }

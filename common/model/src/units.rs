@@ -76,7 +76,8 @@ pub fn size_text(bytes: u64) -> String {
 /// Fails if the text is not a size, is nonzero but less than 1 MiB, or is a number so large that it
 /// must have been meant as bytes.
 pub fn memory_limit(text: &str) -> Result<u64, String> {
-    let (typed, bytes) = (text.trim(), size(text)?);
+    let typed = text.trim();
+    let bytes = size(text)?;
     match (typed.contains(char::is_alphabetic), bytes) {
         (false, ABSURD_MIB..) => Err(format!(
             "a number without a unit counts MiB, so `{typed}` is more memory than a machine has: \

@@ -265,7 +265,8 @@ impl Replies {
     /// Fills `pieces` with the next chunks, up to `most` bytes in total. Returns the number of
     /// slices filled.
     pub fn pieces<'a>(&'a self, mut most: usize, pieces: &mut [IoSlice<'a>]) -> usize {
-        let (mut count, mut from) = (0, 0);
+        let mut count = 0;
+        let mut from = 0;
         let mut put = |piece: &'a [u8]| {
             let piece = &piece[..piece.len().min(most)];
             if !piece.is_empty() && count < pieces.len() {
@@ -434,11 +435,13 @@ mod tests {
     #[test]
     fn causes_stay_with_their_replies() {
         let mut from = replies();
-        let (offset, mark) = (from.len(), from.mark());
+        let offset = from.len();
+        let mark = from.mark();
         from.add_cause(0, ErrorCause::Limit);
         from.text.put_slice(b"-OOM");
         for cut in 0..=offset {
-            let (mut rest, mut to) = (from.clone(), Replies::from(BytesMut::from("ab")));
+            let mut rest = from.clone();
+            let mut to = Replies::from(BytesMut::from("ab"));
             rest.copy_to_bytes(cut);
             assert_eq!(rest.cause_at(offset - cut), Some(ErrorCause::Limit));
             rest.pass_on(rest.len() - 1, &mut to);
@@ -453,7 +456,8 @@ mod tests {
 
     #[test]
     fn pieces_stops_when_the_slice_array_is_full() {
-        let (replies, mut pieces) = (replies(), [IoSlice::new(b""); 2]);
+        let replies = replies();
+        let mut pieces = [IoSlice::new(b""); 2];
         assert_eq!(replies.pieces(usize::MAX, &mut pieces), 2);
         assert_eq!(joined(&pieces), b"a large");
     }

@@ -38,7 +38,8 @@ impl Compressor {
             return None;
         }
         self.out.clear();
-        let (mut at, mut literal) = (0, 0);
+        let mut at = 0;
+        let mut literal = 0;
         while let Some(head) = head_at(text, at) {
             let distance = self.note(head, at);
             if !(1..=MAX_DISTANCE.min(at)).contains(&distance)

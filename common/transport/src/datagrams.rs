@@ -78,7 +78,8 @@ pub(crate) struct Cipher {
 impl Cipher {
     /// Derives the cipher for the datagrams that `sender` sends over `connection`.
     pub(crate) fn of(connection: &Connection, sender: Side) -> Option<Cipher> {
-        let (mut secret, side) = ([0; ID_BYTES + 32], [u8::from(sender.is_server())]);
+        let mut secret = [0; ID_BYTES + 32];
+        let side = [u8::from(sender.is_server())];
         connection.export_keying_material(&mut secret, b"EXPORTER-store-datagrams", &side).ok()?;
         Cipher::new(&secret)
     }
@@ -200,7 +201,8 @@ pub(crate) struct Sender {
 
 impl Sender {
     pub(crate) fn new(connection: &Connection, socket: Weak<dyn AsyncUdpSocket>) -> Option<Sender> {
-        let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
+        let destination = connection.remote_address();
+        let src_ip = connection.local_ip();
         let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
         let cipher = Cipher::of(connection, connection.side())?;
         Some(Sender {
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn datagrams_require_recent_lane_traffic_without_loss() {
-        let (start, mut choice) = (Instant::now(), Choice::default());
+        let start = Instant::now();
+        let mut choice = Choice::default();
         for (ms, lost, is_datagram) in [
             (0, 0, false),
             (19, 0, true),
@@ -393,7 +396,8 @@ mod tests {
 
     #[test]
     fn replayed_or_reordered_datagram_is_dropped() {
-        let (mut sender, mut receiver) = (cipher(1), cipher(1));
+        let mut sender = cipher(1);
+        let mut receiver = cipher(1);
         let [one, two, three] = ["one", "two", "three"].map(|frame| sealed(&mut sender, frame));
         assert!(!three.windows(5).any(|part| part == b"three"));
         let opened = [&two, &two, &one, &three].map(|datagram| receiver.open(datagram));
@@ -402,7 +406,8 @@ mod tests {
 
     #[test]
     fn tampered_truncated_or_foreign_datagram_is_ignored() {
-        let (genuine, mut receiver) = (sealed(&mut cipher(1), "frame"), cipher(1));
+        let genuine = sealed(&mut cipher(1), "frame");
+        let mut receiver = cipher(1);
         for at in ID_BYTES..genuine.len() {
             let mut changed = genuine.clone();
             changed[at] ^= 0x80;

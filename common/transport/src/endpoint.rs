@@ -387,7 +387,8 @@ pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link,
         if under_way >= MAX_HANDSHAKES {
             handshakes.end_oldest();
         }
-        let (shared, links) = (shared.clone(), links.clone());
+        let shared = shared.clone();
+        let links = links.clone();
         handshakes.add(|pending_auth| {
             tokio::spawn(take(pending_auth, shared, incoming, links)).abort_handle()
         });

@@ -20,7 +20,8 @@ pub async fn follow(
     endpoint: Endpoint,
     on_change: impl Fn(&ClusterKey) + Send + Sync + 'static,
 ) {
-    let (key, has_warned) = (Mutex::new(key), AtomicBool::new(false));
+    let key = Mutex::new(key);
+    let has_warned = AtomicBool::new(false);
     let read = move || {
         let new = ClusterKey::read(&file)?;
         let expires_soon = new.expires_soon();

@@ -147,7 +147,8 @@ impl Outgoing {
 
     /// Like [`Outgoing::append`], but shares the large chunks of `frame` instead of copying them.
     pub(crate) fn share(&mut self, mut frame: impl Buf) -> Result<bool, SendError> {
-        let (before, bytes) = (self.len(), frame.remaining());
+        let before = self.len();
+        let bytes = frame.remaining();
         if self.closed {
             return Err(SendError::Closed);
         } else if bytes > MAX_FRAME_BYTES {

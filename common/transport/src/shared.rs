@@ -86,8 +86,8 @@ impl Shared {
         if self.identity().certificates.is_none() {
             return;
         }
-        let (connection, mut identity) =
-            (link.inner().connection().clone(), self.identity.subscribe());
+        let connection = link.inner().connection().clone();
+        let mut identity = self.identity.subscribe();
         let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
         let chain: Box<Vec<CertificateDer<'static>>> = chain.unwrap_or_default();
         let revokes = move |identity: &Arc<Identity>| {

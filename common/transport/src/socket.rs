@@ -227,7 +227,8 @@ mod tests {
 
     #[tokio::test]
     async fn all_packets_are_read_whether_they_fill_the_buffers_or_not() {
-        let (from, to) = (bound(), bound());
+        let from = bound();
+        let to = bound();
         for count in [1, BATCH_SIZE - 1, BATCH_SIZE, BATCH_SIZE + 1, 2 * BATCH_SIZE, 1] {
             let sent: Vec<u8> = (0..count as u8).collect();
             sent.chunks(1).for_each(|byte| from.try_send(&packet(&to, byte)).unwrap());
@@ -237,7 +238,8 @@ mod tests {
 
     #[tokio::test]
     async fn coalesced_packets_are_not_truncated() {
-        let (from, to) = (bound(), bound());
+        let from = bound();
+        let to = bound();
         let size = 1300;
         let count = from.max_transmit_segments().min(65_507 / size);
         let sent: Vec<u8> = (0..count * size).map(|at| (at / size) as u8).collect();

@@ -101,7 +101,8 @@ impl<M: StateMachine + Default> Cluster<M> {
             ..ReplicaConfig::new(self.network.clone(), self.folder.path().join(id.to_string()))
         };
         let replica = Replica::start(id, config, M::default()).map_err(text)?;
-        let (timeline, mut changes) = (Arc::clone(&self.timeline), replica.changes());
+        let timeline = Arc::clone(&self.timeline);
+        let mut changes = replica.changes();
         tokio::spawn(async move {
             loop {
                 let status = *changes.borrow_and_update();
@@ -146,7 +147,8 @@ impl<M: StateMachine + Default> Cluster<M> {
             alive.retain(|replica| include(replica.id()));
             let leader = alive.iter().find(|replica| replica.status().state == State::Leader);
             if let Some(leader) = leader {
-                let (id, term) = (leader.id(), leader.status().term);
+                let id = leader.id();
+                let term = leader.status().term;
                 let agrees = |status: Status| (status.leader, status.term) == (Some(id), term);
                 if alive.iter().all(|replica| agrees(replica.status())) {
                     return Ok(Arc::clone(leader));

@@ -44,7 +44,8 @@ pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
         leader = cluster.elected(|_| true).await?;
         let took = began.elapsed();
         slowest = slowest.max(took);
-        let (id, term) = (leader.id(), leader.status().term);
+        let id = leader.id();
+        let term = leader.status().term;
         let count = leader.propose("round").await.map_err(text)?;
         cluster.timeline.say(format_args!(
             "-- round {round}: {id} elected in term {term} after {} ms, {count} commands applied",
@@ -72,7 +73,8 @@ pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
 /// one. That is legal, because the two lead in different terms.
 async fn partition(cluster: &Cluster<Count>, before: u64) -> Result<()> {
     let old = cluster.elected(|_| true).await?;
-    let (old_id, old_term) = (old.id(), old.status().term);
+    let old_id = old.id();
+    let old_term = old.status().term;
     cluster.timeline.say(format_args!("-- cut the leader {old_id} off"));
     cluster.network.isolate(old_id);
     let doomed = tokio::spawn({

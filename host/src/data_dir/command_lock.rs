@@ -185,7 +185,8 @@ impl CommandLock {
     /// Records the work that is about to begin, so that the next command finds the note if this one
     /// is killed. Except for `Work::Starts`, the note is synced to disk.
     pub fn note(&mut self, work: Work) -> CommandResult {
-        let (file, dir) = (&self.file, self.data_dir.dir());
+        let file = &self.file;
+        let dir = self.data_dir.dir();
         let note = Note { pid: std::process::id(), command: suggestions::own_command_line(), work };
         let text = serde_json::to_string(&note).context("cannot encode a command")? + "\n";
         let written = file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0));
@@ -226,7 +227,8 @@ impl Note {
 
     /// Fails if the note describes a `restore` or `recover` that did not finish.
     fn refuse(&self, data_dir: &DataDir) -> CommandResult {
-        let (command, dir) = (&self.command, data_dir.dir().display());
+        let command = &self.command;
+        let dir = data_dir.dir().display();
         Err(Failure::refused(match &self.work {
             Work::Starts => return Ok(()),
             Work::Restores { node } if data_dir.node(node).dir.exists() => return Ok(()),

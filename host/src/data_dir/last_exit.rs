@@ -61,7 +61,8 @@ pub fn lines(ended: &[(Node, LastExit)]) -> String {
 
 fn lines_at(ended: &[(Node, LastExit)], now: u64) -> String {
     let line = |(node, ended): &(Node, LastExit)| {
-        let (name, why) = (&node.name, &ended.why);
+        let name = &node.name;
+        let why = &ended.why;
         match ended.again_ms.filter(|_| node.running().is_some()) {
             Some(again) => {
                 let wait = uptime(again.saturating_sub(now).div_ceil(1000));

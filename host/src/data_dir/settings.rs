@@ -67,7 +67,9 @@ pub struct ServerSettings {
 impl ServerSettings {
     /// Creates the settings of a server that has no options and has never been accepted.
     pub fn new(client: SocketAddr, peer: SocketAddr, lbs: Vec<Remote>) -> Self {
-        let (options, registered, removed) = (Record::default(), false, false);
+        let options = Record::default();
+        let registered = false;
+        let removed = false;
         ServerSettings { client, peer, lbs, options, registered, removed }
     }
 }

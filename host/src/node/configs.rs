@@ -116,7 +116,9 @@ mod tests {
 
     #[test]
     fn option_defaults_match_the_server_and_lb_defaults() {
-        let (none, dir, key) = (&Config::default(), Path::new("d"), PathBuf::new);
+        let none = &Config::default();
+        let dir = Path::new("d");
+        let key = PathBuf::new;
         let clients = PortOptions::default;
         let server = ServerConfig { clients: clients(), ..server(none, "a", dir, key()) };
         assert_eq!(format!("{server:?}"), format!("{:?}", ServerConfig::new("a", dir, key())));

@@ -43,7 +43,8 @@ pub fn serve_member(
     lifecycle::claim(node)?;
     let Some(cluster) = look_up(cluster, pid, node)? else { return Ok(()) };
     let own = cluster.server(pid).map_err(|e| Failure::usage(e.to_string()))?;
-    let (client, peer) = (own.client.address(), own.address.address());
+    let client = own.client.address();
+    let peer = own.address.address();
     keep_private(&paths.log);
     keep_private(&paths.keystore);
     let key_file = key.unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
@@ -191,7 +192,8 @@ fn fixed_cluster(file: &ClusterFile, pid: u64) -> FixedCluster {
         text.push_str(&format!(" {pid}={address}"));
     }
     let cluster = fnv_128(text.as_bytes());
-    let (mut members, mut named) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut named = Vec::new();
     for ((&pid, peer), client) in file.servers.iter().zip(file.clients.values()) {
         let id = ServerId(pid);
         let info = MemberInfo {
@@ -234,7 +236,8 @@ mod tests {
             r#"{"object": {"total": 2, "Servers": [
                 {"mypid": 2, "url": "127.0.0.1:6002"}, {"mypid": 1, "url": "127.0.0.1:6001"}]}}"#,
         );
-        let (one, other) = (fixed_cluster(&one, 1), fixed_cluster(&other, 2));
+        let one = fixed_cluster(&one, 1);
+        let other = fixed_cluster(&other, 2);
         assert_eq!(one.cluster, other.cluster);
         assert_eq!(one.members, other.members);
         assert_ne!(one.members[0].info.folder, one.members[1].info.folder);
@@ -245,7 +248,8 @@ mod tests {
     #[test]
     fn cluster_id_does_not_depend_on_resolved_addresses() {
         let file = file(r#"{"Ser": {"1": "localhost:6001", "2": "127.0.0.1:6002"}}"#);
-        let (before, now) = (fixed_cluster(&file, 2), fixed_cluster(&file.looked_up(), 2));
+        let before = fixed_cluster(&file, 2);
+        let now = fixed_cluster(&file.looked_up(), 2);
         assert_eq!(before.cluster, now.cluster);
         assert_ne!(before.members[0].info.peer, now.members[0].info.peer);
         assert_eq!(now.named.iter().map(|member| member.id).collect::<Vec<_>>(), [ServerId(1)]);

@@ -104,8 +104,10 @@ pub(super) fn serve(
     config.clients.allow_shutdown |= is_hosted && !options.has(ENABLE_SHUTDOWN);
     // In all other cases, the command that started this node introduces it to the servers.
     let introduces_itself = !(is_hosted || options.get(ANNOUNCE)) || options.has(JOIN);
-    let (join, own) = (options.join(), place.peer.0);
-    let (data_dir, node) = (data_dir.clone(), node.clone());
+    let join = options.join();
+    let own = place.peer.0;
+    let data_dir = data_dir.clone();
+    let node = node.clone();
     let placed = placement.clone();
     let ready = move || {
         info!(client = %settings.client, server = %settings.server, expect = options.get(EXPECT), "serving");

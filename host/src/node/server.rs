@@ -340,7 +340,8 @@ mod tests {
     }
 
     fn serving(port: u16) -> Progress {
-        let (client, peer) = (SocketAddr::new(LOOPBACK, port), SocketAddr::new(LOOPBACK, port));
+        let client = SocketAddr::new(LOOPBACK, port);
+        let peer = SocketAddr::new(LOOPBACK, port);
         Progress::Serving { client, peer, replayed: 0, format: OLDEST }
     }
 

@@ -122,7 +122,8 @@ impl ListenAddresses {
         reserved: &[Reserved],
     ) -> CommandResult<Sockets> {
         let at = |(ip, port): (IpAddr, Port)| (listen.unwrap_or(ip), port);
-        let (cport, sport) = (advice("--cport"), advice("--sport"));
+        let cport = advice("--cport");
+        let sport = advice("--sport");
         let clients = Purpose { advice: &cport, ..Purpose::CLIENTS };
         let owner = |address| reserved.iter().find(|reserved| reserved.client == address);
         let client = bind(at(self.client), clients, owner, listen_at)?;
@@ -262,7 +263,8 @@ impl Reserved {
             // No other node knows a server that never registered, so its addresses are not
             // reserved.
             let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
-            let (client, peer) = (settings.client(), settings.peer());
+            let client = settings.client();
+            let peer = settings.peer();
             is_known.then_some(Reserved { node, client, peer })
         });
         Ok(reserved.collect())

@@ -18,7 +18,9 @@ pub const LET_IN: &str = "commands authenticate with the cluster's cluster.key i
 pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
     let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
-    let (name, peer, client) = (node.name, lb.server, lb.client);
+    let name = node.name;
+    let peer = lb.server;
+    let client = lb.client;
     Some(format!("{peer} is the address of {name} for servers: commands must use {client}"))
 }
 

@@ -18,7 +18,8 @@ fn describe_at(backups: &Backups, now_ms: u64) -> String {
     let mut text = match backups.last_ms {
         None => format!("there is none yet, one is due every {every}"),
         Some(last_ms) => {
-            let (age, size) = (age(last_ms), HumanBytes(backups.last_bytes));
+            let age = age(last_ms);
+            let size = HumanBytes(backups.last_bytes);
             format!("the last one is {age} old ({size}), one is due every {every}")
         }
     };

@@ -52,7 +52,8 @@ pub fn count(count: u64) -> String {
 }
 
 fn narrow(count: u64, step: u64, units: &str) -> String {
-    let (mut value, mut unit) = (count as f64, "");
+    let mut value = count as f64;
+    let mut unit = "";
     for (at, _) in units.char_indices() {
         if value < step as f64 - 0.5 {
             break;

@@ -34,7 +34,8 @@ impl ProcessState {
         // Parse from the last `)`, because the state follows the process's name, which is in
         // parentheses and may contain anything.
         let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        let (state, flags) = (fields.next(), fields.nth(5).and_then(|flags| flags.parse().ok()));
+        let state = fields.next();
+        let flags = fields.nth(5).and_then(|flags| flags.parse().ok());
         let is_ending = flags.is_some_and(|flags: u64| flags & IS_ENDING != 0);
         let status = read("status");
         let pending = signals(&status, "SigPnd") | signals(&status, "ShdPnd");
@@ -135,7 +136,8 @@ mod tests {
     fn process_state_reflects_sigstop_and_sigkill() {
         assert_eq!(ProcessState::of(std::process::id()), ProcessState::Running);
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let (id, pid) = (child.id(), Pid::from_raw(child.id() as i32));
+        let id = child.id();
+        let pid = Pid::from_raw(child.id() as i32);
         for (signal, wanted) in
             [(Signal::SIGSTOP, ProcessState::Suspended), (Signal::SIGKILL, ProcessState::Exiting)]
         {

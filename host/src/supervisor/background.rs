@@ -112,8 +112,10 @@ impl Background {
                 String::new()
             }
         };
-        let (name, log) = (&self.node.name, self.node.log_path());
-        let (tail, log) = (tail(&log).unwrap_or_default(), log.display());
+        let name = &self.node.name;
+        let log = self.node.log_path();
+        let tail = tail(&log).unwrap_or_default();
+        let log = log.display();
         Err(match last {
             // A node without a disk has no log of its own.
             Some(Announcement::Failed { why, code }) if !self.node.dir.exists() => {

@@ -68,7 +68,8 @@ impl Startup {
             }
         };
         let registrations = Registrations::new(data_dir, &plan.lbs, plan.registered);
-        let (waiting_for, is_member) = (None, false);
+        let waiting_for = None;
+        let is_member = false;
         Ok(Startup { client, peer, process, reporter, registrations, waiting_for, is_member })
     }
 
@@ -101,8 +102,10 @@ impl Startup {
     /// # Errors
     /// Fails if the server exits or is not registered.
     pub fn follow(mut self, wait: Duration, is_last: bool) -> CommandResult {
-        let (name, reporter) = (self.process.node.name.clone(), self.reporter);
-        let (began, mut bar) = (Instant::now(), Bar::new(reporter));
+        let name = self.process.node.name.clone();
+        let reporter = self.reporter;
+        let began = Instant::now();
+        let mut bar = Bar::new(reporter);
         // The time of the latest registration, or of becoming a member.
         let mut since = began;
         loop {
@@ -166,7 +169,8 @@ impl Startup {
                 Progress::Voter { id, role, replaces, .. } => {
                     bar.clear();
                     self.is_member = true;
-                    let (role, after) = (role.name(), began.elapsed().as_secs_f64());
+                    let role = role.name();
+                    let after = began.elapsed().as_secs_f64();
                     reporter.tell(&format!(
                         "{name} is a voter: server {id}, {role}, in sync after {after:.2} s."
                     ));
@@ -184,7 +188,8 @@ impl Startup {
     /// Reports the reply of `lb` to the registration. Returns `true` if nothing will happen until
     /// more servers are added. Anything else that a server waits for resolves itself soon.
     fn report_registration(&self, lb: SocketAddr, is_repeated: bool) -> bool {
-        let (name, shown) = (&self.process.node.name, self.registrations.name_of(lb));
+        let name = &self.process.node.name;
+        let shown = self.registrations.name_of(lb);
         self.reporter.tell(&match &self.waiting_for {
             Some(Waiting { what, .. }) if is_repeated => format!("It waits for {what}."),
             Some(Waiting { what, .. }) => {
@@ -214,7 +219,8 @@ impl Startup {
             (true, false, Some(waiting)) => format!("it waits for {}", waiting.what),
             (true, false, None) => "it has no contact with a leader".to_owned(),
         };
-        let (name, pid) = (&self.process.node.name, self.process.pid());
+        let name = &self.process.node.name;
+        let pid = self.process.pid();
         let more = json!({ "pid": pid, "why": suggestions::typeable(&why) });
         self.reporter.own_step(name, "goes-on", more);
         self.reporter.tell(&match is_registered {
@@ -363,8 +369,10 @@ impl Registrations {
     /// Returns the failure for a server that was not accepted. The server is stopped, unless it has
     /// data and not all load balancers have refused it, in which case it keeps trying.
     pub(super) fn give_up(&self, process: Background) -> Failure {
-        let (name, log) = (process.node.name.clone(), process.node.log_path());
-        let (log, why) = (log.display(), self.missing());
+        let name = process.node.name.clone();
+        let log = process.node.log_path();
+        let log = log.display();
+        let why = self.missing();
         let refused = self.is_rejected_by_all() && self.others.values().all(|no| no.refuses);
         if self.was_registered && !refused {
             return Failure::unreachable(format!(

@@ -55,7 +55,9 @@ impl Process {
     }
 
     fn why_not_ended(&self, waited: Duration) -> String {
-        let (name, pid, log) = (&self.node.name, self.pid, self.node.log_path());
+        let name = &self.node.name;
+        let pid = self.pid;
+        let log = self.node.log_path();
         if self.is_suspended() {
             return format!(
                 "{name} is suspended (pid {pid}): `kill -CONT {pid}` continues it, so that \
@@ -109,7 +111,8 @@ pub fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
 
 /// Asks the processes to stop, and waits for those that this user is allowed to stop.
 pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
-    let (mut asked, mut refused) = (Vec::new(), Ok(()));
+    let mut asked = Vec::new();
+    let mut refused = Ok(());
     for process in processes {
         match process.ask_to_end() {
             Ok(()) => asked.push(process),
@@ -122,7 +125,8 @@ pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
 /// Waits until the processes have exited. Suspended processes cannot exit, so this fails early once
 /// only those are left.
 fn wait(mut left: Vec<Process>) -> CommandResult {
-    let (began, mut told) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut told = false;
     loop {
         for Process { node, pid, is_orphan } in left.extract_if(.., |process| !process.runs()) {
             let deleted = if is_orphan { " Its directory was deleted before." } else { "" };
@@ -138,7 +142,8 @@ fn wait(mut left: Vec<Process>) -> CommandResult {
         }
         if waited > MOMENT && !std::mem::replace(&mut told, true) {
             let each = left.iter().map(|it| format!("{} (pid {})", it.node.name, it.pid));
-            let (each, seconds) = (each.collect::<Vec<_>>().join(", "), TIMEOUT.as_secs());
+            let each = each.collect::<Vec<_>>().join(", ");
+            let seconds = TIMEOUT.as_secs();
             complain!("store: waiting up to {seconds} s for {each} to exit");
         }
         std::thread::sleep(POLL);

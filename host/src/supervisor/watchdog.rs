@@ -42,7 +42,8 @@ impl<'a> Watchdog<'a> {
     pub(crate) fn look(&mut self) -> CommandResult {
         // Reap zombies. The first process of a container also inherits orphaned processes.
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
-        let (data_dir, format) = (&self.foreground.data_dir, self.foreground.format);
+        let data_dir = &self.foreground.data_dir;
+        let format = self.foreground.format;
         let nodes = data_dir.nodes()?;
         if nodes.iter().all(|node| self.due(node).is_none()) {
             return Ok(());

@@ -73,7 +73,9 @@ impl Balancer {
             is_it && entry.is_live() && entry.report.role == Role::Leader
         };
         let Some(entry) = self.registry.iter().find(leads) else { return };
-        let (folder, link, term) = (entry.report.info.folder, entry.link, entry.report.term);
+        let folder = entry.report.info.folder;
+        let link = entry.link;
+        let term = entry.report.term;
         let left = |report: &Report| report.term >= term && report.leader != Some(leader);
         let this = Some(GoneLeader { term, ..gone });
         if self.failover.dropped == this || !self.is_majority(cluster, leader, left) {

@@ -317,7 +317,8 @@ impl Balancer {
             return;
         }
         let Some(leader_link) = self.link_to_leader() else { return };
-        let (mut requests, mut dismissed) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut dismissed = Vec::new();
         for entry in astray {
             let (Some(id), Some(link)) = (entry.id_in(cluster), entry.link) else { continue };
             let folder = entry.report.info.folder;

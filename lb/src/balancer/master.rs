@@ -205,7 +205,8 @@ impl Balancer {
         let is_member = |entry: &&Entry| cluster.is_some_and(|id| entry.id_in(id).is_some());
         let members = || self.registry.iter().filter(|entry| entry.is_live()).filter(is_member);
         let to_leader = self.link_to_leader();
-        let (own, now) = (&mut self.standing, self.now);
+        let own = &mut self.standing;
+        let now = self.now;
         let missed = missed(&own.list);
         for list in members().filter_map(|entry| entry.report.lb_list.as_ref()) {
             own.list.merge(list);
@@ -220,7 +221,8 @@ impl Balancer {
             own.reported = (!links.is_empty()).then_some((now, to_leader));
             for link in links {
                 let needs_relay = Some(link) == to_leader;
-                let (own, list) = (self.own_listing(), self.standing.list.clone());
+                let own = self.own_listing();
+                let list = self.standing.list.clone();
                 let Standing { gone, port, .. } = self.standing;
                 let report = Box::new(LbReport { own, list, gone, needs_relay, port });
                 self.send(link, ToServer::LbReport { report });

@@ -254,7 +254,8 @@ impl Balancer {
         let now = self.now;
         let Some(known) = self.links.get_mut(&link) else { return };
         let first_report = *known.first_report.get_or_insert(now);
-        let (name, remote) = (report.info.name.clone(), known.remote);
+        let name = report.info.name.clone();
+        let remote = known.remote;
         let who = || format!("{} at {remote}", name.escape_debug());
         if known.folder != report.info.folder {
             let why = format!(
@@ -313,7 +314,8 @@ impl Balancer {
     /// Tells a server that it is registered, and which other load balancers it should register
     /// with.
     fn registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
-        let (lb, cluster) = (self.settings.name.clone(), self.cluster());
+        let lb = self.settings.name.clone();
+        let cluster = self.cluster();
         self.send(link, ToServer::Registered { lb, cluster, waiting_for });
         for lb in self.persistence.known().introduced.clone() {
             self.send(link, ToServer::RegisterWith { lb });
@@ -390,7 +392,8 @@ impl Balancer {
 
     fn log_change(&mut self, folder: FolderId, change: Change) {
         let Some(entry) = self.registry.get(folder) else { return };
-        let (name, client) = (entry.name(), entry.report.info.client);
+        let name = entry.name();
+        let client = entry.report.info.client;
         let place = match entry.report.member {
             Some((_, id)) => format!("server {id}"),
             None => "a fresh server".to_owned(),
@@ -398,7 +401,8 @@ impl Balancer {
         if matches!(change, Change::Member)
             && let Some(link) = entry.link.and_then(|link| self.links.get(&link))
         {
-            let (who, from) = (name.to_owned(), link.remote);
+            let who = name.to_owned();
+            let from = link.remote;
             let act = format!("addsrv: it joins as {place}");
             self.outputs.push_back(Output::Audit { who, from, act });
         }

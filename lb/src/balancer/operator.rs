@@ -89,7 +89,8 @@ impl Balancer {
             && operator.last != act
         {
             operator.last.clone_from(&act);
-            let (who, from) = (operator.who.clone(), operator.from);
+            let who = operator.who.clone();
+            let from = operator.from;
             self.outputs.push_back(Output::Audit { who, from, act });
         }
         if let Order::Introduce { lb } = wanted {

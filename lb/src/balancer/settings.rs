@@ -50,7 +50,8 @@ impl Balancer {
     /// Requests the settings from a member that has a newer version.
     pub(super) fn follow_settings(&mut self) {
         let members = || self.registry.iter().filter(|entry| entry.is_live() && !entry.is_fresh());
-        let (known, now) = (&mut self.known, self.now);
+        let known = &mut self.known;
+        let now = self.now;
         let newest = members().max_by_key(|entry| entry.report.settings.version);
         let newer = newest.filter(|it| it.report.settings.version > known.settings.version());
         known.is_behind = newer.is_some();

@@ -47,7 +47,8 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
     let tell = |is_gone| inputs.send(Input::MasterWatched { client: master.client, is_gone });
     // A firewall can also refuse connections, so a refusal counts only after an established
     // connection has closed.
-    let (mut has_connected, mut is_gone) = (false, false);
+    let mut has_connected = false;
+    let mut is_gone = false;
     loop {
         let began = Instant::now();
         let dialled = timeout(DIAL_WITHIN, TcpStream::connect(master.sentinel)).await;

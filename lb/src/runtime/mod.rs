@@ -106,7 +106,8 @@ async fn serve(
 
     let listener =
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
-    let (client, peer) = (sockets.client_address, sockets.peer_address);
+    let client = sockets.client_address;
+    let peer = sockets.peer_address;
     let mut port_config = port_config(&config, &key)?;
     for socket in sockets.further {
         let socket = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket));
@@ -340,7 +341,8 @@ impl EventLoop {
         // The balancer may have closed the link already.
         if self.links.contains_key(&id) {
             self.port.with_router(|_, router| router.handle_link_opened(id, to_server));
-            let (port, inputs) = (self.port.clone(), self.inputs.clone());
+            let port = self.port.clone();
+            let inputs = self.inputs.clone();
             link.start(Arc::new(Receiver { id, link: link.clone(), inputs, port }));
         }
     }
@@ -436,7 +438,8 @@ impl EventLoop {
     /// Checks that a server is reachable at its advertised address, then sends the result to the
     /// balancer.
     fn probe(&self, folder: FolderId, peer: SocketAddr) {
-        let (endpoint, inputs) = (self.endpoint.clone(), self.inputs.clone());
+        let endpoint = self.endpoint.clone();
+        let inputs = self.inputs.clone();
         tokio::spawn(async move {
             let result = match endpoint.connect_with_timeout(peer, PROBE_TIMEOUT).await {
                 Err(error) => Err(error.to_string()),

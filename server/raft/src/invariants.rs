@@ -83,7 +83,9 @@ pub fn check_node<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
         rule: "the log is sound",
         detail: format!("{id}: {why}: {:?}", node.status()),
     })?;
-    let (applied, commit, last) = (node.applied, node.commit, node.log.last().index);
+    let applied = node.applied;
+    let commit = node.commit;
+    let last = node.log.last().index;
     let ordered = applied <= commit && commit <= last && node.log.cache_first() <= applied + 1;
     ensure(ordered, "applied <= commit <= last", || format!("{id}: {:?}", node.status()))?;
     let voted = !node.is_leader() || node.ballot.durable.vote == Some(id);
@@ -184,7 +186,8 @@ impl<P: Payload + PartialEq> Checker<P> {
                 let told = disk.last().covers(floor)
                     || restored.floor.is_some_and(|told| told.covers(floor));
                 ensure(told, RULE, || {
-                    let (last, told) = (disk.last(), restored.floor);
+                    let last = disk.last();
+                    let told = restored.floor;
                     format!("{id}: it ended at {floor:?}, now at {last:?} with the floor {told:?}")
                 })?;
             }
@@ -229,7 +232,8 @@ impl<P: Payload + PartialEq> Checker<P> {
     pub fn installed(&mut self, id: NodeId, meta: &SnapshotMeta) -> Result<(), Violation> {
         const RULE: &str = "a snapshot replaces nothing newer";
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        let (index, applied) = (meta.index, node.applied);
+        let index = meta.index;
+        let applied = node.applied;
         ensure(index > applied, RULE, || format!("{id}: {index} replaces {applied}"))?;
         // A node that has the snapshot's last entry does not need the snapshot, and may have
         // acknowledged later entries.
@@ -284,7 +288,9 @@ impl<P: Payload + PartialEq> Checker<P> {
 
     /// Checks the invariants that relate a node's current state to its previously observed state.
     fn check_progress(&mut self, node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
-        let (id, term, last) = (node.id(), node.term(), node.log.last().index);
+        let id = node.id();
+        let term = node.term();
+        let last = node.log.last().index;
         let Some(seen) = self.nodes.get_mut(&id) else {
             return Err(Violation { rule: "known nodes", detail: format!("{id} was not started") });
         };
@@ -347,7 +353,8 @@ impl<P: Payload + PartialEq> Checker<P> {
     }
 
     fn check_new_leader(&mut self, node: &Node<P>) -> Result<(), Violation> {
-        let (id, term) = (node.id(), node.term());
+        let id = node.id();
+        let term = node.term();
         let first = *self.leaders.entry(term).or_insert(id);
         ensure(first == id, "election safety", || {
             format!("{first} and {id} both lead in term {term}")
@@ -371,7 +378,8 @@ impl<P: Payload + PartialEq> Checker<P> {
     /// the membership also changed in this turn, a majority of the previous membership is accepted
     /// as well.
     fn check_majority(&self, node: &Node<P>) -> Result<(), Violation> {
-        let (index, now) = (node.commit, node.memberships.current());
+        let index = node.commit;
+        let now = node.memberships.current();
         let term = node.log.term_at(index).unwrap_or(0);
         let holds = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.vouches(index, term));
         let suffices = |membership: &Membership| {
@@ -424,7 +432,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         let id = node.id();
         let Some(seen) = self.nodes.get_mut(&id) else { return Ok(()) };
         for entry in committed {
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             ensure(index == seen.applied + 1, "each entry is applied once, in order", || {
                 format!("{id} applies {index} after {}", seen.applied)
             })?;

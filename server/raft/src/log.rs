@@ -304,7 +304,8 @@ impl<P: Payload> Log<P> {
     /// come after `applied` are never evicted. No peer needs the entries up to `supplied`, so the
     /// lower `IDLE_CACHE_BYTES` limit applies to them.
     pub(crate) fn trim_cache(&mut self, applied: Index, supplied: Index) {
-        let (free, end) = (applied.min(self.durable), self.end());
+        let free = applied.min(self.durable);
+        let end = self.end();
         let mut begin = self.cache_begin;
         let is_surplus = |cached: &&Cached<P>| {
             let index = cached.entry.index;
@@ -527,7 +528,8 @@ mod tests {
             assert_eq!(self.log.check(), Ok(()));
             let at = |index: Index| index.checked_sub(1).and_then(|i| self.all.get(i as usize));
             let term = |index| if index == 0 { Some(0) } else { at(index).map(|entry| entry.term) };
-            let (base, last) = (self.log.base().index, self.all.len() as Index);
+            let base = self.log.base().index;
+            let last = self.all.len() as Index;
             assert_eq!(self.log.last(), Position { index: last, term: term(last).unwrap() });
             for index in 0..last + 2 {
                 let expected = if index < base { None } else { term(index) };

@@ -46,7 +46,8 @@ impl Memberships {
     /// whose removal is not committed yet may still be needed as leader, because it may have the
     /// only sufficiently long log (dissertation, section 4.2.2 and figure 4.6).
     pub(crate) fn may_need(&self, id: NodeId, commit: Index) -> bool {
-        let (mut reached, mut possible) = (false, self.0.iter().rev());
+        let mut reached = false;
+        let mut possible = self.0.iter().rev();
         possible.any(|(index, membership)| {
             let asked = !reached;
             reached |= *index <= commit;

@@ -293,7 +293,9 @@ impl<P: Payload> Node<P> {
         if !self.readers_due() {
             return;
         }
-        let (commit, now, lease) = (self.commit, self.now, self.uses_leases());
+        let commit = self.commit;
+        let now = self.now;
+        let lease = self.uses_leases();
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in leader.peers.iter_mut().filter(|peer| peer.awaits_commit(commit, now)) {
             peer.told_commit = commit;

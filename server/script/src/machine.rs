@@ -61,8 +61,8 @@ impl Machine {
     pub(crate) fn new(meter: &Arc<Meter>) -> Result<Machine> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let state = Arc::new(RunState::default());
-        let (xpcall, helpers) =
-            (lua.globals().get("xpcall")?, libraries::add(&lua, meter, &state)?);
+        let xpcall = lua.globals().get("xpcall")?;
+        let helpers = libraries::add(&lua, meter, &state)?;
         let own =
             |source: &'static str| lua.load(source).set_name(format!("={}", errors::SANDBOX_NAME));
         let (of_scripts, globals): (Table, Table) =
@@ -158,7 +158,8 @@ impl Machine {
         script: Script<'_>,
         call: &mut Call<'_>,
     ) -> Result<Reply> {
-        let (context, state) = ((&self.lua, &self.meter), &*self.state);
+        let context = (&self.lua, &self.meter);
+        let state = &*self.state;
         state.reset();
         Native::run(context, "", MultiValue::new(), |native| {
             match script.purpose {

@@ -161,7 +161,8 @@ impl Meter {
 
     /// Starts metering a run.
     pub(crate) fn begin(&self, lua: &Lua, purpose: Purpose<'_>) -> Result<()> {
-        let (mut readings, used) = (self.readings(), lua.used_memory());
+        let mut readings = self.readings();
+        let used = lua.used_memory();
         if let Some(switch) = &readings.kill_switch {
             switch.show(purpose);
         }
@@ -181,7 +182,8 @@ impl Meter {
 
     /// Collects garbage between runs. Returns whether the Lua state is then small enough to keep.
     pub(crate) fn rest(&self, lua: &Lua) -> Result<bool> {
-        let (mut readings, mut left) = (self.readings(), collect(lua)?);
+        let mut readings = self.readings();
+        let mut left = collect(lua)?;
         // Repeat, because one collection only halves Lua's buffer, stack and string table.
         let mut before = usize::MAX;
         while left > readings.resting_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
@@ -206,7 +208,8 @@ impl Meter {
     /// Checks the limits before Lua code continues, collects garbage if needed, and sets the number
     /// of instructions until the next check.
     pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
-        let (mut readings, mut used) = (self.readings(), lua.used_memory());
+        let mut readings = self.readings();
+        let mut used = lua.used_memory();
         readings.spend(steps, used, &self.limits)?;
         if used > readings.collect_at_bytes {
             used = collect(lua)?;

@@ -101,7 +101,8 @@ impl<'a> Native<'a> {
     /// Returns the number of entries in a table and, if all its keys are positive integers, the
     /// largest key.
     pub(crate) fn shape(&self, table: &Table) -> Result<(usize, Option<usize>)> {
-        let (mut entries, mut greatest) = (0, Some(0));
+        let mut entries = 0;
+        let mut greatest = Some(0);
         self.for_each(table, |key, _| {
             let index = key.as_usize().filter(|index| *index > 0);
             (entries, greatest) = (entries + 1, greatest.zip(index).map(|(a, b)| a.max(b)));

@@ -39,7 +39,9 @@ pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
     if source.len() > limits.source_bytes {
         return Err(Limit::Source);
     }
-    let (mut words, mut branches, mut functions) = (0, 0, 1);
+    let mut words = 0;
+    let mut branches = 0;
+    let mut functions = 1;
     let mut variables = memchr::memchr_iter(b',', source).count();
     for word in source.split(|byte| !byte.is_ascii_alphabetic()).filter(|word| !word.is_empty()) {
         match word {

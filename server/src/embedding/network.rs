@@ -133,7 +133,8 @@ impl Network {
         id: NodeId,
         program: Box<dyn Program>,
     ) -> Result<Embedding, StartError> {
-        let (address, network) = (self.0.members[&id], self.clone());
+        let address = self.0.members[&id];
+        let network = self.clone();
         let socket = match self.0.sockets.get(&id) {
             Some(socket) => socket.try_clone(),
             None => UdpSocket::bind(address),

@@ -97,7 +97,8 @@ impl<M: StateMachine> Replica<M> {
         let mut settings = config.of_server(id);
         tune(&mut settings);
         let deadline = config.deadline.min(LONGEST_TIMEOUT);
-        let (machine, replies) = (Arc::new(Mutex::new(machine)), Arc::new(Replies::new()));
+        let machine = Arc::new(Mutex::new(machine));
+        let replies = Arc::new(Replies::new());
         let program = Program {
             machine: Arc::clone(&machine),
             replies: Arc::clone(&replies),
@@ -183,7 +184,9 @@ impl<M: StateMachine> Replica<M> {
             return Err(ProposeError::TooLarge(command.len()));
         }
         let (value, mut pending) = self.replies.expect(&command);
-        let (verb, key, bytes) = (StoreVerb::Set, Bytes::from_static(COMMAND), value.len());
+        let verb = StoreVerb::Set;
+        let key = Bytes::from_static(COMMAND);
+        let bytes = value.len();
         let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let set = Request::Write { operation, confirm: Confirm::Outcome };
         let answer = self.ask(vec![set], bytes, stays_here, Finished::result_of_write);

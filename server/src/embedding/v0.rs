@@ -73,7 +73,8 @@ impl<M: StateMachine> StateMachine for Watched<M> {
         let reply = self.machine.apply(index, command);
         self.seen.applied_index.fetch_max(index, Ordering::AcqRel);
         if self.seen.applied.receiver_count() > 0 {
-            let (term, command) = (locked(&self.seen.status).term, Bytes::copy_from_slice(command));
+            let term = locked(&self.seen.status).term;
+            let command = Bytes::copy_from_slice(command);
             // This only fails if the last receiver was just dropped.
             let _ = self.seen.applied.send(Applied { index, term, command });
         }
@@ -120,7 +121,8 @@ impl<M: StateMachine> Replica<M> {
             applied_index: AtomicU64::new(0),
             applied: broadcast::Sender::new(applied_buffer.max(1)),
         });
-        let (shared, is_temporary) = (Arc::clone(&seen), temporary.is_some());
+        let shared = Arc::clone(&seen);
+        let is_temporary = temporary.is_some();
         let observe = move |status: Status, applied| {
             shared.applied_index.fetch_max(applied, Ordering::AcqRel);
             if let (State::Stopped, Some(dir)) = (status.state, &temporary) {
@@ -254,7 +256,8 @@ impl<M: StateMachine> fmt::Debug for Replica<M> {
 /// Applies the heartbeat interval and the maximum election timeout from `timings`, clamped to the
 /// bounds already set in `server`.
 fn set_timings(server: &mut ServerConfig, timings: Timings) {
-    let (shortest, limit) = (server.election_timeout.0, server.election_timeout_limit);
+    let shortest = server.election_timeout.0;
+    let limit = server.election_timeout_limit;
     let longest = timings.election_timeout.1.clamp(shortest + Duration::from_millis(1), limit);
     server.election_timeout = (shortest, longest);
     server.heartbeat = timings.heartbeat.min(server.heartbeat);

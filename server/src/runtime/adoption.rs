@@ -90,7 +90,8 @@ fn handle_lb_message(
         Heard::Stops(why) => anyhow::bail!("load balancer {lb} {why}"),
         Heard::Dismissed(why) => Err(resources.removed(format!("load balancer {lb} {why}")).into()),
         Heard::Joins(assignment) => {
-            let (cluster, id) = (assignment.cluster, assignment.id);
+            let cluster = assignment.cluster;
+            let id = assignment.id;
             startup::adopt(resources, cluster, id, &assignment.voters)?;
             tracing::info!(%cluster, %id, voters = assignment.voters.len(), "taken into a cluster");
             if !assignment.voters.is_empty() {

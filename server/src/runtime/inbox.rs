@@ -229,7 +229,8 @@ mod tests {
 
     #[test]
     fn take_share_limits_client_work_and_prioritizes_cluster_events() {
-        let (inbox, mut share) = (Inbox::default(), Share::default());
+        let inbox = Inbox::default();
+        let mut share = Share::default();
         for _ in 0..3 {
             inbox.push(batch(share.0 / 2));
         }

@@ -84,7 +84,8 @@ impl Member {
             .set_hello(member_hello(&devices.resources.folder, replica.driver()));
         devices.set_members(replica.driver());
         let Resources { access, config, inbox, clock, .. } = &devices.resources;
-        let (now, options) = (clock.now(), access.options(cluster, &config.options));
+        let now = clock.now();
+        let options = access.options(cluster, &config.options);
         let own = (cluster, config.options.clone());
         let _options = spawn(follow_options(Arc::clone(access), own, Arc::clone(inbox)));
         replica.handle_input(now, Input::Options(options), &mut devices);
@@ -118,7 +119,8 @@ impl Member {
         let sleep = sleep_until(self.devices.resources.clock.moment(wakes_at));
         tokio::pin!(sleep);
         self.devices.report(self.replica.driver());
-        let (mut goes_on, mut share) = (false, Share::default());
+        let mut goes_on = false;
+        let mut share = Share::default();
         loop {
             if !goes_on {
                 tokio::select! {
@@ -143,7 +145,8 @@ impl Member {
                 ControlFlow::Continue(on_disk) => on_disk,
                 ControlFlow::Break(ending) => return ending,
             };
-            let (ended, due) = (self.devices.resources.clock.now(), self.replica.poll_timeout());
+            let ended = self.devices.resources.clock.now();
+            let due = self.replica.poll_timeout();
             share.took(ended.mono().saturating_sub(now.mono() + on_disk));
             // If a timeout is already due, do not sleep: a timer fires only at the next
             // millisecond.
@@ -320,7 +323,8 @@ impl Member {
     /// Fails if the data directory cannot be written.
     pub(super) fn rejoin(mut self, id: ServerId) -> anyhow::Result<Resources> {
         let driver = self.replica.driver();
-        let (cluster, before) = (driver.process().cluster, ServerId(driver.node().id().0));
+        let cluster = driver.process().cluster;
+        let before = ServerId(driver.node().id().0);
         self.replica.abandon(self.devices.resources.clock.now(), &mut self.devices);
         self.devices.resources.refuse_routed_so_far();
         self.devices.resources.endpoint.set_hello(None);
@@ -349,7 +353,8 @@ impl Member {
         {
             tracing::warn!(%error, "no checkpoint was written at shutdown; the next start replays the log");
         }
-        let (path, keystore) = (&resources.config.keystore_file, replica.driver().keystore());
+        let path = &resources.config.keystore_file;
+        let keystore = replica.driver().keystore();
         if resources.folder.is_on_disk()
             && let Err(error) = keystore_file::save_usages(path, keystore)
         {

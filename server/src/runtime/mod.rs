@@ -122,7 +122,8 @@ async fn serve(
     let addresses = Addresses { client: client_address, peer: peer_address };
     let mut resources = Resources::start(config, &key, peer, addresses, progress)?;
     resources.serve_clients(client, http, key)?;
-    let (endpoint, direct) = (resources.endpoint.clone(), resources.config.direct.clone());
+    let endpoint = resources.endpoint.clone();
+    let direct = resources.config.direct.clone();
     resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox), direct.clone())));
     let ended = join_and_serve(resources).await;
     if let Some(direct) = direct {

@@ -229,7 +229,8 @@ impl<R: Read> Opened<R> {
         if head.len() < HEAD_BYTES {
             return Err(truncated(size));
         }
-        let (version, length) = ((&head[8..]).get_u32_le(), (&head[12..]).get_u32_le() as usize);
+        let version = (&head[8..]).get_u32_le();
+        let length = (&head[12..]).get_u32_le() as usize;
         if length > MAX_TEXT_BYTES {
             return Err(damaged(path, 0, "its header has an invalid length"));
         }

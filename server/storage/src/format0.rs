@@ -100,7 +100,8 @@ pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let expiry_s = expiry_s(old.try_get_u64_le().ok()?);
     let steps = u32::try_from(2 * expiry_s.saturating_sub(ORIGIN_S)).unwrap_or(0);
     let is_far = expiry_s != 0 && steps == 0;
-    let (flags, key_bytes) = (old.try_get_u32_le().ok()?, old.try_get_u8().ok()?);
+    let flags = old.try_get_u32_le().ok()?;
+    let key_bytes = old.try_get_u8().ok()?;
     let [index_bytes, cas_bytes] = [ITEM_INDEX, cas].map(|n| (n | 1).ilog2() as u8 / 8 + 1);
     out.clear();
     out.put_u32_le(steps);

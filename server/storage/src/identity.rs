@@ -287,7 +287,9 @@ impl Folder {
         }
         let earlier = std::mem::take(&mut self.saving);
         self.writes += 1;
-        let (dir, identity, writes) = (self.dir.clone(), identity.clone(), self.writes);
+        let dir = self.dir.clone();
+        let identity = identity.clone();
+        let writes = self.writes;
         let write = move || {
             // Wait for the previous write on the new thread, because the caller must not block.
             drop(earlier);
@@ -493,7 +495,8 @@ mod tests {
     #[test]
     fn open_repairs_the_identity_from_either_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (dir.path().join("identity"), dir.path().join("identity.copy"));
+        let first = dir.path().join("identity");
+        let second = dir.path().join("identity.copy");
         Folder::open(dir.path()).unwrap().save(identity()).unwrap();
         let saved = Folder::look(dir.path()).unwrap();
         let whole = fs::read(&first).unwrap();

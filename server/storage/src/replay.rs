@@ -445,7 +445,8 @@ mod tests {
             commit: 15,
             floor: None,
         };
-        let (repair, notes) = (LogRepair::Keep, Vec::new());
+        let repair = LogRepair::Keep;
+        let notes = Vec::new();
         let mut found = Recovery { restored, checkpoint_lost: false, repair, notes };
         state.prepare(Path::new("/nothing/is/written"), &mut found).unwrap();
         let mut node = raft::Node::new(0, raft::Config::new(NodeId(1), 1), found.restored);

@@ -147,7 +147,8 @@ impl Disk {
 
     /// The folder after a crash with this outcome.
     pub fn image(&self, choice: Choice) -> Image {
-        let (mut names, mut dirs) = (self.names.clone(), self.dirs.clone());
+        let mut names = self.names.clone();
+        let mut dirs = self.dirs.clone();
         for change in &self.pending[..choice.names] {
             change.apply(&mut names, &mut dirs);
         }
@@ -250,7 +251,8 @@ impl Content {
     fn apply(&self, file: &mut Vec<u8>, part: Part) {
         match self {
             Content::Write(offset, bytes) => {
-                let (mut at, end) = (*offset, offset + bytes.len() as u64);
+                let mut at = *offset;
+                let end = offset + bytes.len() as u64;
                 while at < end {
                     let next = ((at / SECTOR + 1) * SECTOR).min(end);
                     if part.holds(at / SECTOR - offset / SECTOR) {

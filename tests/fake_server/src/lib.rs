@@ -92,7 +92,8 @@ impl Fake {
                     return;
                 }
                 theirs.streams.lock().unwrap().push(stream.socket.try_clone().unwrap());
-                let (shared, script) = (theirs.clone(), script.clone());
+                let shared = theirs.clone();
+                let script = script.clone();
                 thread::spawn(move || serve(&stream, &shared, &script));
             }
         });

@@ -104,7 +104,9 @@ fn encoded(events: &[Raw<'_>]) -> bytes::Bytes {
 
 /// An answer that reaches the end of the history.
 pub fn answer(events: &[Raw<'_>], through: &str) -> EventsAnswer {
-    let (encoded, through, cluster) = (encoded(events), id(through), "a".into());
+    let encoded = encoded(events);
+    let through = id(through);
+    let cluster = "a".into();
     EventsAnswer { encoded, through, is_current: true, cluster, ..EventsAnswer::default() }
 }
 

@@ -120,7 +120,8 @@ fn time_of_most(slow: impl Fn(u64) -> u64, by: Duration) -> Duration {
     let mut client = trio.connect(leader);
     client.set("key", "value");
     let term = || trio.stat(leader, "raft_term").parse::<u64>().unwrap();
-    let (before, slow) = (term(), slow(leader));
+    let before = term();
+    let slow = slow(leader);
     disks[slow as usize - 1].slow_sync(by);
     let mut times = Vec::new();
     for number in 0..40 {

@@ -136,7 +136,8 @@ async fn replicas_of_several_processes_find_each_other() {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let address = |id| SocketAddr::from(([127, 200, high, low], 30_000 + id as u16));
     let members = [1, 2, 3].map(|id| (NodeId(id), address(id)));
-    let (key, folders) = (ClusterKey::generate(), tempfile::tempdir().unwrap());
+    let key = ClusterKey::generate();
+    let folders = tempfile::tempdir().unwrap();
     let replicas = members.map(|(id, _)| {
         // Each process has a network of its own.
         let network = Network::udp(key.clone(), members);

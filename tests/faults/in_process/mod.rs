@@ -87,7 +87,8 @@ impl Trio {
 
     fn stopped(place: Places, mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let dir = tempfile::tempdir().unwrap();
-        let (mut free, mut members) = (free_addresses(), Vec::new());
+        let mut free = free_addresses();
+        let mut members = Vec::new();
         for id in 1..=3 {
             let home = dir.path().join(format!("srv-{id}"));
             std::fs::create_dir_all(&home).unwrap();
@@ -136,7 +137,9 @@ impl Trio {
     /// Starts a server.
     fn run(&mut self, id: u64) {
         let info = &self.members[id as usize - 1].info;
-        let (client, peer, config) = (info.client, info.peer, self.config(id));
+        let client = info.client;
+        let peer = info.peer;
+        let config = self.config(id);
         let shutdown = CancellationToken::new();
         let token = shutdown.clone();
         let steps = Arc::clone(&self.steps);

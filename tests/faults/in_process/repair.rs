@@ -63,7 +63,8 @@ fn copy(from: &Path, to: &Path) {
 
 /// Stops a server so that its folder is as if its process had been killed.
 fn kill(trio: &mut Trio, id: u64) {
-    let (home, kept) = (trio.home(id), trio.dir.path().join("kept"));
+    let home = trio.home(id);
+    let kept = trio.dir.path().join("kept");
     copy(&home, &kept);
     trio.stop(id);
     fs::remove_dir_all(&home).unwrap();

@@ -130,7 +130,9 @@ impl Client {
             if let Answer::Token(value, token) = &answer {
                 self.tokens.insert(key.clone(), (value.clone(), *token));
             }
-            let (client, batch, ret) = (self.number, self.batches, self.history.now());
+            let client = self.number;
+            let batch = self.batches;
+            let ret = self.history.now();
             ops.push(Op { client, batch, protocol, key, action, call, ret, answer });
         }
         self.history.add(ops);

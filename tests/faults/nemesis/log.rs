@@ -58,7 +58,8 @@ impl Log {
     pub(crate) fn begin(&mut self, track: &str, kind: &str, what: &str) {
         self.note(&format!("{kind}: {what}"));
         let from = self.history.now();
-        let (kind, track) = (kind.to_owned(), track.to_owned());
+        let kind = kind.to_owned();
+        let track = track.to_owned();
         self.faults.push(Fault { kind, track, from, to: None });
     }
 
@@ -66,7 +67,8 @@ impl Log {
     pub(crate) fn stalled(&mut self, stalls: &[(Moment, Moment)]) {
         for &(from, to) in stalls {
             self.note(&format!("the machine stood still from {from} to {to} ns"));
-            let (kind, track) = (STALL.to_owned(), STALL.to_owned());
+            let kind = STALL.to_owned();
+            let track = STALL.to_owned();
             self.faults.push(Fault { kind, track, from, to: Some(to) });
         }
     }

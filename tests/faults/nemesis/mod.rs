@@ -86,7 +86,8 @@ pub(crate) struct Nemesis<'a> {
 impl<'a> Nemesis<'a> {
     pub(crate) fn new(arena: &'a mut Arena, log: &'a mut Log, seed: u64) -> Self {
         let mut dice = Dice::new(seed);
-        let (first, second) = (dice.millis(300, 1500), dice.millis(300, 2500));
+        let first = dice.millis(300, 1500);
+        let second = dice.millis(300, 2500);
         let now = log.now();
         let orders = Orders::new(now + dice.millis(1500, 3000));
         Nemesis {
@@ -169,7 +170,8 @@ impl<'a> Nemesis<'a> {
             numbers.retain(|number| arena.nodes[*number].is_there());
             numbers
         };
-        let (mut servers, lbs) = (there(self.arena, false), there(self.arena, true));
+        let mut servers = there(self.arena, false);
+        let lbs = there(self.arena, true);
         for place in (1..servers.len()).rev() {
             servers.swap(place, self.dice.below(place as u64 + 1) as usize);
         }
@@ -185,7 +187,8 @@ impl<'a> Nemesis<'a> {
         Some(match cut {
             Cut::Halves => {
                 let middle = servers.len() / 2;
-                let (mut one, mut two) = (servers[..middle].to_vec(), servers[middle..].to_vec());
+                let mut one = servers[..middle].to_vec();
+                let mut two = servers[middle..].to_vec();
                 for lb in lbs {
                     if self.dice.one_in(2) { &mut one } else { &mut two }.push(lb);
                 }

@@ -22,10 +22,12 @@ pub(crate) struct Stalls {
 
 impl Stalls {
     pub(crate) fn watch(history: &Arc<History>) -> Stalls {
-        let (history, stop) = (Arc::clone(history), Arc::new(AtomicBool::new(false)));
+        let history = Arc::clone(history);
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let (mut stalls, mut last) = (Vec::new(), history.now());
+            let mut stalls = Vec::new();
+            let mut last = history.now();
             while !stopped.load(Ordering::Relaxed) {
                 std::thread::sleep(EVERY);
                 let now = history.now();

@@ -116,7 +116,8 @@ fn differences(arena: &Arena, servers: &[usize], printed: &[String]) -> String {
     for (place, other) in printed.iter().enumerate().skip(1) {
         let name = |place: usize| &arena.nodes[servers[place]].name;
         let lines = |of: &str| -> Vec<String> { of.lines().map(str::to_owned).collect() };
-        let (first, other) = (lines(&printed[0]), lines(other));
+        let first = lines(&printed[0]);
+        let other = lines(other);
         for line in first.iter().filter(|line| !other.contains(line)).take(5) {
             text.push_str(&format!("{} has, {} has not: {line:.200}\n", name(0), name(place)));
         }
@@ -145,7 +146,9 @@ pub(crate) fn read_everything(arena: &Arena, history: &History, ops: &[Op]) -> R
                 if !answer.is_known() {
                     return Err(format!("{} cannot be read: {key}: {answer:?}", node.name));
                 }
-                let (client, batch, key) = (1000 + number, batch as u64, (*key).to_owned());
+                let client = 1000 + number;
+                let batch = batch as u64;
+                let key = (*key).to_owned();
                 let ret = history.now();
                 let protocol = Protocol::Memcached;
                 Ok(Op { client, batch, protocol, key, action: Action::Get, call, ret, answer })
@@ -193,7 +196,8 @@ pub(crate) fn judge(ops: &[Op]) -> Vec<String> {
 /// Tells what there was to see.
 pub(crate) fn tell(ops: &[Op], targets: &[Target], log: &Log) {
     let mut errors: BTreeMap<(&str, String), usize> = BTreeMap::new();
-    let (mut asked, mut known) = (0, 0);
+    let mut asked = 0;
+    let mut known = 0;
     for op in ops {
         let Some(target) = targets.get(op.client) else { continue };
         asked += 1;

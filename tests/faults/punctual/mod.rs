@@ -46,7 +46,8 @@ fn lock_waiters_take_turns_even_if_they_outnumber_connections() {
 async fn take_turns(store: Cluster) {
     let for_long = || LockOptions { ttl: Duration::from_secs(3600), ..LockOptions::default() };
     let first = Lock::acquire(&store, "many", for_long()).await.unwrap();
-    let (mut waiters, mut tokens) = (Vec::new(), vec![first.token()]);
+    let mut waiters = Vec::new();
+    let mut tokens = vec![first.token()];
     for count in 1..=6 {
         let theirs = store.clone();
         waiters.push(tokio::spawn(async move {

@@ -17,7 +17,8 @@ const DEADLINE: &str = "4102444800001";
 #[test]
 fn every_node_reports_the_same_events() {
     let cluster = trio("");
-    let (nodes, lb) = (all_nodes(&cluster), cluster.lb_client());
+    let nodes = all_nodes(&cluster);
+    let lb = cluster.lb_client();
     let mut client = Redis::open(lb).unwrap();
     // It comes before any flush, which is an event of every stream.
     information(&mut client);
@@ -90,7 +91,9 @@ fn commands_of_memcached(client: &mut Redis, node: SocketAddr) {
 }
 
 fn exact_bytes(client: &mut Redis, nodes: &[SocketAddr]) {
-    let (start, key, value) = (present(client), &b"x/\r\n\xff"[..], &b"\0\r\n\xfe"[..]);
+    let start = present(client);
+    let key = &b"x/\r\n\xff"[..];
+    let value = &b"\0\r\n\xfe"[..];
     assert_eq!(client.call(&[b"SET", key, value]), "+OK");
     let id = present(client).to_string();
     let mut stream =
@@ -243,7 +246,8 @@ fn evictions(client: &mut Redis, cluster: &TestCluster) {
 #[test]
 fn a_listing_may_exceed_a_page() {
     let cluster = TestCluster::start_with(1, "");
-    let (mut client, value) = (Redis::open(cluster.lb_client()).unwrap(), "x".repeat(1_000_000));
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let value = "x".repeat(1_000_000);
     let keys = (10..23).map(|number| format!("l/{number}"));
     keys.clone().for_each(|key| assert_eq!(client.call(&["SET", &key, &value]), "+OK"));
     let reply = client.ask("XREAD COUNT 5 STREAMS changes:l/ list").replace(&value, "whole");

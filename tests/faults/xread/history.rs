@@ -72,7 +72,8 @@ fn all_agree(cluster: &TestCluster, reply: &str) {
 }
 
 fn a_new_server_gets_the_history(cluster: &mut TestCluster, client: &mut Redis) {
-    let (reply, value) = (client.ask(READ_ALL), "x".repeat(32 * 1024));
+    let reply = client.ask(READ_ALL);
+    let value = "x".repeat(32 * 1024);
     let revision = present(client).revision;
     eventually("all servers have compacted their logs", PATIENCE, || {
         assert_eq!(client.call(&["SET", "filler", &value]), "+OK");
@@ -96,7 +97,8 @@ fn a_new_server_gets_the_history(cluster: &mut TestCluster, client: &mut Redis) 
 fn restarts_keep_it(cluster: &mut TestCluster, client: &mut Redis) {
     for end in [TestCluster::kill9, TestCluster::stop] {
         assert!(client.ask("INCR r/count").starts_with(':'));
-        let (reply, names) = (client.ask(READ_ALL), cluster.running());
+        let reply = client.ask(READ_ALL);
+        let names = cluster.running();
         names.iter().for_each(|name| end(cluster, name));
         names.iter().for_each(|name| cluster.start_server(name));
         cluster.wait_for_servers(4);
@@ -109,7 +111,8 @@ fn a_small_history_has_bookmarks(cluster: &TestCluster, client: &mut Redis) {
     cluster.store("config set history-size 64").expect(2).complains("write 64m");
     cluster.store("config set history-size 16k").expect(0).says("history-size: 16k");
     client.expect(&[("SET filler 0", "+OK")]);
-    let (start, value) = (present(client), "x".repeat(1000));
+    let start = present(client);
+    let value = "x".repeat(1000);
     let mut place = start;
     for _ in 0..40 {
         assert_eq!(client.call(&["SET", "filler", &value]), "+OK");

@@ -22,7 +22,8 @@ use support::resp::{Redis, ask_all};
 fn entries(reply: &str) -> Vec<(EventId, String)> {
     assert!(!reply.starts_with('-'), "{reply}");
     let entry = |(at, begin): (usize, &str)| {
-        let (id, rest) = (reply[..at].rsplit('[').next().unwrap(), &reply[at + begin.len()..]);
+        let id = reply[..at].rsplit('[').next().unwrap();
+        let rest = &reply[at + begin.len()..];
         let fields = rest[..rest.find(']').unwrap()].replacen(", key,", "", 1);
         let fields = fields.replacen(", value,", "", 1).replace(',', "");
         (EventId::parse(id.as_bytes()).unwrap(), fields.trim_end().to_owned())

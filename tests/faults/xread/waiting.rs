@@ -53,11 +53,13 @@ fn one_that_leaves_frees_its_connection(node: SocketAddr) {
 
 /// The client asks for 300 MB, of which the server may hold a few replies.
 fn one_that_never_reads_takes_no_memory(cluster: &mut TestCluster, name: &str) {
-    let (node, pid) = (cluster.client_address(name), cluster.server(name).pid());
+    let node = cluster.client_address(name);
+    let pid = cluster.server(name).pid();
     let [mut client, mut deaf] = [(); 2].map(|()| Redis::open(node).unwrap());
     let read = format!("XREAD BLOCK 0 STREAMS changes:large {}\r\n", present(&mut client));
     assert_eq!(client.call(&["SET", "large", &"x".repeat(500_000)]), "+OK");
-    let (before, written) = (resident_kib(pid), figure(node, "bytes_written"));
+    let before = resident_kib(pid);
+    let written = figure(node, "bytes_written");
     deaf.send(read.repeat(600)).unwrap();
     wait_for_figure(node, "bytes_written", |now| now > written + 100_000);
     // Each of these takes as many turns of the server as one of those.
@@ -69,7 +71,8 @@ fn one_that_never_reads_takes_no_memory(cluster: &mut TestCluster, name: &str) {
 }
 
 fn a_killed_leader_is_not_noticed(cluster: &mut TestCluster, follower: SocketAddr) {
-    let (lb, leader) = (cluster.lb_client(), cluster.wait_for_leader(PATIENCE));
+    let lb = cluster.lb_client();
+    let leader = cluster.wait_for_leader(PATIENCE);
     let start = present(&mut Redis::open(lb).unwrap());
     let survivor = Some(follower).filter(|it| *it != cluster.client_address(&leader)).unwrap_or(lb);
     let clients = [lb, survivor].map(|node| blocked(node, &format!("changes:f/ {start}")));
@@ -86,7 +89,8 @@ fn a_killed_leader_is_not_noticed(cluster: &mut TestCluster, follower: SocketAdd
 
 /// Polls last 20 s.
 fn a_load_balancer_neither_counts_polls_nor_waits_for_them(cluster: &mut TestCluster) {
-    let (lb, leader) = (cluster.lb_client(), cluster.wait_for_leader(PATIENCE));
+    let lb = cluster.lb_client();
+    let leader = cluster.wait_for_leader(PATIENCE);
     let mut client = blocked(lb, "changes:quiet 0");
     wait_for_figure(cluster.client_address(&leader), "watch_polls", |polls| polls > 0);
     eventually("no batch waits", PATIENCE, || {

@@ -233,13 +233,15 @@ impl<'a, S: Clone + Eq + Hash> Search<'a, S> {
     }
 
     fn unlink(&mut self, at: usize) {
-        let (previous, next) = (self.previous[at], self.next[at]);
+        let previous = self.previous[at];
+        let next = self.next[at];
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
     fn link(&mut self, at: usize) {
-        let (previous, next) = (self.previous[at], self.next[at]);
+        let previous = self.previous[at];
+        let next = self.next[at];
         self.next[previous] = at;
         self.previous[next] = at;
     }

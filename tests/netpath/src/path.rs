@@ -102,7 +102,8 @@ mod tests {
             doubled_permille: 100,
             ..Path::CLEAR
         };
-        let (mut direction, now) = (Direction::new(1), Instant::now());
+        let mut direction = Direction::new(1);
+        let now = Instant::now();
         let arrivals: Vec<_> = (0..1000).map(|_| direction.carry(&path, now, 1200)).collect();
         let count = |copies| arrivals.iter().filter(|times| times.len() == copies).count();
         assert!((60..140).contains(&count(0)), "{} lost", count(0));
@@ -116,7 +117,8 @@ mod tests {
     fn bottleneck_serializes_packets_and_bounds_its_queue() {
         let link = Bottleneck { bits_per_second: 8_000_000, queue_bytes: 10_000 };
         let path = Path { bottleneck: Some(link), ..Path::CLEAR };
-        let (mut direction, now) = (Direction::new(1), Instant::now());
+        let mut direction = Direction::new(1);
+        let now = Instant::now();
         let arrivals: Vec<_> = (0..20).flat_map(|_| direction.carry(&path, now, 1000)).collect();
         // One is being sent, ten wait.
         let expected: Vec<_> = (1..=11).map(|number| now + number * MS).collect();
@@ -127,7 +129,8 @@ mod tests {
     #[test]
     fn packets_larger_than_the_mtu_are_dropped() {
         let path = Path { mtu: 1280, ..Path::CLEAR };
-        let (mut direction, now) = (Direction::new(1), Instant::now());
+        let mut direction = Direction::new(1);
+        let now = Instant::now();
         assert_eq!(direction.carry(&path, now, 1280), [now]);
         assert_eq!(direction.carry(&path, now, 1281), []);
     }

@@ -46,7 +46,8 @@ impl Switch {
         let devices: Arc<[SyncDevice]> = devices?.into();
         let paths = Arc::new(Mutex::new(vec![vec![path; devices.len()]; devices.len()]));
         for from in 0..devices.len() {
-            let (devices, paths) = (Arc::clone(&devices), Arc::clone(&paths));
+            let devices = Arc::clone(&devices);
+            let paths = Arc::clone(&paths);
             let seed = seed.wrapping_add((from * devices.len()) as u64);
             std::thread::spawn(move || carry(from, &devices, &paths, seed));
         }

@@ -31,7 +31,9 @@ impl Admin<'_> {
 
     /// Posts a line with further headers.
     fn post_with(&self, path: &str, line: &str, headers: &str) -> Answer {
-        let (at, token, length) = (self.at, self.token, line.len());
+        let at = self.at;
+        let token = self.token;
+        let length = line.len();
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: {at}\r\nAuthorization: Bearer {token}\r\n\
              Content-Length: {length}\r\n{headers}\r\n{line}"
@@ -339,7 +341,8 @@ impl Proxy {
 
     /// A request by the site's name.
     fn curl(&self, path: &str, options: &[&str]) -> Command {
-        let (port, mut curl) = (self.port, Command::new("curl"));
+        let port = self.port;
+        let mut curl = Command::new("curl");
         curl.args([
             "-sSkN",
             "-w",

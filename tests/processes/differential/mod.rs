@@ -27,7 +27,9 @@ fn block(dice: &mut Dice) -> String {
 }
 
 fn classic(dice: &mut Dice) -> String {
-    let (key, number, noreply) = (dice.pick(KEYS), dice.pick(NUMBERS), dice.pick(NOREPLY));
+    let key = dice.pick(KEYS);
+    let number = dice.pick(NUMBERS);
+    let noreply = dice.pick(NOREPLY);
     let time = dice.pick(TIMES);
     match dice.below(10) {
         0..=2 => {
@@ -46,7 +48,8 @@ fn classic(dice: &mut Dice) -> String {
 }
 
 fn meta(dice: &mut Dice) -> String {
-    let (key, number) = (dice.pick(KEYS), dice.pick(NUMBERS));
+    let key = dice.pick(KEYS);
+    let number = dice.pick(NUMBERS);
     let mut common = dice.some(&["k", "O123", "P9", "L"]);
     if dice.below(12) == 0 {
         common += dice.pick(&[" z", " Tx", " k k", " \x7f"]);
@@ -58,7 +61,8 @@ fn meta(dice: &mut Dice) -> String {
         ),
         2 => {
             let mode = dice.pick(&["", "", " MS", " ME", " MA", " MP", " MR", " MX"]);
-            let (flags, block) = (dice.some(&["q", "F5", "T900", "C1"]), block(dice));
+            let flags = dice.some(&["q", "F5", "T900", "C1"]);
+            let block = block(dice);
             format!("ms {key} {}{flags}{mode}{common}\r\n{block}\r\n", block.len())
         }
         3 => format!("md {key}{}{common}\r\n", dice.some(&["q", "C1"])),
@@ -75,7 +79,8 @@ fn damage(dice: &mut Dice, request: &[u8]) -> Vec<u8> {
     const BYTES: &[u8] = b"  \t\r\n90-+x\x80";
     let mut bytes = request.to_vec();
     for _ in 0..=dice.below(2) {
-        let (at, byte) = (dice.below(bytes.len()), BYTES[dice.below(BYTES.len())]);
+        let at = dice.below(bytes.len());
+        let byte = BYTES[dice.below(BYTES.len())];
         match dice.below(3) {
             0 => drop(bytes.remove(at)),
             1 => bytes.insert(at, byte),
@@ -141,7 +146,9 @@ fn frames(dice: &mut Dice) -> Vec<u8> {
     };
     frame(0x08, b"", "", "", 0);
     for _ in 0..1 + dice.below(25) {
-        let (key, number, quiet) = (dice.pick(KEYS), dice.pick(NUMBERS), dice.below(3) == 0);
+        let key = dice.pick(KEYS);
+        let number = dice.pick(NUMBERS);
+        let quiet = dice.below(3) == 0;
         let cas = u64::from(dice.below(5) == 0);
         match dice.below(9) {
             0 | 1 => frame([0x00, 0x09, 0x0c, 0x0d][dice.below(4)], b"", key, "", 0),
@@ -219,7 +226,8 @@ pub(crate) fn compare(seed: u64, ours: SocketAddr, memcached: SocketAddr) {
     let is_binary = dice.below(4) == 0;
     let input = if is_binary { frames(&mut dice) } else { stream(&mut dice) };
     let longest = [1, 7, 60, input.len()][dice.below(4)];
-    let (mut pieces, mut rest) = (Vec::new(), &input[..]);
+    let mut pieces = Vec::new();
+    let mut rest = &input[..];
     while !rest.is_empty() {
         let (piece, behind) = rest.split_at((1 + dice.below(longest)).min(rest.len()));
         pieces.push(piece);

@@ -71,12 +71,15 @@ fn check_lines(answer: &[u8]) -> Result<usize, String> {
 /// The answer to a read of `key` must have the number that the request had, unless a damaged request
 /// has swallowed the write before it.
 fn check_frames(answer: &[u8], key: &[u8]) -> Result<usize, String> {
-    let (mut rest, mut answered, mut stored) = (answer, 0, None);
+    let mut rest = answer;
+    let mut answered = 0;
+    let mut stored = None;
     while !rest.is_empty() {
         let header = rest.get(..24).filter(|header| header[0] == 0x81);
         let header = header.ok_or_else(|| format!("no frame at {}", answer.len() - rest.len()))?;
         let word = |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().unwrap());
-        let (length, number) = (word(8) as usize, word(12));
+        let length = word(8) as usize;
+        let number = word(12);
         let body = rest.get(24..24 + length).ok_or("the answer ends early")?;
         let is_well = header[6..8] == [0, 0];
         if is_well && header[1] == SET {

@@ -37,7 +37,8 @@ pub(super) fn run(transaction: &Transaction, keystore: &Keystore) -> Done {
 
 /// The entry with the effects of these commands in database 3.
 pub(super) fn effects(second: u64, line: &str, keystore: &Keystore) -> Body<Payload> {
-    let (line, mut builder) = (line.replace("LONG", &"x".repeat(2100)), Builder::default());
+    let line = line.replace("LONG", &"x".repeat(2100));
+    let mut builder = Builder::default();
     line.split("; ").for_each(|command| builder.then(&Vec::from_iter(command.split(' '))));
     let transaction = Transaction::new(builder.body(Shape::Branch, 3), ReplyForm::Packed, 1 << 20);
     let done = run(&transaction.unwrap(), keystore);

@@ -79,7 +79,8 @@ pub(crate) fn make(dir: &Path) -> anyhow::Result<()> {
 
 fn identity(server: &Path) -> anyhow::Result<Identity> {
     let mut folder = Folder::open(server)?;
-    let (peer, client) = ("127.0.0.1:6001".parse()?, "127.0.0.1:7001".parse()?);
+    let peer = "127.0.0.1:6001".parse()?;
+    let client = "127.0.0.1:7001".parse()?;
     let mut identity = Identity {
         cluster: Some(ClusterId(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff)),
         server: Some(ServerId(1)),
@@ -153,7 +154,8 @@ impl History {
         }
         self.commit(log, state, vec![entry(140, Action::Check { algorithm: 1 })])?;
         state.keystore.settle();
-        let (index, digest) = (state.meta.index, state.keystore.digest());
+        let index = state.meta.index;
+        let digest = state.keystore.digest();
         self.commit(log, state, vec![entry(140, Action::Verdict { index, digest })])?;
         // Entries of another leader, replaced in a later term.
         let replaced: Vec<_> = (0..3)
@@ -226,12 +228,14 @@ fn set(second: u64, key: &[u8], value: &[u8]) -> Body<Payload> {
 
 /// Few keys, and values of all lengths.
 fn numbered(number: u64) -> Body<Payload> {
-    let (key, value) = (format!("key-{}", number % 40), "x".repeat(number as usize));
+    let key = format!("key-{}", number % 40);
+    let value = "x".repeat(number as usize);
     set(number, key.as_bytes(), value.as_bytes())
 }
 
 fn store(second: u64, verb: StoreVerb, key: &[u8], value: &[u8]) -> Body<Payload> {
-    let (flags, exptime) = (second as u32, if second.is_multiple_of(7) { IN_2080_S } else { 0 });
+    let flags = second as u32;
+    let exptime = if second.is_multiple_of(7) { IN_2080_S } else { 0 };
     command(second, Operation::Store(Store { verb, key, flags, exptime, value }))
 }
 
@@ -241,7 +245,9 @@ fn commands() -> Vec<Body<Payload>> {
         command(second, Operation::Arithmetic(Arithmetic { key: b"count", delta, initial: None }))
     };
     let later = (BEGIN_MS / 1000 + 4_000_000_000) as i64;
-    let (verb, key, value) = (StoreVerb::Set, b"expires".as_slice(), b"late".as_slice());
+    let verb = StoreVerb::Set;
+    let key = b"expires".as_slice();
+    let value = b"late".as_slice();
     vec![
         set(121, b"greeting", b"hello world"),
         store(122, StoreVerb::APPEND, b"greeting", b"!\r\n"),

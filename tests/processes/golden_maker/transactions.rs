@@ -33,7 +33,8 @@ fn effects(
     flushes: &[Db],
     edits: &[(Db, &[u8], Edit<'_>)],
 ) -> Body<Payload> {
-    let (mut reply, mut changes) = (Vec::new(), Vec::new());
+    let mut reply = Vec::new();
+    let mut changes = Vec::new();
     Reply::Array(vec![Reply::count(sequence), Reply::bulk("kept"), Reply::Nil]).encode(&mut reply);
     edits.iter().for_each(|&(db, key, edit)| Effect { db, key, edit }.encode(&mut changes));
     let id = Some(RequestId { session: SESSION, sequence, done_below: 1 });
@@ -51,7 +52,9 @@ fn effects(
 }
 
 pub(super) fn entries() -> Vec<Body<Payload>> {
-    let (mut fields, mut evicted, long) = (Vec::new(), Vec::new(), [b'k'; 300]);
+    let mut fields = Vec::new();
+    let mut evicted = Vec::new();
+    let long = [b'k'; 300];
     model::collections::Entry::new(b"name", b"Ada").pack(&mut fields);
     model::collections::Entry::new(b"\xff", b"").pack(&mut fields);
     pack_any_key(2, b"evicted", &mut evicted);

@@ -92,7 +92,8 @@ fn queue_can_be_drained_when_the_store_is_full() {
     let read =
         ask_all(client, "XREADGROUP GROUP workers me STREAMS events >; XACK events workers 1");
     assert!(read.ends_with("[1-0, [a, b]]]]]; :1"), "{read}");
-    let (add, unlock) = ("redis.call('ZADD', 'done', 1, ARGV[1])", "redis.call('DEL', 'lock')");
+    let add = "redis.call('ZADD', 'done', 1, ARGV[1])";
+    let unlock = "redis.call('DEL', 'lock')";
     assert!(client.call(&["EVAL", &format!("{add} {unlock}"), "0", &job]).starts_with("-OOM"));
     assert_eq!(client.call(&["EVAL", &format!("{unlock} return {add}"), "0", &job]), ":1");
     client.send(pipeline("LPOP jobs 150; SADD seen a")).unwrap();

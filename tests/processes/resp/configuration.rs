@@ -62,7 +62,8 @@ fn config_rewrite_keeps_comments_and_applies_without_the_data_files() {
 fn piped_configuration_applies_to_a_daemon_and_after_a_restart() {
     for source in ["-", "/dev/stdin", "/dev/fd/3 3<&0"] {
         let home = Background::new();
-        let (ip, port) = (home.lb.ip(), home.lb.port());
+        let ip = home.lb.ip();
+        let port = home.lb.port();
         let conf = "# Ours\ndaemonize yes\nuser default on >pw ~* +@all";
         let line = format!("echo '{conf}' | store redis-server {source} --bind {ip} --port {port}");
         run("sh", home.cwd(), &["-c", &line]).expect(0);

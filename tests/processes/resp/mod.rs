@@ -60,7 +60,8 @@ fn both_versions_are_spoken(node: SocketAddr) {
 }
 
 fn both_protocols_see_the_same_item(node: SocketAddr, other: SocketAddr) {
-    let (mut redis, mut memcached) = (Redis::open(node).unwrap(), Connection::open(other).unwrap());
+    let mut redis = Redis::open(node).unwrap();
+    let mut memcached = Connection::open(other).unwrap();
     assert_eq!(memcached.set("n", "41").unwrap(), "STORED");
     redis.expect(&[("INCR n", ":42"), ("HSET h a 1", ":1")]);
     assert_eq!(memcached.ask("incr n 1\r\n").unwrap(), "43");
@@ -87,7 +88,8 @@ fn txn_takes_effect_once(node: SocketAddr, other: SocketAddr) {
     let mut builder = Builder::default();
     builder.when(Condition { db: 0, key: b"once", test: Test::Missing });
     builder.then(&["incrby", "once", "3"]);
-    let (body, mut reply) = (builder.body(Shape::Branch, 0), Vec::new());
+    let body = builder.body(Shape::Branch, 0);
+    let mut reply = Vec::new();
     Reply::Array(vec![Reply::Integer(1), Reply::Array(vec![Reply::Integer(3)])]).encode(&mut reply);
     let session = node.port();
     assert_eq!(

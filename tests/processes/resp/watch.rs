@@ -7,7 +7,8 @@ use support::eventually;
 use support::resp::{Redis, ask_all, executes};
 
 pub(super) fn a_change_of_a_watched_key_aborts(node: SocketAddr, other: SocketAddr) {
-    let (mut client, mut other) = (Redis::open(node).unwrap(), Redis::open(other).unwrap());
+    let mut client = Redis::open(node).unwrap();
+    let mut other = Redis::open(other).unwrap();
     for (before, between, runs) in [
         ("SET w 1", "GET w", true),
         ("SET w 1", "SET w 2 NX", true),
@@ -61,7 +62,8 @@ pub(super) fn expiry_is_a_change(node: SocketAddr) {
 }
 
 pub(super) fn other_keys_do_not_matter(node: SocketAddr, other: SocketAddr) {
-    let (mut client, mut other) = (Redis::open(node).unwrap(), Redis::open(other).unwrap());
+    let mut client = Redis::open(node).unwrap();
+    let mut other = Redis::open(other).unwrap();
     assert_eq!(ask_all(&mut client, "SET w 1; WATCH w none"), "+OK; +OK");
     // Servers remember removed keys in bounded memory. Thousands could hide what `none` was.
     for (change, count) in [("INCR", 2000), ("DEL", 50)] {

@@ -205,7 +205,8 @@ fn brittle_relay(to: SocketAddr) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     let relay = move |mut near: TcpStream, most: usize| {
         let mut far = TcpStream::connect(to)?;
-        let (mut requests, mut onward) = (near.try_clone()?, far.try_clone()?);
+        let mut requests = near.try_clone()?;
+        let mut onward = far.try_clone()?;
         std::thread::spawn(move || copy(&mut requests, &mut onward));
         let mut buffer = [0; 64];
         let mut left = usize::MAX;

@@ -96,7 +96,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(home: &Path, server_options: &str) -> Cluster {
-        let (http, lb) = (SocketAddr::from(([127, 0, 0, 1], free_port())), free_port());
+        let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let lb = free_port();
         let start = |name: String, line: String, port: u16| {
             let dir = home.display();
             let line = format!("{line} --foreground --dir {dir} --name {name} --cport {port}");
@@ -215,8 +216,10 @@ fn each_alert_fires_only_for_the_affected_cluster() {
     if !has(&["promtool"], "the alerts, played by promtool") {
         return;
     }
-    let (_place, temp) = (beside_another(), TempDir::new().unwrap());
-    let (dir, rules) = (temp.path(), fs::read_to_string(RULES).unwrap());
+    let _place = beside_another();
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path();
+    let rules = fs::read_to_string(RULES).unwrap();
     let options = format!("--dead-after 10m --keep-log --backup-to {}/backups", dir.display());
     let mut cluster = Cluster::start(&dir.join("one"), &options);
     cluster.wait_for_voters();
@@ -233,7 +236,9 @@ fn each_alert_fires_only_for_the_affected_cluster() {
     drop(cluster);
 
     // All problems at once, each in a cluster of its own.
-    let (mut input, mut expected, mut fired) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut input = Vec::new();
+    let mut expected = Vec::new();
+    let mut fired = BTreeSet::new();
     let problems = problems(&well(series(&scrape, &rules)), &of_node.unwrap());
     for (number, (alerts, series)) in problems.into_iter().enumerate() {
         let labels = format!(r#"job="store",cluster="{number} {alerts}""#);
@@ -300,7 +305,8 @@ fn prometheus_identifies_which_of_two_clusters_lost_nodes() {
     if !has(&["prometheus"], "the alerts in a real Prometheus") {
         return;
     }
-    let (_place, temp) = (beside_another(), TempDir::new().unwrap());
+    let _place = beside_another();
+    let temp = TempDir::new().unwrap();
     let mut sessions = Cluster::start(&temp.path().join("sessions"), "--dead-after 10m");
     let mut locks = Cluster::start(&temp.path().join("locks"), "--dead-after 3s");
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));

@@ -83,7 +83,8 @@ impl Pair {
     }
 
     fn agree(&mut self, words: &[String], replies: [&Reply; 2]) -> bool {
-        let ([ours, redis], words) = (replies, called(words));
+        let [ours, redis] = replies;
+        let words = called(words);
         if ours.is_error() || redis.is_error() {
             let mut known = families::ALL.iter().flat_map(|family| family.other_texts);
             let are_errors = ours.is_error() && redis.is_error();
@@ -124,7 +125,8 @@ impl Pair {
         }
         let width = if words.iter().any(|word| word == "novalues") { 1 } else { width };
         let [ours, redis] = [0, 1].map(|side| {
-            let (mut words, mut page) = (words.to_vec(), pages[side].clone());
+            let mut words = words.to_vec();
+            let mut page = pages[side].clone();
             let mut found = BTreeSet::new();
             loop {
                 found.extend(page.parts[1].parts.chunks(width).map(<[Reply]>::to_vec));

@@ -41,7 +41,8 @@ pub(super) struct Round {
 
 impl Round {
     pub(super) fn new(family: &'static Family, seed: u64) -> Round {
-        let (protocol, is_large) = (["2", "3"][seed as usize % 2], seed / 2 % 2 == 1);
+        let protocol = ["2", "3"][seed as usize % 2];
+        let is_large = seed / 2 % 2 == 1;
         let of_name =
             family.name.bytes().fold(0, |sum: u64, it| sum.rotate_left(7) ^ u64::from(it));
         let mut dice = Dice::new(seed ^ of_name << 24);
@@ -146,7 +147,8 @@ impl Generator {
 }
 
 fn damage(dice: &mut Dice, words: &mut Vec<String>) {
-    let (place, junk) = (dice.below(words.len()), dice.pick(JUNK).to_owned());
+    let place = dice.below(words.len());
+    let junk = dice.pick(JUNK).to_owned();
     match dice.below(3) {
         0 if place > 0 => words.truncate(place),
         // Redis 7.4 refuses an empty cursor.

@@ -17,7 +17,8 @@ impl Reply {
     /// Takes a reply from the start of `bytes`.
     pub(super) fn take(bytes: &mut &[u8]) -> Reply {
         let line = take_line(bytes, bytes.iter().position(|byte| *byte == b'\r').unwrap());
-        let (mut content, mut parts) = (String::new(), Vec::new());
+        let mut content = String::new();
+        let mut parts = Vec::new();
         match (&line[..1], line[1..].parse::<usize>()) {
             ("$" | "=", Ok(length)) => content = take_line(bytes, length),
             ("*" | "~", Ok(count)) => parts.extend((0..count).map(|_| Reply::take(bytes))),

@@ -32,7 +32,8 @@ impl Stored {
     pub(super) fn unpack(commit: &str, name: &str) -> Option<Stored> {
         let tools = ["tar", "gzip", "bash", "sha256sum"];
         support::has(&tools, "the data of releases").then_some(())?;
-        let (network, folder) = (Namespace::private_loopback()?, Background::new());
+        let network = Namespace::private_loopback()?;
+        let folder = Background::new();
         let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
         fs::copy(released.join(commit).join(name), folder.cwd().join("archive")).unwrap();
         network.types(folder.cwd(), "tar --no-same-owner -xzf archive").expect(0);
@@ -68,7 +69,8 @@ impl Stored {
             let said = || String::from_utf8_lossy(&answer[..answer.len().min(200)]).into_owned();
             if answer.ends_with(b"END\r\n") { Ok(answer) } else { Err(said()) }
         });
-        let (mut rest, mut sums) = (&answer[..], String::new());
+        let mut rest = &answer[..];
+        let mut sums = String::new();
         for (number, item) in items.iter().enumerate() {
             let Value::String(key) = &item["key"] else { panic!("{item}") };
             let line =

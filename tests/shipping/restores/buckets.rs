@@ -26,7 +26,8 @@ fn is_first_range(request: &Request) -> bool {
 #[test]
 fn restore_survives_transient_failures() {
     let (service, desk) = bucket_with(history().without_log());
-    let (newest, mut since) = (&history().backups[2], None);
+    let newest = &history().backups[2];
+    let mut since = None;
     service.fails(move |request| {
         let fails = request.key.ends_with(newest)
             && since.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(3);
@@ -46,7 +47,8 @@ fn persistent_failure_is_reported_as_unreadable_not_damaged() {
     let history = history();
     let mut only_log = history.files.clone();
     only_log.retain(|name, _| !history.backups[1..].contains(name));
-    let (newest, log) = (history.backups[2].as_str(), history.log_of(2));
+    let newest = history.backups[2].as_str();
+    let log = history.log_of(2);
     let cases = [
         (history.without_log(), newest, true, BUSY),
         (history.without_log(), newest, false, BUSY),
@@ -184,7 +186,8 @@ fn uploads_have_a_checksum_unless_the_service_rejects_it() {
     });
     let cluster = writing_to(&service, "--keep 2");
     wait_for_backup(&service, 1..100_000);
-    let (mut client, large) = (cluster.connect("srv-1"), "x".repeat(1_000_000));
+    let mut client = cluster.connect("srv-1");
+    let large = "x".repeat(1_000_000);
     for number in 0..9 {
         assert_eq!(client.set(&format!("large-{number}"), &large).unwrap(), "STORED");
     }

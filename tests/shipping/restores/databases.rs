@@ -26,7 +26,8 @@ fn objects(home: &Background, command: &str) -> Vec<Value> {
 fn restores_keep_databases_hashes_odd_keys_and_scripts() {
     let home = Background::new();
     home.up(1);
-    let (mut client, long) = (Redis::open(home.lb).unwrap(), "k".repeat(65536));
+    let mut client = Redis::open(home.lb).unwrap();
+    let long = "k".repeat(65536);
     let sha = client.call(&["SCRIPT", "LOAD", SCRIPT]);
     let library =
         format!("#!lua name=l\nredis.register_function('f', function(KEYS) {SCRIPT} end)");

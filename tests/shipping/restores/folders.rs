@@ -99,7 +99,8 @@ fn restore_requires_choosing_among_several_clusters() {
     let history = history();
     let mut files = history.files.clone();
     files.extend([history.successor.clone()]);
-    let (old, new) = (cluster_of(&history.backups[0]), cluster_of(&history.successor.0));
+    let old = cluster_of(&history.backups[0]);
+    let new = cluster_of(&history.successor.0);
     let desk = Desk::with(&files);
     for options in ["", "--allow-older", &history.until(1, 1)] {
         desk.refuses(options)
@@ -122,7 +123,8 @@ fn restore_requires_choosing_among_several_clusters() {
 #[test]
 fn a_fixed_cluster_that_was_wiped_is_another_cluster() {
     let desk = Desk::with(&Files::new());
-    let (dir, port) = (desk.dir.path(), free_port());
+    let dir = desk.dir.path();
+    let port = free_port();
     let server = serde_json::json!({ "mypid": 1, "url": format!("127.0.0.1:{}", free_port()), "client": format!("127.0.0.1:{port}") });
     let config = serde_json::json!({ "object": { "total": 1, "Servers": [server] } });
     let place = dir.join("place");

@@ -70,7 +70,8 @@ fn scheduled(prefix: &[String], options: &str) -> TestCluster {
 fn history() -> &'static History {
     static HISTORY: OnceLock<History> = OnceLock::new();
     HISTORY.get_or_init(|| {
-        let (dir, next) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let dir = TempDir::new().unwrap();
+        let next = TempDir::new().unwrap();
         let dir = dir.path();
         let cluster =
             scheduled(&[], &format!("--backup-to {} --keep 1000 --keep-log", dir.display()));
@@ -88,7 +89,8 @@ fn history() -> &'static History {
             });
             (backup_with(dir, index), (index, entry["clock_ms"].as_u64().unwrap()))
         });
-        let (backups, writes) = (steps.clone().map(|step| step.0), steps.map(|step| step.1));
+        let backups = steps.clone().map(|step| step.0);
+        let writes = steps.map(|step| step.1);
         let mut files = files_in(dir);
         files.retain(|name, _| backups.contains(name) || entries_of(name).is_some());
         drop(cluster);

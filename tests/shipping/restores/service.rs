@@ -86,7 +86,8 @@ fn read(stream: &TcpStream) -> io::Result<Request> {
     let head = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
     let head: Vec<_> = head.collect();
     let mut words = head.first().ok_or(io::ErrorKind::UnexpectedEof)?.split(' ');
-    let (method, target) = (words.next().unwrap().to_owned(), words.next().unwrap());
+    let method = words.next().unwrap().to_owned();
+    let target = words.next().unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let pair = |text: &str, between| {
         let (name, value) = text.split_once(between).unwrap_or((text, ""));
@@ -141,7 +142,8 @@ impl Shared {
                 let Some(object) = self.objects.get(key) else { return (404, echo, Vec::new()) };
                 let Some(range) = headers.get("range") else { return (200, echo, object.clone()) };
                 let (from, to) = range.strip_prefix("bytes=").unwrap().split_once('-').unwrap();
-                let (from, size) = (from.parse::<usize>().unwrap(), object.len());
+                let from = from.parse::<usize>().unwrap();
+                let size = object.len();
                 if from >= size {
                     return (416, echo, Vec::new());
                 }

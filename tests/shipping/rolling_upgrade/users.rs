@@ -70,7 +70,8 @@ pub(super) fn add_a_user_with_rules(from: Release) {
             other => Err(format!("{other:?}")),
         });
     };
-    let (new, add) = (cluster.client_address("srv-2"), "ACL SETUSER app on >pw ~a +get");
+    let new = cluster.client_address("srv-2");
+    let add = "ACL SETUSER app on >pw ~a +get";
     gets(new, "CONFIG SET appendonly yes maxmemory 8mb", "+OK");
     let refusal = ask(new, add).unwrap();
     assert!(refusal.starts_with("-STORELIMIT"), "{refusal}");

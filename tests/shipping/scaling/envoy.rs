@@ -260,7 +260,9 @@ fn killed_host_fails_only_writes_in_flight() {
     setup.configure(3);
     let _proxy = setup.start_proxy();
     let mut clients = [setup.through_proxy(), setup.through_proxy(), setup.through_proxy()];
-    let (stop, rounds, errors) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let rounds = AtomicU64::new(0);
+    let errors = AtomicU64::new(0);
     let count = || {
         // The range that each counter may have.
         let mut possible = [(0, 0); COUNTERS];

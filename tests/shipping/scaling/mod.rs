@@ -67,14 +67,16 @@ fn killed_leaders_cause_no_error_and_counters_stay_exact() {
     let Some(mut clusters) = clusters(3) else { return };
     let proxy = Twemproxy::start(&config(&clusters));
     let keys = |protocol| (0..COUNTERS).map(move |number| format!("{protocol}/{number}"));
-    let (mut memcached, mut redis) = (proxy.memcached(), proxy.redis());
+    let mut memcached = proxy.memcached();
+    let mut redis = proxy.redis();
     for protocol in ["memcached", "redis"] {
         let before = clusters.each_ref().map(size);
         keys(protocol).for_each(|key| assert_eq!(memcached.set(&key, "0").unwrap(), "STORED"));
         assert!(clusters.iter().zip(before).all(|(cluster, before)| size(cluster) > before));
     }
 
-    let (stop, rounds) = (AtomicBool::new(false), [(); 2].map(|()| AtomicU64::new(0)));
+    let stop = AtomicBool::new(false);
+    let rounds = [(); 2].map(|()| AtomicU64::new(0));
     let count = |rounds: &AtomicU64, protocol, incr: &mut dyn FnMut(&str) -> String| {
         while !stop.load(Ordering::Relaxed) {
             let next = (rounds.load(Ordering::Relaxed) + 1).to_string();

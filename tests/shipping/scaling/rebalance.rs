@@ -45,9 +45,13 @@ fn dump(cluster: &TestCluster) -> BTreeSet<String> {
 fn growing_from_two_to_three_moves_only_the_keys_that_change_owner() {
     let Some(mut clusters) = clusters(3) else { return };
     let in_db_3 = |config: String| config.replace("redis: true", "redis: true\n  redis_db: 3");
-    let (old, new) = (in_db_3(config(&clusters[..2])), in_db_3(config(&clusters)));
-    let (proxy, keys, large) = (Twemproxy::start(&old), keys(200), "x".repeat(200_000));
-    let (mut memcached, mut redis) = (proxy.memcached(), proxy.redis());
+    let old = in_db_3(config(&clusters[..2]));
+    let new = in_db_3(config(&clusters));
+    let proxy = Twemproxy::start(&old);
+    let keys = keys(200);
+    let large = "x".repeat(200_000);
+    let mut memcached = proxy.memcached();
+    let mut redis = proxy.redis();
     fill(&mut redis, &keys);
     for n in 0..20 {
         assert_eq!(memcached.ask(format!("set m{n} {n} 9000 1\r\nv\r\n")).unwrap(), "STORED");
@@ -90,7 +94,8 @@ fn growing_from_two_to_three_moves_only_the_keys_that_change_owner() {
     assert!((keys.len() / 4..keys.len() / 2).contains(&gone.len()), "{done}");
 
     let proxy = Twemproxy::start(&new);
-    let (mut memcached, mut redis) = (proxy.memcached(), proxy.redis());
+    let mut memcached = proxy.memcached();
+    let mut redis = proxy.redis();
     assert_filled(&mut redis, &keys);
     for (n, before) in tokens.iter().enumerate() {
         assert_eq!(redis.ask(&format!("HGET h{n} f")), n.to_string());
@@ -133,7 +138,8 @@ fn rebalancing_with_the_refusals_works_once_exists_is_allowed() {
 
 /// The proxy places the keys, so none may count as misplaced.
 fn owners_are_those_of_the_proxy(clusters: &[TestCluster; 3]) {
-    let (shipped, keys) = (config(clusters), keys(100));
+    let shipped = config(clusters);
+    let keys = keys(100);
     let hashes = ["md5", "murmur", "fnv1_32", "fnv1a_32", "fnv1_64", "fnv1a_64"];
     let mut configs = hashes.map(|hash| shipped.replace("md5", hash)).to_vec();
     configs.extend([
@@ -153,7 +159,8 @@ fn owners_are_those_of_the_proxy(clusters: &[TestCluster; 3]) {
 }
 
 fn conflicts_need_a_choice(clusters: &[TestCluster; 3]) {
-    let (only_a, [mut a, mut b, _]) = (config(&clusters[..1]), clusters.each_ref().map(direct));
+    let only_a = config(&clusters[..1]);
+    let [mut a, mut b, _] = clusters.each_ref().map(direct);
     let drain = |more: &str| {
         rebalance(&clusters[0], &only_a, &format!("--drain {} {more}", clusters[1].lb_client()))
     };
@@ -173,7 +180,8 @@ fn conflicts_need_a_choice(clusters: &[TestCluster; 3]) {
 }
 
 fn collections_move(clusters: &[TestCluster; 3]) {
-    let (only_a, [mut a, mut b, mut c]) = (config(&clusters[..1]), clusters.each_ref().map(direct));
+    let only_a = config(&clusters[..1]);
+    let [mut a, mut b, mut c] = clusters.each_ref().map(direct);
     let drain = |more: &str| {
         rebalance(&clusters[0], &only_a, &format!("--drain {} {more}", clusters[1].lb_client()))
     };
@@ -201,7 +209,8 @@ fn collections_move(clusters: &[TestCluster; 3]) {
 }
 
 fn nothing_is_lost(clusters: &[TestCluster; 3]) {
-    let ([a, b, _], only_a) = (clusters, config(&clusters[..1]));
+    let [a, b, _] = clusters;
+    let only_a = config(&clusters[..1]);
     direct(a).expect(&[("SET k v", "+OK")]);
     for twin in [a.lb_client(), a.client_address("srv-1")] {
         rebalance(a, &only_a, &format!("--drain {twin}")).expect(2);
@@ -209,7 +218,8 @@ fn nothing_is_lost(clusters: &[TestCluster; 3]) {
     rebalance(a, &only_a.replace("md5", "crc16"), "").expect(2).complains("must be one of md5");
     assert_eq!(size(a), 1);
 
-    let (drain, large) = (format!("--drain {}", b.lb_client()), "x".repeat(900_000));
+    let drain = format!("--drain {}", b.lb_client());
+    let large = "x".repeat(900_000);
     for n in 0..8 {
         assert_eq!(direct(b).ask(&format!("SET large{n} {large}")), "+OK");
     }
@@ -228,7 +238,8 @@ fn nothing_is_lost(clusters: &[TestCluster; 3]) {
 }
 
 fn users_and_tls(mut clusters: [TestCluster; 3]) {
-    let (new, keys) = (config(&clusters), keys(10));
+    let new = config(&clusters);
+    let keys = keys(10);
     fill(&mut direct(&clusters[0]), &keys);
     let dir = clusters[0].cwd().to_owned();
     let made = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();

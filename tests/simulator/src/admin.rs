@@ -260,7 +260,9 @@ impl World {
     /// or with none.
     pub(crate) fn let_leave(&mut self, host: usize, length: Micros, rng: &mut Rng) {
         let Some(id) = self.hosts[host].disk.id else { return };
-        let (stray, starts_over, direct) = (rng.chance(500), rng.chance(500), rng.chance(300));
+        let stray = rng.chance(500);
+        let starts_over = rng.chance(500);
+        let direct = rng.chance(300);
         let way = rng.below(4);
         if !self.can_spare(host) {
             // The removal of one of two voters, for example, must be refused. This is not done

@@ -106,7 +106,8 @@ impl World {
         let Host { process: Some(process), disk, .. } = &self.hosts[host] else { return };
         let Some((index, is_without_snapshots)) = process.bounds.due() else { return };
         if disk.base < index {
-            let (first, count) = (disk.base + 1, disk.entries.len());
+            let first = disk.base + 1;
+            let count = disk.entries.len();
             let what = format!("h{host} keeps {count} entries from {first} on; {index} is overdue");
             return self.fail("the log stays bounded", what);
         }
@@ -124,8 +125,10 @@ impl World {
         let Host { process: Some(process), disk_mode, .. } = &mut self.hosts[host] else {
             return false;
         };
-        let (bounds, driver) = (&mut process.bounds, process.replica.driver());
-        let (node, keystore) = (driver.node(), driver.keystore());
+        let bounds = &mut process.bounds;
+        let driver = process.replica.driver();
+        let node = driver.node();
+        let keystore = driver.keystore();
         let has_stood_still = now - std::mem::replace(&mut bounds.last_turn, now) > LOOK_EVERY / 2;
         if has_stood_still || *disk_mode != DiskMode::Fine || node.is_installing() {
             bounds.allow_until(now + LOOK_EVERY);
@@ -139,7 +142,8 @@ impl World {
         }
         bounds.next_look = now + LOOK_EVERY;
 
-        let (status, written) = (node.status(), process.ports.reasons.written);
+        let status = node.status();
+        let written = process.ports.reasons.written;
         let done = keystore.applied().min(status.durable);
         if bounds.filled_at.take_if(|last| done >= *last).is_some() {
             bounds.strides.push((now, done));

@@ -203,7 +203,8 @@ impl ClientPort {
     ) -> (Batch, Arc<Slip>) {
         self.open.borrow_mut().insert(batch);
         self.held.fetch_add(bytes, Ordering::Relaxed);
-        let (held, answers) = (Arc::clone(&self.held), Arc::clone(&self.answers));
+        let held = Arc::clone(&self.held);
+        let answers = Arc::clone(&self.answers);
         let slip = Arc::new(Slip { batch, bytes: bytes.into(), held, answers });
         (Batch::new(requests, BytesMut::new(), bytes, slip.clone()), slip)
     }
@@ -249,7 +250,8 @@ impl ClientPort {
 
     /// Checks how often batches were sent since the last tick.
     pub(crate) fn count(&mut self) -> Result<(), String> {
-        let (sent, there) = (std::mem::take(&mut self.sent), self.there);
+        let sent = std::mem::take(&mut self.sent);
+        let there = self.there;
         let (out, parked) = self.waiting();
         self.there = (out + parked) as u64;
         // One more for the session.

@@ -63,9 +63,12 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(plan: &Plan) -> Self {
-        let (bytes, may_rot) = (plan.history_bytes(), plan.faults.has(Fault::MemoryRot));
+        let bytes = plan.history_bytes();
+        let may_rot = plan.faults.has(Fault::MemoryRot);
         let watched = Record { limits: (bytes, bytes), may_rot, ..Record::default() };
-        let (seed, transactions, plan) = (plan.seed, Workload::new(plan), &plan.work);
+        let seed = plan.seed;
+        let transactions = Workload::new(plan);
+        let plan = &plan.work;
         let client = |number| Client { rng: Rng::new(seed, 100 + number), token: None };
         Clients {
             clients: (0..plan.clients as u64).map(client).collect(),
@@ -166,7 +169,8 @@ impl Clients {
             self.history.client_sessions.push(session);
             return self.open_session(session);
         }
-        let (is_named, first) = (self.names.names_next(client), self.history.ops.len() as OpId);
+        let is_named = self.names.names_next(client);
+        let first = self.history.ops.len() as OpId;
         let workload = self.transactions.as_mut();
         let actions = match workload.and_then(|workload| workload.next(client, first, is_named)) {
             Some(batch) => batch.into_iter().map(|it| (Action::Transaction(it), false)).collect(),

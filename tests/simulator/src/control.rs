@@ -150,7 +150,8 @@ impl World {
     /// Opens a link: the other end has answered, if it could.
     pub(crate) fn link_up(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get(&number) else { return };
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         if !link.host_end || !self.lbs[lb].is_up() || !self.gets_through(host, lb) {
             return self.end_link(number);
         }
@@ -161,10 +162,12 @@ impl World {
     fn open_link(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get_mut(&number) else { return };
         link.lb_end = true;
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         let at = &self.hosts[host];
         let info = at.member_info();
-        let (folder, peer) = (info.folder, info.peer);
+        let folder = info.folder;
+        let peer = info.peer;
         let from = match (at.disk.cluster, at.disk.id) {
             (Some(cluster), Some(id)) => {
                 let id = cluster::ids::ServerId(id.0);
@@ -211,7 +214,8 @@ impl World {
 
     fn mind_link(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get(&number) else { return };
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         let speaks = self.speaks(host);
         let well = self.gets_through(host, lb) && speaks;
         let Some(link) = self.control.links.get_mut(&number) else { return };
@@ -245,7 +249,8 @@ impl World {
     /// Tells the load balancer that a link is closed.
     pub(crate) fn lb_link_down(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get_mut(&number) else { return };
-        let (lb, knew) = (link.lb, std::mem::take(&mut link.lb_end));
+        let lb = link.lb;
+        let knew = std::mem::take(&mut link.lb_end);
         link.frames.pipe.closed.set(true);
         if !link.host_end {
             self.control.links.remove(&number);
@@ -303,7 +308,8 @@ impl World {
     fn report(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get_mut(&number) else { return };
         link.report_at = self.now + micros(REPORT_INTERVAL);
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         if let Some(report) = self.report_of(host, lb) {
             self.say_to_lb(number, ToLb::Report(Box::new(report)));
         }
@@ -378,7 +384,8 @@ impl World {
     /// Delivers the oldest message to a host.
     pub(crate) fn reaches_host(&mut self, number: LinkId) {
         let Some(link) = self.control.links.get_mut(&number) else { return };
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         if !link.host_end {
             return;
         }

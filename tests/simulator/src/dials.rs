@@ -37,7 +37,8 @@ impl World {
     /// Queues the next step of the watch that a host has now.
     pub(crate) fn dial_after(&mut self, host: usize, pause: Micros, dial: Dial) {
         let Some(process) = &self.hosts[host].process else { return };
-        let (life, number) = (self.hosts[host].life, process.ports.watches);
+        let life = self.hosts[host].life;
+        let number = process.ports.watches;
         self.queue.push(self.now + pause, Event::Dial { host, life, number, dial });
     }
 
@@ -102,8 +103,8 @@ impl World {
         let now = self.now;
         let watching = self.watching(host).filter(|watching| watching.leader.id == id);
         if let Some(since) = watching.and_then(|watching| watching.connected.take()) {
-            let (after, lasted) =
-                (self.network.client_latency(), Duration::from_micros(now - since));
+            let after = self.network.client_latency();
+            let lasted = Duration::from_micros(now - since);
             self.dial_after(host, after, Dial::Ends(Dialled::Closed(lasted)));
         }
     }

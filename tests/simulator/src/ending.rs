@@ -164,7 +164,8 @@ impl World {
                 }
             }
             Stage::Steady { since, term } => {
-                let (since, term) = (*since, *term);
+                let since = *since;
+                let term = *term;
                 if self.members().any(|host| self.term_of(host) != term) {
                     let what = format!("term {term} did not last, though no fault was left");
                     return self.fail("leadership is steady", what);
@@ -418,7 +419,8 @@ impl World {
 
     fn verdict(&self) -> Result<Counts, Violation> {
         let history = &self.clients.history;
-        let (log, memory_bytes) = (&self.out.watch.log, self.plan.work.memory_bytes);
+        let log = &self.out.watch.log;
+        let memory_bytes = self.plan.work.memory_bytes;
         let (model, counts) =
             witness::check(history, log, self.plan.session_limits(), memory_bytes)?;
         // No order of requests explains why an item was evicted.
@@ -441,7 +443,8 @@ impl World {
         const RULE: &str = "replicas hold the same";
         let Some(driver) = self.hosts[host].driver() else { return Ok(()) };
         let keystore = driver.keystore();
-        let (count, cas) = (keystore.len(), keystore.cas_counter());
+        let count = keystore.len();
+        let cas = keystore.cas_counter();
         if (count, cas) != (model.counted() as u64, model.cas) {
             let what = format!(
                 "h{host} has {count} items and cas {cas}, the log leads to {} and {}",

@@ -126,7 +126,9 @@ impl Write {
         let name = key_name(key);
         match self {
             Write::Store { verb, value, exptime, .. } => {
-                let (verb, exptime, value) = (*verb, *exptime, value.clone());
+                let verb = *verb;
+                let exptime = *exptime;
+                let value = value.clone();
                 Operation::Store(Store { verb, key: name, flags: number, exptime, value })
             }
             Write::Delete => {
@@ -138,7 +140,8 @@ impl Write {
             Write::Touch { ends } => {
                 let mut keys = BytesMut::new();
                 pack_key(&name, &mut keys);
-                let (fetch, exptime) = (Fetch::Outcome, exptime(number, *ends));
+                let fetch = Fetch::Outcome;
+                let exptime = exptime(number, *ends);
                 Operation::Touch(Touch { fetch, exptime, keys: keys.freeze() })
             }
             Write::Invalidate => {

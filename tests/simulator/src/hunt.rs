@@ -64,7 +64,9 @@ impl Hunt {
         std::thread::scope(|scope| {
             let (reports, results) = mpsc::channel();
             for _ in 0..self.jobs.max(1) {
-                let (reports, next, limit) = (reports.clone(), &next, &limit);
+                let reports = reports.clone();
+                let next = &next;
+                let limit = &limit;
                 let work = move || {
                     while until.is_none_or(|until| Instant::now() < until) {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -148,7 +150,8 @@ pub fn shrink(options: Options, report: &Report) -> (Options, Report) {
         }
     }
     // Failures do not always depend on the end of the faults in this way, but often enough.
-    let (mut low, mut high) = (0, best.1.faults_end_us);
+    let mut low = 0;
+    let mut high = best.1.faults_end_us;
     while high - low > 50_000 {
         // Whole milliseconds, as on the command line.
         let middle = (low + (high - low) / 2) / 1_000 * 1_000;

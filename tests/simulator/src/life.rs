@@ -123,7 +123,8 @@ impl World {
         self.clients.history.loads.push((self.out.watch.moment(), keystore.applied()));
         keystore.limit_sessions(self.plan.session_limits());
         let memory_bytes = self.plan.work.memory_bytes;
-        let (rng, all) = (&mut Rng::new(self.plan.seed, 177), EvictionPolicy::ALL);
+        let rng = &mut Rng::new(self.plan.seed, 177);
+        let all = EvictionPolicy::ALL;
         let of_all_keys: Vec<_> =
             all.into_iter().filter(|it| it.evicts() && !it.is_volatile()).collect();
         keystore.set_limits(KeystoreLimits { memory_bytes, policy: *rng.pick(&of_all_keys) });
@@ -334,7 +335,8 @@ impl World {
         let own = self.hosts[host].disk.id;
         let (Some(&other), Some(own)) = (self.homes.get(&peer), own) else { return };
         self.links.lose((host, other), self.now);
-        let (at, life) = (self.now + self.network.client_latency(), self.hosts[other].life);
+        let at = self.now + self.network.client_latency();
+        let life = self.hosts[other].life;
         self.queue.push(at, Event::LinkLost { host: other, life, peer: own });
     }
 

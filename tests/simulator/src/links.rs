@@ -72,7 +72,8 @@ impl World {
             if !is_up {
                 continue;
             }
-            let (from, to) = ((host, id), (home, to));
+            let from = (host, id);
+            let to = (home, to);
             let late = self.out.paths.delay(self.now, (host, home), &mut self.disk_rng);
             let [first, second] = self.network.send(self.now, (host, home), lane, late);
             let arrivals = usize::from(first.is_some()) + usize::from(second.is_some());
@@ -128,7 +129,8 @@ impl World {
     fn accepts(&mut self, at: usize, of: usize) -> bool {
         let process = |host: usize| self.hosts[host].process.as_ref();
         let (Some(here), Some(there)) = (process(at), process(of)) else { return false };
-        let (id, party) = (there.id, there.party.clone());
+        let id = there.id;
+        let party = there.party.clone();
         let acknowledged = here.replica.acknowledged(id);
         let checked = here.ports.gate.check(&party, acknowledged, None);
         match checked {

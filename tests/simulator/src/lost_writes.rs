@@ -123,7 +123,8 @@ impl World {
     pub(crate) fn turns_away(&mut self, at: usize, host: usize, starts: &Driver) -> bool {
         let Some(process) = &self.hosts[at].process else { return false };
         let id = starts.node().id();
-        let (acknowledged, disk) = (process.replica.acknowledged(id), reached(starts));
+        let acknowledged = process.replica.acknowledged(id);
+        let disk = reached(starts);
         self.out
             .watch
             .trace

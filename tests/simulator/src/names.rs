@@ -106,7 +106,8 @@ impl Names {
         let Some(naming) = self.of(client) else { return };
         let first_sequence = naming.next_sequence;
         naming.next_sequence += count as u64;
-        let (session, done_below) = (naming.session, first_sequence);
+        let session = naming.session;
+        let done_below = first_sequence;
         let ids = WriteIds { session, first_sequence, done_below, again: false };
         self.named.insert(batch, (ids, 1));
     }

@@ -462,7 +462,8 @@ fn draw_work(rng: &mut Rng) -> WorkPlan {
 /// How items end other than by deletes: they expire or become stale, are cleared away together, or
 /// are evicted, because in some runs there is room for a few only.
 fn draw_ends(seed: u64, drawn: &WorkPlan) -> WorkPlan {
-    let (rng, memory) = (&mut Rng::new(seed, 13), &mut Rng::new(seed, 17));
+    let rng = &mut Rng::new(seed, 13);
+    let memory = &mut Rng::new(seed, 17);
     let work = WorkPlan {
         mortals: *rng.pick(&[0, 1, 3]),
         clear_permille: *rng.pick(&[0, 15, 60]),

@@ -231,7 +231,8 @@ impl World {
 
     fn check_lags(&mut self, host: usize) {
         let Some(driver) = self.hosts[host].driver() else { return };
-        let (lags, life) = (&driver.published().standbys, self.hosts[host].life);
+        let lags = &driver.published().standbys;
+        let life = self.hosts[host].life;
         if self.regions.lags[host] == *lags {
             return;
         }

@@ -59,7 +59,10 @@ impl Plan {
             elsewhere_permille: if leaders { 100 } else { 800 },
             ..self.work
         };
-        let (hosts, lbs, dead_after, fault_length) = (servers, 0, 0, 300 * MS);
+        let hosts = servers;
+        let lbs = 0;
+        let dead_after = 0;
+        let fault_length = 300 * MS;
         Plan {
             servers,
             hosts,

@@ -308,7 +308,8 @@ impl World {
 
     fn frame_reaches_host(&mut self, number: LinkId) {
         let Some(link) = self.control.link(number).filter(|link| link.host_end) else { return };
-        let (host, lb) = (link.host, link.lb);
+        let host = link.host;
+        let lb = link.lb;
         let at = &self.hosts[host];
         // The server returns under another id, and the frame waits for that.
         let begins_anew = at.process.is_none() && at.disk.id.is_some();

@@ -110,7 +110,8 @@ pub fn run(options: Options) -> Report {
         plan.faults_end = plan.faults_end.min(end);
         plan.churn_until = plan.churn_until.min(end);
     }
-    let (servers, faults_end_us) = (plan.servers, plan.faults_end.max(plan.churn_until));
+    let servers = plan.servers;
+    let faults_end_us = plan.faults_end.max(plan.churn_until);
     let mut world = World::new(plan, options.faults, options.bug, options.trace);
     let play = || match crate::connection::play(options.seed) {
         Ok(_) => world.play(),

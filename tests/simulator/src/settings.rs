@@ -76,7 +76,8 @@ impl World {
     /// Checks the settings that a server has applied, and those that it obeys.
     pub(crate) fn check_settings(&mut self, host: usize) {
         let Some(process) = &self.hosts[host].process else { return };
-        let (driver, seen) = (process.replica.driver(), &mut self.settings_seen);
+        let driver = process.replica.driver();
+        let seen = &mut self.settings_seen;
         let (in_force, is_confirmed) = process.replica.cluster_settings();
         let owed = *seen.owed.entry(driver.node().id()).or_insert(seen.acknowledged.len());
         let lacks = |change: &&Change| is_confirmed && !in_force.has_applied(change);

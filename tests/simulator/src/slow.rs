@@ -327,7 +327,8 @@ impl World {
             return self.fail("leadership leaves a slow leader once, and no other", what);
         }
         const RULE: &str = "a slow server costs clients no time";
-        let (before, after) = (self.slowest(0..ONSET), self.slowest(NOTICED..END));
+        let before = self.slowest(0..ONSET);
+        let after = self.slowest(NOTICED..END);
         let is_everywhere = matches!(slow, Slow::Crowd | Slow::Network);
         if !is_everywhere && after > 2 * before.max(NEGLIGIBLE) {
             let what = format!("{slow:?}: p99 was {before} us, and is {after} us");

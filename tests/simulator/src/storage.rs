@@ -247,7 +247,8 @@ impl World {
         let chunks = &mut self.hosts[host].process.as_mut()?.ports.chunks;
         let task = chunks.pop_front()?;
         if !chunks.is_empty() {
-            let (at, life) = (self.now + self.chunk_latency(host), self.hosts[host].life);
+            let at = self.now + self.chunk_latency(host);
+            let life = self.hosts[host].life;
             self.queue.push(at, Event::Chunk { host, life });
         }
         Some(task)
@@ -280,7 +281,8 @@ impl World {
         let offset = if meta.index == index { offset } else { 0 };
         let from = bytes.len().min(offset as usize);
         let end = bytes.len().min(from + most);
-        let (data, done) = (bytes[from..end].to_vec(), from < end && end == bytes.len());
+        let data = bytes[from..end].to_vec();
+        let done = from < end && end == bytes.len();
         process.ports.sent.insert(peer, (meta.clone(), bytes));
         Ok(Chunk { meta, offset, data, done })
     }
@@ -296,7 +298,8 @@ impl World {
         done: bool,
     ) -> Option<Input> {
         let disk = &mut self.hosts[host].disk;
-        let (index, offset) = (meta.index, offset as usize);
+        let index = meta.index;
+        let offset = offset as usize;
         if offset == 0 {
             disk.arriving = Some((meta.clone(), Vec::new()));
         }

@@ -97,7 +97,8 @@ impl World {
             return self.queue.push(at, Event::Answer { batch, answer: Answer::Refused });
         };
         if let Some(requests) = self.requests.get(&batch) {
-            let (ids, bytes) = (self.clients.ids(batch), requests.len() * REQUEST_BYTES);
+            let ids = self.clients.ids(batch);
+            let bytes = requests.len() * REQUEST_BYTES;
             let input = Input::Client(process.ports.batch(batch, ids, requests.clone(), bytes));
             self.lone_write = self.arrives_alone(host, batch).then_some(batch);
             self.give(host, input);

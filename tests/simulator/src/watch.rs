@@ -166,7 +166,8 @@ impl Watch {
                 if let Body::Membership(membership) = &entry.body {
                     self.change_membership(entry.index, entry.term, membership);
                 }
-                let (term, body) = (entry.term, entry.body.clone());
+                let term = entry.term;
+                let body = entry.body.clone();
                 self.log.push(Applied { term, body, moment });
             }
         }
@@ -199,7 +200,8 @@ impl Watch {
         if let Err(violation) = self.repairs.check(&self.membership.1, membership) {
             self.fail(violation);
         }
-        let (before, after) = (self.membership.1.voters().count(), membership.voters().count());
+        let before = self.membership.1.voters().count();
+        let after = membership.voters().count();
         if before >= MIN_VOTERS && after < MIN_VOTERS {
             let what = format!("{before} became {after}, in the membership {index}");
             self.fail(Violation::new("two voters remain", what));

@@ -194,7 +194,8 @@ impl World {
             // Often at the moment when the first members learn of the cluster.
             let at = self.founding_time() + rng.below(100_000 + 4 * self.plan.network.latency);
             let length = rng.around(self.plan.fault_length);
-            let (loses, forgets) = (rng.chance(500), rng.chance(500));
+            let loses = rng.chance(500);
+            let forgets = rng.chance(500);
             if loses {
                 self.queue.push(at, Event::LbLost { lb: 0, length, forgets });
             }
@@ -270,7 +271,8 @@ impl World {
                 self.operators.handed_on -= usize::from(lane == Lane::Control);
                 let is_there = |p: &Process| p.id == to.1;
                 if self.hosts[to.0].process.as_ref().is_some_and(is_there) {
-                    let (from, lane) = (from.1, lane.of_link());
+                    let from = from.1;
+                    let lane = lane.of_link();
                     let input = control::Input::Frame { from, lane, frame };
                     self.give(to.0, Input::Replica { input, chain });
                 }

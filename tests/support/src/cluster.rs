@@ -162,7 +162,8 @@ impl TestCluster {
     /// A second load balancer, which is in no server's list unless it is
     /// named; its addresses for clients and servers, and its process.
     pub fn another_lb(&self, name: &str) -> (SocketAddr, SocketAddr, Process) {
-        let (client, server) = (free_port(), free_port());
+        let client = free_port();
+        let server = free_port();
         let args = words(&format!(
             "addlb --foreground --announce --dir {} --name {name} --cport {client} \
              --sport {server} --expect {}",

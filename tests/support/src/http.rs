@@ -39,7 +39,8 @@ pub fn send(address: SocketAddr, request: &[u8]) -> io::Result<Answer> {
 
 /// The whole answer to `METHOD PATH` in HTTP/1.0 without any header, as haproxy asks.
 pub fn plain(address: SocketAddr, request: &str) -> io::Result<String> {
-    let (mut stream, mut answer) = (open(address)?, String::new());
+    let mut stream = open(address)?;
+    let mut answer = String::new();
     stream.write_all(format!("{request} HTTP/1.0\r\n\r\n").as_bytes())?;
     stream.read_to_string(&mut answer)?;
     Ok(answer)

@@ -385,7 +385,8 @@ impl Kubernetes {
                 let to = pods.iter().enumerate();
                 let to: Vec<_> =
                     to.map(|(turn, pod)| format!("{turn} : {net}{}", pod.number)).collect();
-                let (count, to) = (to.len(), to.join(", "));
+                let count = to.len();
+                let to = to.join(", ");
                 let from = format!("{nft} daddr {ip} {protocol} dport {number}");
                 rules += &format!(
                     "add rule {nft} services led {from} dnat to numgen random mod {count} map {{ {to} }}\n"

@@ -47,7 +47,8 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = (0..writers)
             .map(|writer| {
-                let (stop, connect) = (stop.clone(), connect.clone());
+                let stop = stop.clone();
+                let connect = connect.clone();
                 std::thread::spawn(move || write(connect, &format!("{keys}-{writer}"), &stop))
             })
             .collect();

@@ -39,7 +39,8 @@ impl Network {
         }
         let mut network = Network { hub, nodes: Vec::new(), places: Vec::new() };
         for number in 1..=places {
-            let (node, hub) = (Namespace::create()?, &network.hub);
+            let node = Namespace::create()?;
+            let hub = &network.hub;
             let ip = Ipv4Addr::new(10, 77, 0, 10 + number as u8);
             let name = node.name();
             hub.ip(&format!("link add node{number} type veth peer name eth0 netns {name}"))?;

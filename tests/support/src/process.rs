@@ -144,7 +144,8 @@ impl Said {
 
     /// The next line that contains `text`.
     pub fn wait_for(&self, text: &str) -> String {
-        let (until, mut others) = (Instant::now() + PATIENCE, Vec::new());
+        let until = Instant::now() + PATIENCE;
+        let mut others = Vec::new();
         loop {
             match self.0.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) if line.contains(text) => return line,
@@ -179,7 +180,8 @@ pub fn is_stopped(pid: u32) -> bool {
 pub fn is_alive(pid: u32) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
     let mut fields = stat.rsplit(')').next().unwrap_or("").split_whitespace();
-    let (state, threads) = (fields.next(), fields.nth(16));
+    let state = fields.next();
+    let threads = fields.nth(16);
     // The first thread may have ended while others still hold the sockets.
     state != Some("Z") || threads.is_some_and(|threads| !matches!(threads, "0" | "1"))
 }

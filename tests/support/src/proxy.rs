@@ -38,7 +38,8 @@ impl Proxy {
             socket.set_read_timeout(Some(LOOK)).unwrap();
             socket
         };
-        let (near, far) = (socket(), socket());
+        let near = socket();
+        let far = socket();
         far.connect(to).unwrap();
         let wire = Arc::new(Wire {
             near,
@@ -47,7 +48,8 @@ impl Proxy {
             is_cut: AtomicBool::new(false),
             ends: AtomicBool::new(false),
         });
-        let (there, back) = (Arc::clone(&wire), Arc::clone(&wire));
+        let there = Arc::clone(&wire);
+        let back = Arc::clone(&wire);
         let threads = vec![
             std::thread::spawn(move || there.carry(Wire::there)),
             std::thread::spawn(move || back.carry(Wire::back)),

@@ -59,8 +59,10 @@ impl Beats {
 impl Pulse {
     /// Starts with the first address, and uses the next one after each broken connection.
     pub fn start(addresses: Vec<SocketAddr>) -> Pulse {
-        let (stop, beats) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let (told, counted) = (stop.clone(), beats.clone());
+        let stop = Arc::<AtomicBool>::default();
+        let beats = Arc::<AtomicU64>::default();
+        let told = stop.clone();
+        let counted = beats.clone();
         let client = std::thread::spawn(move || write(&addresses, &told, &counted));
         Pulse { stop, beats, client }
     }

@@ -85,7 +85,8 @@ impl Release {
         if source.exists() {
             return Some(source);
         }
-        let (archive, side) = (dir.join("source.tar"), dir.join("source.tmp"));
+        let archive = dir.join("source.tar");
+        let side = dir.join("source.tmp");
         let mut git = Command::new("git");
         git.current_dir(crate::root()).args(["archive", self.commit, "--output"]);
         let why = match git.arg(&archive).output() {

@@ -75,7 +75,8 @@ impl Stock {
         let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let ca = params.self_signed(&key).unwrap();
-        let (issuer, key) = (rcgen::Issuer::new(params, key), rcgen::KeyPair::generate().unwrap());
+        let issuer = rcgen::Issuer::new(params, key);
+        let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let own = params.signed_by(&key, &issuer).unwrap().pem() + &key.serialize_pem();
         let users = "app:secret\nother:word\n".to_owned();

@@ -20,8 +20,10 @@ impl Terminal {
         program.stdin(terminal.slave.try_clone().unwrap());
         program.stderr(terminal.slave.try_clone().unwrap());
         let program = program.stdout(terminal.slave).spawn().unwrap();
-        let (keys, screen) = (File::from(terminal.master), Arc::new(Mutex::new(String::new())));
-        let (mut output, shown) = (keys.try_clone().unwrap(), Arc::clone(&screen));
+        let keys = File::from(terminal.master);
+        let screen = Arc::new(Mutex::new(String::new()));
+        let mut output = keys.try_clone().unwrap();
+        let shown = Arc::clone(&screen);
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             // An error when the program has ended.

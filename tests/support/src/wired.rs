@@ -37,7 +37,9 @@ impl Wired {
 
     pub fn start_server(&mut self, name: &str) {
         let wire = Proxy::to(self.cluster.lb_server());
-        let (client, server, lb) = (free_port(), free_port(), wire.address());
+        let client = free_port();
+        let server = free_port();
+        let lb = wire.address();
         let options = format!("--cport {client} --sport {server} --join {lb} {}", self.options);
         self.cluster.start_server_as(&self.prefix, name, &options);
         self.wires.insert(name.to_owned(), wire);
@@ -63,7 +65,8 @@ impl Wired {
 
     /// An order of an operator, by way of the load balancer.
     pub fn order(&self, line: &str) -> Finished {
-        let (dir, lb) = (self.cluster.home(), self.cluster.lb_client());
+        let dir = self.cluster.home();
+        let lb = self.cluster.lb_client();
         self.cluster.store(&format!("{line} --dir {} --lb {lb}", dir.display()))
     }
 }

@@ -188,7 +188,8 @@ impl Browsed<'_> {
         let last = start.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
         let numbers = [count, count + 1, last].map(|number| number.to_string());
         let [scanned, ranged, last] = numbers.each_ref().map(String::as_bytes);
-        let (key, at) = (self.key, start.at.as_bytes());
+        let key = self.key;
+        let at = start.at.as_bytes();
         let words: &[&[u8]] = match self.item_type {
             ItemType::String => return Ok(Page::default()),
             ItemType::List => &[b"lrange", key, at, last],

@@ -76,7 +76,8 @@ pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
         Some(pattern) => pattern_of(&pattern)?,
         None => prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect(),
     };
-    let (mut cursor, mut rows) = (Bytes::from(cursor.unwrap_or("0".to_owned())), Vec::new());
+    let mut cursor = Bytes::from(cursor.unwrap_or("0".to_owned()));
+    let mut rows = Vec::new();
     for _ in 0..PAGE_SCANS {
         let page =
             call(&node, db, &[b"scan", &cursor, b"match", &pattern, b"count", b"1000"]).await?;
@@ -120,7 +121,8 @@ async fn describe(
         };
         let bytes = if let Reply::Integer(bytes) = length { Some(bytes) } else { None };
         let is_plain = name == ItemType::String.name() && is_plain_key(db.into(), key);
-        let (encoded, name) = (STANDARD.encode(key), String::from_utf8_lossy(name));
+        let encoded = STANDARD.encode(key);
+        let name = String::from_utf8_lossy(name);
         let row = || json!({ "key": encoded, "type": name, "bytes": bytes, "ttl_ms": ttl_ms });
         (with_plain || !is_plain).then(|| (*key, row()))
     });

@@ -67,7 +67,8 @@ impl Exposition {
     pub(crate) fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.head(name, Type::Histogram, help);
         // Read the sum first, so that it never includes more observations than the buckets do.
-        let (sum, durations) = (histogram.sum().as_secs_f64(), histogram.durations());
+        let sum = histogram.sum().as_secs_f64();
+        let durations = histogram.durations();
         let mut so_far = 0;
         for (bound_us, count) in durations.buckets() {
             so_far += count;

@@ -135,7 +135,8 @@ fn written_to_disk(disk: WrittenToDisk, counters: &Counters, text: &mut Expositi
     text.gauge("store_log_segments", "Segments of the log.", disk.log_segments);
     text.counter("store_checkpoints_total", CHECKPOINTS, disk.checkpoints);
     text.gauge("store_checkpoint_last_bytes", CHECKPOINT_BYTES, disk.checkpoint_bytes);
-    let (at, took) = (disk.checkpoint_at_ms, disk.checkpoint_took_ms);
+    let at = disk.checkpoint_at_ms;
+    let took = disk.checkpoint_took_ms;
     text.gauge("store_checkpoint_last_timestamp_seconds", CHECKPOINT_AT, seconds(at));
     text.gauge("store_checkpoint_last_duration_seconds", CHECKPOINT_TOOK, seconds(took));
 }

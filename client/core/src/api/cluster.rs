@@ -523,7 +523,8 @@ mod tests {
     #[tokio::test]
     async fn client_reconnects_to_new_leader() {
         clock::start();
-        let (old, new) = (Fake::store(), Fake::store());
+        let old = Fake::store();
+        let new = Fake::store();
         let named = servers(&[&old]);
         let lb = Fake::lb(&named);
         let cluster = Cluster::new(vec![refusing_address(), lb.address], patient());

@@ -77,7 +77,8 @@ impl Cluster {
         next: Option<&[u8]>,
     ) -> Result<ListedPage, Error> {
         let flags = format!("{flags} e");
-        let (mut next, mut empty_pages) = (next.map(<[u8]>::to_vec), 0);
+        let mut next = next.map(<[u8]>::to_vec);
+        let mut empty_pages = 0;
         while empty_pages < MAX_EMPTY_PAGES {
             let page = self.page(keys, prefix, flags.trim(), next.as_deref()).await?;
             if !page.items.is_empty() || page.next.is_none() {

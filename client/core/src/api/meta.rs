@@ -177,7 +177,8 @@ impl MetaGet {
         line.flag("T", touch);
         line.flag("N", vivify);
         line.flag("R", recache);
-        let (bytes, expect) = (line.end(None), Expect::Meta { max_value_bytes });
+        let bytes = line.end(None);
+        let expect = Expect::Meta { max_value_bytes };
         Ok(match (touch, vivify, recache) {
             (None, None, None) => Call::read(bytes, expect),
             _ => Call::write(bytes, expect),

@@ -286,7 +286,8 @@ impl<'a> Load<'a> {
     fn scan(&mut self, index: usize, filled: usize, now: Instant) -> bool {
         let lane = &mut self.lanes[index];
         let input = &self.input[..filled];
-        let (mut at, mut succeeded) = (0, false);
+        let mut at = 0;
+        let mut succeeded = false;
         while let Some(flight) = lane.flights.get(lane.answered) {
             let key = (self.workload.keys(), flight.key);
             match lane.scanner.next(flight.kind, key, input, &mut at) {

@@ -139,7 +139,8 @@ fn fill_and_measure(
 /// Deletes the benchmark's keys. The load generator does not retry requests lost in a failover, so
 /// this repeats the deletion until no keys remain or it stops making progress.
 fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
-    let (mut left, mut since) = (keys.left(), Instant::now());
+    let mut left = keys.left();
+    let mut since = Instant::now();
     while left > 0 && since.elapsed() < CLEAN_UP_TIMEOUT {
         let deletes = Plan {
             pipeline: PREFILL_PIPELINE.min(1 + left as usize / plan.connections),

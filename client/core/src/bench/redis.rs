@@ -46,7 +46,8 @@ pub(super) fn forms(
     value: &str,
     ttl_s: Option<u64>,
 ) -> [Form; 3] {
-    let (key, value) = (&vec![KEY_BYTE; key_bytes][..], value.as_bytes());
+    let key = &vec![KEY_BYTE; key_bytes][..];
+    let value = value.as_bytes();
     let second = &[key, b":2"].concat()[..];
     let (mut get, mut delete): (Vec<&[u8]>, Vec<&[u8]>) = (vec![b"GET", key], vec![b"DEL", key]);
     let mut write: Vec<Vec<&[u8]>> = match plan.workload {

@@ -148,7 +148,9 @@ mod tests {
         piece: usize,
     ) -> Vec<String> {
         let keys = Keys::new(1, 10);
-        let (mut kept, mut found, mut expected) = (Vec::new(), Vec::new(), kinds.iter().copied());
+        let mut kept = Vec::new();
+        let mut found = Vec::new();
+        let mut expected = kinds.iter().copied();
         let mut current = expected.next();
         for part in input.chunks(piece) {
             kept.extend_from_slice(part);

@@ -108,7 +108,9 @@ impl Sampler {
     pub fn new(plan: &Plan, shape: &Shape) -> Self {
         let or =
             |shares: &Option<Shares>, only| shares.clone().map_or(vec![(only, 1.0)], |it| it.0);
-        let (mut kinds, mut bounds, mut sum) = (Vec::new(), Vec::new(), 0.0);
+        let mut kinds = Vec::new();
+        let mut bounds = Vec::new();
+        let mut sum = 0.0;
         for (bytes, of_size) in or(&shape.value_sizes, plan.value_size as u64) {
             for (ttl, of_ttl) in or(&shape.ttls, 0) {
                 sum += of_size * of_ttl;

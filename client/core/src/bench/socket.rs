@@ -43,7 +43,8 @@ impl Socket {
         access: &Access,
         redis: Option<&RedisPlan>,
     ) -> io::Result<Socket> {
-        let (logins, tls) = (access.logins(), access.tls(at)?);
+        let logins = access.logins();
+        let tls = access.tls(at)?;
         if !logins.is_empty() || tls.is_some() || redis.is_some() {
             stream.set_nonblocking(false)?;
             stream.set_read_timeout(Some(SETUP_TIMEOUT))?;
@@ -136,7 +137,8 @@ fn prepare_redis(
 /// Sends a request and reads one line of reply.
 fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
-    let (mut answer, mut byte) = (Vec::new(), [0]);
+    let mut answer = Vec::new();
+    let mut byte = [0];
     while byte != *b"\n" && answer.len() < MAX_REPLY_LINE_BYTES {
         stream.read_exact(&mut byte)?;
         answer.extend(byte);

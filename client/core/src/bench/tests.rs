@@ -167,7 +167,8 @@ fn run_counts_errors_and_continues() {
 
 #[test]
 fn the_load_follows_the_leader() {
-    let (old, new) = (Fake::store(), Fake::store());
+    let old = Fake::store();
+    let new = Fake::store();
     let named = Arc::new(Mutex::new(vec![old.address, new.address]));
     let lb = Fake::lb(&named);
     let time = Duration::from_secs(60);

@@ -153,7 +153,8 @@ impl AccessArgs {
                 let why = "--tls-name must be a host name or an address, without a port";
                 io::Error::new(io::ErrorKind::InvalidInput, why)
             })?;
-        let (tls, authorities) = (Some((Arc::new(config).into(), name)), Some(authorities));
+        let tls = Some((Arc::new(config).into(), name));
+        let authorities = Some(authorities);
         Ok(Access { user, tls, authorities, own_flaw, ..Access::default() })
     }
 }

@@ -481,7 +481,8 @@ mod tests {
         );
         assert_eq!(Line::parse(b"STAT pid 7 8"), Line::Stat { name: b"pid", value: b"7 8" });
         assert_eq!(Line::parse(b"ERROR"), Line::Error(b""));
-        let (status, flags) = (Status::Done, &b"f1 t-1"[..]);
+        let status = Status::Done;
+        let flags = &b"f1 t-1"[..];
         assert_eq!(Line::parse(b"VA 3 f1 t-1"), Line::Meta { status, bytes: Some(3), flags });
         assert_eq!(Line::parse(b"SERVER_ERROR a b"), Line::ServerError(b"a b"));
     }

@@ -195,7 +195,8 @@ mod tests {
     async fn discovery_skips_hung_load_balancer() {
         clock::start();
         let store = Fake::store();
-        let (hung, lb) = (silent(), Fake::lb(&servers(&[&store])));
+        let hung = silent();
+        let lb = Fake::lb(&servers(&[&store]));
         let cluster = Cluster::new(vec![hung.address, lb.address], patient());
         cluster.set("a", "1").await.unwrap();
         assert_eq!((hung.log(), lb.log().len()), (vec!["get-servers".to_owned()], 1));
@@ -209,7 +210,9 @@ mod tests {
     async fn discovery_falls_back_to_servers_without_load_balancers() {
         clock::start();
         let named = servers(&[]);
-        let (old, follower, new) = (server(&named), server(&named), server(&named));
+        let old = server(&named);
+        let follower = server(&named);
+        let new = server(&named);
         *named.lock().unwrap() = vec![old.address, follower.address];
         let lbs = [Fake::lb(&named), Fake::lb(&named)];
         let cluster = Cluster::new(lbs.iter().map(|lb| lb.address).collect(), patient());
@@ -227,7 +230,8 @@ mod tests {
     async fn client_uses_server_that_knows_no_leader() {
         clock::start();
         let named = servers(&[]);
-        let (old, follower) = (server(&named), server(&named));
+        let old = server(&named);
+        let follower = server(&named);
         let lb = Fake::lb(&servers(&[&old, &follower]));
         let cluster = Cluster::new(vec![lb.address], patient());
         assert_eq!(cluster.incr("n", 1).await, Ok(Some(1)));
@@ -242,7 +246,8 @@ mod tests {
     async fn client_leaves_fallback_server_for_preferred_one() {
         clock::start();
         let named = servers(&[]);
-        let (leader, follower) = (server(&named), server(&named));
+        let leader = server(&named);
+        let follower = server(&named);
         *named.lock().unwrap() = vec![refusing_address(), follower.address];
         let lb = Fake::lb(&named);
         let cluster = Cluster::new(vec![lb.address], patient());
@@ -263,7 +268,8 @@ mod tests {
     async fn clients_share_lookup_after_leader_loss() {
         clock::start();
         let named = servers(&[]);
-        let (old, new) = (server(&named), server(&named));
+        let old = server(&named);
+        let new = server(&named);
         *named.lock().unwrap() = vec![old.address, new.address];
         let lb = Fake::lb(&named);
         let first = Cluster::new(vec![lb.address], patient());
@@ -294,7 +300,8 @@ mod tests {
         let named = servers(&[]);
         let only = server(&named);
         *named.lock().unwrap() = vec![only.address];
-        let (hung, lb) = (silent(), Fake::lb(&named));
+        let hung = silent();
+        let lb = Fake::lb(&named);
         let options = Options { deadline: Duration::from_millis(700), ..Options::default() };
         let cluster = Cluster::new(vec![hung.address, lb.address], options);
         cluster.incr("n", 1).await.unwrap();

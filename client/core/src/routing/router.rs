@@ -393,7 +393,8 @@ impl Router {
                 for other in servers.iter().take_while(|other| **other != server) {
                     known.failed(*other, Instant::now());
                 }
-                let (lookups, first) = (known.lookups(), known.is_first(server));
+                let lookups = known.lookups();
+                let first = known.is_first(server);
                 Ok(Held { server, connection, lookups, first, has_transactions: false })
             }
             Err(all) => {

@@ -106,9 +106,12 @@ impl Call {
     /// Creates a write. `bytes` holds the command line and the data block, if any.
     pub(crate) fn write(bytes: Vec<u8>, expect: Expect) -> Self {
         let token_at = memchr::memchr(b'\r', &bytes).unwrap_or(bytes.len());
-        let (is_write, takes_ids) = (true, true);
-        let (attempt, result) = (Attempt::default(), None);
-        let (token_bytes, wait) = (0, Duration::ZERO);
+        let is_write = true;
+        let takes_ids = true;
+        let attempt = Attempt::default();
+        let result = None;
+        let token_bytes = 0;
+        let wait = Duration::ZERO;
         Call { bytes, token_at, token_bytes, is_write, takes_ids, expect, wait, attempt, result }
     }
 

@@ -118,7 +118,8 @@ struct Supervisor {
 
 impl Supervisor {
     fn start(args: &LockArgs, token: u64) -> io::Result<Self> {
-        let ((its_orders, orders), (reports, its_reports)) = (io::pipe()?, io::pipe()?);
+        let (its_orders, orders) = io::pipe()?;
+        let (reports, its_reports) = io::pipe()?;
         let reports = BufReader::new(Receiver::from_owned_fd(reports.into())?).lines();
         // Unlike the original descriptors, these duplicates stay open across `exec`.
         let inherited = [dup(its_orders)?, dup(its_reports)?];
@@ -200,7 +201,8 @@ impl Holder<'_, '_> {
         supervisor.tell(&Order::held_until(lock.held_until()));
         let name = &self.args.name;
         loop {
-            let (is_held, held_until) = (supervisor.orders.is_some(), lock.held_until());
+            let is_held = supervisor.orders.is_some();
+            let held_until = lock.held_until();
             let mut is_lost = false;
             tokio::select! {
                 biased;

@@ -88,7 +88,8 @@ struct Supervisor {
 
 impl Supervisor {
     fn start(args: &SuperviseArgs) -> io::Result<Self> {
-        let (tree, signals) = (Tree::adopt()?, Signals::of_supervisor()?);
+        let tree = Tree::adopt()?;
+        let signals = Signals::of_supervisor()?;
         // Use a different process name, so that `killall -9 client` does not kill the supervisor
         // too.
         nix::sys::prctl::set_name(c"lock-supervisor")?;

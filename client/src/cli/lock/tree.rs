@@ -41,7 +41,9 @@ impl Process {
         // The state describes only the main thread, which other threads may outlive.
         let threads: u32 = fields.get(17)?.parse().ok()?;
         let is_alive = !matches!(fields[0], "Z" | "X") || threads > 1;
-        let (pid, parent, group) = (id(pid)?, id(fields[1])?, id(fields[2])?);
+        let pid = id(pid)?;
+        let parent = id(fields[1])?;
+        let group = id(fields[2])?;
         Some(Process { pid, group, parent, name: name.to_owned(), is_alive })
     }
 }
@@ -104,7 +106,8 @@ impl Tree {
                 children.entry(process.parent).or_default().push(process);
             }
         }
-        let (mut found, mut next) = (children.remove(&getpid()).unwrap_or_default(), 0);
+        let mut found = children.remove(&getpid()).unwrap_or_default();
+        let mut next = 0;
         while let Some(parent) = found.get(next).map(|process| process.pid) {
             found.extend(children.remove(&parent).unwrap_or_default());
             next += 1;

@@ -131,7 +131,9 @@ pub(crate) fn is_quoted(text: &[u8]) -> bool {
 
 /// Splits the arguments of a command that takes `before_value` operands followed by a value.
 fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
-    let (mut options, mut operands, mut is_literal) = (Vec::new(), Vec::new(), false);
+    let mut options = Vec::new();
+    let mut operands = Vec::new();
+    let mut is_literal = false;
     while !rest.is_empty() {
         let (word, behind) = split_word(rest);
         let is_option = is_value_option(word) || operands.is_empty() && word.starts_with(b"--");

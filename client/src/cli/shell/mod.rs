@@ -40,7 +40,9 @@ pub(super) fn run(
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     let mut script = Lines::new(&mut **stdin as &mut dyn BufRead, MAX_LINE_BYTES);
     // Standard input carries the script, so the commands get an empty input.
-    let (stdin, interactive, is_process) = (&mut io::empty(), *interactive, *is_process);
+    let stdin = &mut io::empty();
+    let interactive = *interactive;
+    let is_process = *is_process;
     let console = &mut Console { stdin, stdout, stderr, interactive, is_process };
     let executor = &mut Executor { database, console, json, is_shell: true };
     run_lines(runtime, executor, |_| script_line(&mut script))
@@ -53,7 +55,8 @@ fn run_lines(
     executor: &mut Executor<'_, '_>,
     mut next_line: impl FnMut(&str) -> Result<Option<Vec<u8>>, Stop>,
 ) -> Result<u8, Stop> {
-    let (mut worst, mut is_unread) = (DONE, false);
+    let mut worst = DONE;
+    let mut is_unread = false;
     let mut session = Session::new();
     loop {
         is_unread |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();

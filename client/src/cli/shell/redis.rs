@@ -151,7 +151,8 @@ impl Session {
                      commands",
             ))?;
         }
-        let (out, messages) = (&mut *executor.console.stdout, &mut executor.console.stderr);
+        let out = &mut *executor.console.stdout;
+        let messages = &mut executor.console.stderr;
         match reply {
             Ok(reply) if executor.json => {
                 writeln!(out, "{}", json!({ "reply": reply_json(&reply) }))?;

@@ -61,7 +61,8 @@ fn stderr_failure_does_not_change_exit_code() {
 
 #[test]
 fn work_skipped_due_to_closed_stdout_is_reported_as_error() {
-    let (store, mut said) = (Fake::store(), Vec::new());
+    let store = Fake::store();
+    let mut said = Vec::new();
     let mut closed = |line, input| {
         client(&store, line, input, &mut Failing(io::ErrorKind::BrokenPipe), &mut said)
     };

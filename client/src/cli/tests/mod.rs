@@ -20,7 +20,9 @@ pub(super) fn use_virtual_time(runtime: &Runtime) {
 /// Runs `client` with these arguments and returns its exit code, standard output and standard
 /// error.
 fn client(words: &[&str], stdin: &[u8]) -> (u8, Vec<u8>, String) {
-    let (mut stdin, mut stdout, mut stderr) = (stdin, Vec::new(), Vec::new());
+    let mut stdin = stdin;
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     let mut console = Console {
         stdin: &mut stdin,
         stdout: &mut stdout,
@@ -166,7 +168,9 @@ fn stats_are_watched_until_nobody_reads_them() {
         count += 1;
         reply(format!("STAT pid 7\r\nSTAT reads {count}\r\nEND\r\n"))
     });
-    let (mut stdin, mut stdout, mut stderr) = (&b""[..], Reader(3, Vec::new()), Vec::new());
+    let mut stdin = &b""[..];
+    let mut stdout = Reader(3, Vec::new());
+    let mut stderr = Vec::new();
     let mut console = Console {
         stdin: &mut stdin,
         stdout: &mut stdout,
@@ -332,7 +336,9 @@ fn interactive_flush_asks_for_confirmation() {
         (&["flush", "--yes"], "", DONE),
     ] {
         let before = store.store.log().len();
-        let (mut stdin, mut stdout, mut stderr) = (typed.as_bytes(), Vec::new(), Vec::new());
+        let mut stdin = typed.as_bytes();
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         let mut console = Console {
             stdin: &mut stdin,
             stdout: &mut stdout,
@@ -348,7 +354,8 @@ fn interactive_flush_asks_for_confirmation() {
 
 #[test]
 fn lists_of_addresses_may_have_blanks_and_schemes() {
-    let (store, nobody) = (Fake::store(), refusing_address());
+    let store = Fake::store();
+    let nobody = refusing_address();
     let lb = Fake::lb(&Arc::new(Mutex::new(vec![store.address])));
     for (option, address) in [("--lb", lb.address), ("--server", store.address)] {
         for list in [
@@ -400,7 +407,8 @@ fn ttl_prints_seconds_or_never() {
 
 #[test]
 fn a_file_that_is_too_large_is_named_with_its_size() {
-    let (store, file) = (Store::new(), tempfile::NamedTempFile::new().unwrap());
+    let store = Store::new();
+    let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(300_000_000).unwrap();
     let (code, _, stderr) = store.run(&["set", "a", "--file", file.path().to_str().unwrap()]);
     assert!(code == SAID_NO && stderr.contains("the value of 300000000 bytes"), "{stderr}");

@@ -122,7 +122,9 @@ impl Pages<'_> {
 
     /// Reads a consistent version of the item.
     pub(super) async fn read(mut self) -> Result<Gathered, Stop> {
-        let (mut before, mut most, mut passes) = (None, usize::MAX, &PASSES[..]);
+        let mut before = None;
+        let mut most = usize::MAX;
+        let mut passes = &PASSES[..];
         while let [count, later @ ..] = passes {
             let count = most.min(*count);
             let mut pass = Pass::new(&mut self, count);
@@ -224,7 +226,8 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     async fn by_cursor(&mut self, name: &str) -> Result<(), Stop> {
-        let (mut cursor, count) = (b"0".to_vec(), self.count.to_string());
+        let mut cursor = b"0".to_vec();
+        let count = self.count.to_string();
         let mut known = Known::default();
         loop {
             let reply = self.ask(name, &[&cursor, b"COUNT", count.as_bytes()]).await?;

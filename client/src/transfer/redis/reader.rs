@@ -107,7 +107,8 @@ impl Reader {
         // Always scan at least one database. A server that lists none may not be a data server at
         // all, and then refuses `SCAN`.
         let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
-        let (mut keys, mut left) = (0_u64, Left::default());
+        let mut keys = 0_u64;
+        let mut left = Left::default();
         for (db, counts) in info.with_prefix("db") {
             let count = |name| count_in(counts, name).min(u32::MAX.into());
             match db.parse().ok() {
@@ -197,7 +198,8 @@ impl Reader {
     /// Reads and sends the items for one page of keys, in groups of limited size.
     async fn copy(&mut self, keys: Vec<Vec<u8>>, out: &mut Outlet) -> Result<(), SourceError> {
         let wanted = self.with_types(keys).await?;
-        let (mut group, mut groups) = (Batch::new(), Vec::new());
+        let mut group = Batch::new();
+        let mut groups = Vec::new();
         for wanted in self.with_lengths(wanted).await? {
             let each = if wanted.item_type == ItemType::String { 1 } else { ELEMENT_BYTES };
             let bytes = wanted.length.saturating_mul(each);
@@ -259,7 +261,8 @@ impl Reader {
         group: Vec<Wanted>,
         out: &mut Outlet,
     ) -> Result<(), SourceError> {
-        let (mut asked, mut paged) = (Vec::new(), Vec::new());
+        let mut asked = Vec::new();
+        let mut paged = Vec::new();
         for wanted in group {
             let has_deadlines = wanted.item_type == ItemType::Hash && self.databases[&self.db];
             let request = only_page(wanted.item_type, wanted.length).filter(|_| !has_deadlines);

@@ -138,7 +138,8 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
 #[tokio::test]
 async fn password_is_not_sent_to_non_redis_peer_or_shown_in_errors() {
     clock::start();
-    let (long, deep) = ("+".repeat(5000), "*1\r\n".repeat(9));
+    let long = "+".repeat(5000);
+    let deep = "*1\r\n".repeat(9);
     for answer in ["ERROR", "$x", "$-7", "$1\r\nabc", ":", "", &long, &deep].map(str::to_owned) {
         let address =
             fake(move |command| if command == "PING" { answer.clone() } else { "+OK".into() });

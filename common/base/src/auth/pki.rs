@@ -29,7 +29,8 @@ use crate::input::text_file::{self, FileError};
 /// Fails if a file has unexpected contents, the key type is not supported, or no certificate
 /// matches the key.
 pub fn identity(cert: &PkiFile, key: &PkiFile, usage: Usage) -> Result<CertifiedKey, FileError> {
-    let (mut chain, private) = (cert.certificates()?, key.private_key()?);
+    let mut chain = cert.certificates()?;
+    let private = key.private_key()?;
     let signer = any_supported_type(&private)
         .map_err(|_| key.error(flaw_of_key(&private, &key.word(), usage)))?;
     let public = signer.public_key();

@@ -152,7 +152,8 @@ impl ClusterFile {
             });
         };
         let election_timeout = self.election_timeouts.get(&pid).copied();
-        let (address, client) = (address.clone(), client.clone());
+        let address = address.clone();
+        let client = client.clone();
         Ok(ClusterServer { pid, address, client, election_timeout })
     }
 

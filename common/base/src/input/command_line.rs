@@ -24,7 +24,8 @@ impl CommandLine {
     /// Splits `words` into options and operands. A long option consumes the next argument as its
     /// value if `takes_value` returns `true` for its name.
     pub fn new(words: &[OsString], takes_value: impl Fn(&str) -> bool) -> Self {
-        let (mut words, mut line) = (words.iter().cloned(), Vec::new());
+        let mut words = words.iter().cloned();
+        let mut line = Vec::new();
         while let Some(word) = words.next() {
             if word == "--" {
                 line.push(Word::EndOfOptions);

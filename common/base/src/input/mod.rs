@@ -52,7 +52,8 @@ pub fn positive_duration(text: &str) -> Result<Duration, String> {
 
 /// Splits a line into colon-separated fields. `\:` stands for a colon within a field.
 pub fn user_fields(line: &[u8]) -> Vec<Vec<u8>> {
-    let (mut fields, mut field) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut field = Vec::new();
     let mut bytes = line.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
         match byte {

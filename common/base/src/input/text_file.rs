@@ -276,7 +276,8 @@ mod tests {
     }
 
     fn lines(input: impl BufRead) -> io::Result<Vec<Vec<u8>>> {
-        let (mut lines, mut all) = (Lines::new(input, 1000), Vec::new());
+        let mut lines = Lines::new(input, 1000);
+        let mut all = Vec::new();
         while let Some(line) = lines.next_line()? {
             all.push(line.to_vec());
         }

@@ -346,7 +346,8 @@ mod tests {
     #[test]
     fn make_dirs_and_narrow_restrict_access_to_the_owner() {
         let dir = tempfile::tempdir().unwrap();
-        let (outer, inner) = (dir.path().join("a"), dir.path().join("a/b"));
+        let outer = dir.path().join("a");
+        let inner = dir.path().join("a/b");
         make_dirs(&inner).unwrap();
         assert_eq!((mode(&outer), mode(&inner)), (0o700, 0o700));
         make_dirs(&inner).unwrap();

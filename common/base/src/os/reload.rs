@@ -12,7 +12,8 @@ pub async fn regularly(
     read: impl Fn() -> Result<(), Box<dyn Error>> + Send + Sync + 'static,
     effect: &str,
 ) {
-    let (read, mut last_error) = (Arc::new(read), None);
+    let read = Arc::new(read);
+    let mut last_error = None;
     loop {
         tokio::time::sleep(REREAD_EVERY).await;
         let read = Arc::clone(&read);

@@ -32,8 +32,10 @@ impl Sockets {
     pub fn new(client: TcpListener, peer: UdpSocket) -> io::Result<Self> {
         client.set_nonblocking(true)?;
         peer.set_nonblocking(true)?;
-        let (client_address, peer_address) = (client.local_addr()?, peer.local_addr()?);
-        let (http, http_address) = (None, None);
+        let client_address = client.local_addr()?;
+        let peer_address = peer.local_addr()?;
+        let http = None;
+        let http_address = None;
         Ok(Sockets {
             client,
             further: Vec::new(),

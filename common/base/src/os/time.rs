@@ -9,8 +9,10 @@ pub fn unix_ms() -> u64 {
 
 /// Formats a duration: `2 d 3 h`, `4 m 10 s`, `12 s`.
 pub fn in_words(seconds: u64) -> String {
-    let (days, hours) = (seconds / 86_400, seconds / 3600 % 24);
-    let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
+    let rest = seconds % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{rest} s"),
         (0, 0, _) => format!("{minutes} m {rest} s"),

@@ -196,7 +196,8 @@ mod tests {
     #[test]
     fn reads_are_counted_as_in_memcached() {
         let mut counts = Counts::default();
-        let (key, flags) = (Bytes::from_static(b"k"), Bytes::new());
+        let key = Bytes::from_static(b"k");
+        let flags = Bytes::new();
         let get = Request::Get { keys: Keys::One(key.clone()), form: Form::Lines };
         let me = Request::MetaGet { key, flags, debug: true, claims: false, peeks: true };
         counts.add_read(&get, &Lookups { keys: 9, hits: 4, expired: 2, flushed: 1 });
@@ -216,7 +217,8 @@ mod tests {
     #[test]
     fn writes_are_counted_by_their_outcome() {
         let mut counts = Counts::default();
-        let (key, value) = (&b"k"[..], &b"v"[..]);
+        let key = &b"k"[..];
+        let value = &b"v"[..];
         let store = |verb| Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let delete = Operation::Delete(Delete { key });
         for (operation, confirm, outcome) in [

@@ -78,7 +78,8 @@ impl Durations {
     /// spread evenly within each bucket. Returns `None` if there are no durations.
     pub fn quantile_us(&self, part: f64) -> Option<f64> {
         let rank = part * self.count() as f64;
-        let (mut below, mut lower) = (0.0, 0.0);
+        let mut below = 0.0;
+        let mut lower = 0.0;
         for (bound, count) in self.buckets().map(|(bound, count)| (bound, count as f64)) {
             // The last bucket has no upper bound, so its durations are treated as equal to its
             // lower bound.
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn since_handles_a_reset_histogram() {
-        let (before, after) = (Histogram::default(), Histogram::default());
+        let before = Histogram::default();
+        let after = Histogram::default();
         before.add(Duration::from_micros(10), 5);
         after.add(Duration::from_micros(10), 7);
         assert_eq!(after.durations().since(&before.durations()).count(), 2);

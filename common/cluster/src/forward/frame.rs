@@ -508,7 +508,8 @@ mod tests {
         for has_causes in [true, false] {
             let left = Left { requests: 2, keys: 0 };
             let answer = BatchAnswer { left, replies: replies.clone(), has_causes };
-            let (most_bytes, mut bytes) = (answer.frame_bytes(), Vec::new());
+            let most_bytes = answer.frame_bytes();
+            let mut bytes = Vec::new();
             answer.encode(7, &mut bytes);
             assert!(bytes.len() <= most_bytes);
             let Ok(ForwardFrame::Reply { reply: ForwardReply::DoneInPart(rest, relayed), .. }) =

@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn take_accepts_one_reply_from_the_original_receiver() {
         let mut sent = InFlight::new(7);
-        let (first, second) = (sent.number(), sent.number());
+        let first = sent.number();
+        let second = sent.number();
         assert_eq!((first, second), (8, 9));
         sent.insert(second, 'a', 1);
         assert_eq!(sent.take('a', first), None);

@@ -364,12 +364,16 @@ impl Decoder<'_> {
                 self.write(Confirm::Meta(flags))?
             }
             kind @ (META_GET | META_DEBUG | META_ONLY_GET) => {
-                let (key, flags) = (self.value()?, self.value()?);
-                let (debug, claims) = (kind == META_DEBUG, kind == META_GET);
+                let key = self.value()?;
+                let flags = self.value()?;
+                let debug = kind == META_DEBUG;
+                let claims = kind == META_GET;
                 memcached::meta_get(key, flags, debug, claims)
             }
             kind @ (LIST | METADUMP | MGDUMP | CACHEDUMP) => {
-                let (count, prefix, after) = (self.u32()?, self.value()?, self.value()?);
+                let count = self.u32()?;
+                let prefix = self.value()?;
+                let after = self.value()?;
                 let form = match kind {
                     LIST => ListForm::Keys(self.value()?),
                     METADUMP => ListForm::Metadump,
@@ -416,7 +420,8 @@ impl Decoder<'_> {
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let prefix = self.value()?;
         let rules = if form & HAS_RULES == 0 { None } else { Some(self.rules()?) };
-        let (form, body) = (form & !HAS_RULES, self.value()?);
+        let form = form & !HAS_RULES;
+        let body = self.value()?;
         let is_monitored = form & MONITORED != 0;
         let form = form & !MONITORED;
         let peeks = form & PEEKS != 0;
@@ -554,7 +559,8 @@ mod tests {
 
     #[test]
     fn a_set_costs_23_bytes_besides_key_and_value() {
-        let (key, value) = (Bytes::from_static(b"key"), Bytes::from_static(b"value"));
+        let key = Bytes::from_static(b"key");
+        let value = Bytes::from_static(b"value");
         let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime: 0, value };
         let set = Request::Write { operation: Operation::Store(store), confirm: Confirm::Outcome };
         assert_eq!(encoded(&[set]).len(), 3 + 5 + 19 + 4);

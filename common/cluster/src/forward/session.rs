@@ -223,7 +223,8 @@ impl<L: Copy + PartialEq> Session<L> {
             return None;
         }
         self.used = now;
-        let (session, first_sequence) = (self.id, self.next_sequence);
+        let session = self.id;
+        let first_sequence = self.next_sequence;
         self.next_sequence += requests;
         self.unanswered.insert(first_sequence);
         let batch = (session, first_sequence);

@@ -17,7 +17,8 @@ const REFUSED_WITHIN_SECS: u64 = 5 * 60;
 pub(super) fn check(status: &Status) -> Vec<Finding> {
     let mut found = Vec::from_iter(items(status));
     for node in status.nodes() {
-        let (name, vitals) = (node.name, node.vitals);
+        let name = node.name;
+        let vitals = node.vitals;
         if let (Some(used), Some(limit)) = (vitals.cgroup_used_bytes, vitals.cgroup_limit_bytes)
             && is_near(used, limit)
         {
@@ -31,7 +32,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             found.push(Finding::new(Kind::MemoryNearLimit, cause, advice).at(name));
         }
         if is_near(node.connections, vitals.max_connections) {
-            let (open, most) = (node.connections, vitals.max_connections);
+            let open = node.connections;
+            let most = vitals.max_connections;
             let cause = format!("{name} has {open} of at most {most} client connections");
             let advice = "raise --max-connections and `ulimit -n`, or set --idle-timeout";
             found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
@@ -68,7 +70,8 @@ fn items(status: &Status) -> Option<Finding> {
     // Prefer the leader's report, because only its limit is enforced and its data is the newest.
     let said = status.leader().and_then(|leader| leader.said.as_ref());
     let said = said.or_else(|| status.live().map(|it| it.2).max_by_key(|it| it.applied_index))?;
-    let (used, limit) = (said.memory_bytes, said.condition.limit_bytes);
+    let used = said.memory_bytes;
+    let limit = said.condition.limit_bytes;
     if limit == 0 || said.condition.evicts {
         return None;
     }

@@ -143,7 +143,8 @@ impl Finding {
         // Strip control characters, because the texts include messages from nodes, which may in
         // turn quote a file or a remote service.
         let one_line = |text: &str| text.replace(char::is_control, " ");
-        let (cause, advice) = (one_line(cause.as_ref()), one_line(advice.as_ref()));
+        let cause = one_line(cause.as_ref());
+        let advice = one_line(advice.as_ref());
         Finding { id, severity: id.severity(), node: None, cause, advice }
     }
 

@@ -56,8 +56,9 @@ fn no_cluster(status: &Status) -> Finding {
         let advice = "start its load balancer, and as many servers as the load balancer expects";
         return Finding::new(Kind::NoCluster, "there is no cluster yet", advice);
     };
-    let (live, expected, peer) =
-        (status.live().filter(|it| !it.2.standby_option).count(), lb.expect, lb.peer);
+    let live = status.live().filter(|it| !it.2.standby_option).count();
+    let expected = lb.expect;
+    let peer = lb.peer;
     let advice = match live < expected {
         true => format!("add a server with `store addsrv --join {peer}`"),
         false => {
@@ -72,7 +73,9 @@ fn no_cluster(status: &Status) -> Finding {
 /// while. The delay avoids false alarms during a failover, when the followers briefly name a leader
 /// that the load balancer cannot see.
 fn unseen_leader(status: &Status) -> Option<Finding> {
-    let (lb, name, leader) = (status.lb.as_ref()?, status.leader.as_ref()?, status.leader()?);
+    let lb = status.lb.as_ref()?;
+    let name = status.leader.as_ref()?;
+    let leader = status.leader()?;
     let silent_ms = leader.said.as_ref().map_or(lb.uptime_secs * 1000, |said| said.heard_ms);
     let has_lasted = u128::from(silent_ms) >= UNSEEN_AFTER.as_millis();
     if lb.leader_seen || leader.state.is_live() || !has_lasted {

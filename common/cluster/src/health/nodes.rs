@@ -236,7 +236,8 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
 /// Compares the load balancer's clock with the cluster's time. This also detects the case where all
 /// servers' clocks are off by the same amount.
 fn balancer(status: &Status) -> Option<Finding> {
-    let (name, own_ms) = (&status.lb.as_ref()?.name, status.at_ms);
+    let name = &status.lb.as_ref()?.name;
+    let own_ms = status.at_ms;
     let times = status.live().map(|(.., said)| said);
     let times = times.filter_map(|it| Some(it.condition.time_ms?.saturating_add(it.heard_ms)));
     // Use the closest time, because a server whose loop is stalled repeats its last report.

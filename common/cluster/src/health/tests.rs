@@ -22,8 +22,10 @@ fn address(port: u64) -> SocketAddr {
 }
 
 fn member(id: u64) -> MemberRecord {
-    let (peer, client) = (address(6000 + id), address(7000 + id));
-    let (folder, name) = (FolderId(id.into()), format!("srv-{id}"));
+    let peer = address(6000 + id);
+    let client = address(7000 + id);
+    let folder = FolderId(id.into());
+    let name = format!("srv-{id}");
     let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
     MemberRecord { id: ServerId(id), voter: true, info }
 }
@@ -95,7 +97,8 @@ fn assert_first_finding_mentions(status: &Status, words: &[&str]) {
 #[test]
 fn silent_load_balancer_is_reported_unless_it_produced_the_status() {
     let with = |number: u64, state| {
-        let (name, client) = (format!("lb-{number}"), address(4992 + 10 * number));
+        let name = format!("lb-{number}");
+        let client = address(4992 + 10 * number);
         let lb = ListedLb {
             name,
             client,
@@ -232,7 +235,8 @@ fn six_live_voters_in_a_switchover_are_not_healthy() {
 fn unseen_leader_is_reported_only_after_the_failover_period() {
     let unseen = |state, heard_ms, relay: Option<&str>| {
         let mut status = cluster(5, &[1, 2, 3, 4, 5], |_, _| {});
-        let (lb, leader) = (status.lb.as_mut().unwrap(), status.servers.get_mut("srv-1").unwrap());
+        let lb = status.lb.as_mut().unwrap();
+        let leader = status.servers.get_mut("srv-1").unwrap();
         (lb.leader_seen, lb.relay) = (false, relay.map(str::to_owned));
         (leader.state, leader.said.as_mut().unwrap().heard_ms) = (state, heard_ms);
         ids(&status)
@@ -322,7 +326,8 @@ fn a_disk_without_room_for_a_segment_is_a_problem_before_a_write_fails() {
 #[test]
 fn process_limits_are_reported_at_ninety_percent() {
     let with = |used| {
-        let (cgroup_used_bytes, cgroup_limit_bytes) = (Some(used * MIB), Some(2000 * MIB));
+        let cgroup_used_bytes = Some(used * MIB);
+        let cgroup_limit_bytes = Some(2000 * MIB);
         let vitals = Vitals { cgroup_used_bytes, cgroup_limit_bytes, ..Vitals::default() };
         let mut status = three_with(&[2], |report| report.vitals = vitals);
         status.lb.as_mut().unwrap().vitals = vitals;
@@ -364,7 +369,8 @@ fn a_certificate_is_a_finding_from_two_weeks_before_its_end() {
 #[test]
 fn nodes_that_differ_or_are_closed_are_named() {
     let differing = |setting: &str, source: &str| {
-        let (node, cluster) = ("2".to_owned(), "4".to_owned());
+        let node = "2".to_owned();
+        let cluster = "4".to_owned();
         let conflict = Conflict { setting: setting.to_owned(), node, cluster };
         let shown = Shown { name: setting.into(), value: "4".into(), source: source.into() };
         let status = three_with(&[2], |it| it.settings.conflicts = vec![conflict.clone()]);

@@ -110,10 +110,12 @@ fn splice_children(
     remains: &mut Remains,
 ) {
     let (first, before) = child_at(children, ranks.start);
-    let (start, mut end) = (ranks.start - before, ranks.end - before);
+    let start = ranks.start - before;
+    let mut end = ranks.end - before;
     let first_len = children[first].totals.len;
     if end > first_len {
-        let (mut left, mut next) = (end - first_len, first + 1);
+        let mut left = end - first_len;
+        let mut next = first + 1;
         while children.get(next).is_some_and(|child| child.totals.len <= left) {
             left -= children[next].totals.len;
             next += 1;
@@ -150,7 +152,8 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
 
 fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
     let Below::Entries(packed) = node.below() else { unreachable!("it is a leaf") };
-    let (used, inserted) = (packed.len(), new.packed);
+    let used = packed.len();
+    let inserted = new.packed;
     let mut back = Entries(packed);
     let front = if ranks.start == node.totals.len {
         std::mem::take(&mut back.0)

@@ -56,7 +56,8 @@ impl Node {
 
     /// Creates a leaf that shares the buffer of one packed entry.
     pub(super) fn large(entry: Bytes) -> Node {
-        let (totals, first) = (Totals::of(&entry), first_prefix(&entry));
+        let totals = Totals::of(&entry);
+        let first = first_prefix(&entry);
         Node { totals, first, body: Body::Large(Arc::new(entry)) }
     }
 
@@ -113,7 +114,8 @@ impl Node {
     /// Returns the leaf that contains `rank`, its packed entries, and the rank of its first entry.
     #[inline]
     fn find_leaf(&self, rank: usize) -> (&Node, &[u8], usize) {
-        let (mut node, mut start) = (self, 0);
+        let mut node = self;
+        let mut start = 0;
         loop {
             match node.below() {
                 Below::Entries(packed) => return (node, packed, start),
@@ -144,7 +146,8 @@ impl Node {
             child.first == wanted
                 && Entries(child.leaf_at(0).0).next().unwrap_or_default().key <= key
         };
-        let (mut node, mut start) = (self, 0);
+        let mut node = self;
+        let mut start = 0;
         loop {
             match node.below() {
                 Below::Entries(packed) => {
@@ -216,7 +219,8 @@ pub(super) fn first_prefix(packed: &[u8]) -> u64 {
 /// Returns the index of the child that contains `rank`, and the number of entries before that
 /// child. A rank past the end belongs to the last child.
 pub(super) fn child_at(children: &[Node], rank: usize) -> (usize, usize) {
-    let (mut at, mut before) = (0, 0);
+    let mut at = 0;
+    let mut before = 0;
     while at + 1 < children.len() && before + children[at].totals.len <= rank {
         before += children[at].totals.len;
         at += 1;

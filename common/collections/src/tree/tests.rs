@@ -69,7 +69,9 @@ fn assert_same(tree: &Tree, twin: &Twin) {
 fn splices_match_a_vector_and_leave_clones_unchanged() {
     for seed in 0..16 {
         let mut dice = Dice::new(seed);
-        let (mut tree, mut twin, mut clones) = (Tree::default(), Twin::new(), Vec::new());
+        let mut tree = Tree::default();
+        let mut twin = Twin::new();
+        let mut clones = Vec::new();
         for step in 0..600_u32 {
             let at = [0, twin.len(), dice.below(twin.len() + 1)][dice.below(3)];
             let removed = dice.size(twin.len() - at);
@@ -89,7 +91,8 @@ fn splices_match_a_vector_and_leave_clones_unchanged() {
             let from = dice.below(twin.len() + 1);
             let ranks = from..twin.len().min(from + dice.below(60));
             let expected = twin[ranks.clone()].iter().map(|(key, value)| Entry::new(key, value));
-            let (mut range, mut expected) = (tree.range(ranks), expected);
+            let mut range = tree.range(ranks);
+            let mut expected = expected;
             while range.len() > 0 {
                 match (dice.below(2), dice.size(9)) {
                     (0, skipped) => assert_eq!(range.nth(skipped), expected.nth(skipped)),
@@ -108,7 +111,8 @@ fn splices_match_a_vector_and_leave_clones_unchanged() {
 #[test]
 fn search_matches_binary_search() {
     let mut dice = Dice::new(1);
-    let (mut tree, mut twin) = (Tree::default(), Twin::new());
+    let mut tree = Tree::default();
+    let mut twin = Twin::new();
     for _ in 0..8000 {
         // Many keys share their first 8 bytes, or differ only in trailing zeros.
         let mut key = vec![0; dice.below(3) * 4];
@@ -160,7 +164,8 @@ fn a_leaf_changes_in_place_unless_it_is_shared() {
 #[test]
 fn removing_a_large_range_defers_freeing() {
     let mut tree = Tree::of(&packed(&vec![(Vec::new(), vec![7; 98]); 50_000]));
-    let (clone, mut remains) = (tree.clone(), Remains::default());
+    let clone = tree.clone();
+    let mut remains = Remains::default();
     tree.apply(Splice { at: 5, removed: 49_990, inserted: b"" }, &mut remains);
     assert!(remains.nodes.len() <= 6 * MOST_CHILDREN && remains.kept_bytes <= 2 * LEAF_BYTES);
     assert!(remains.kept_bytes > 0 && tree.len() == 10);
@@ -182,7 +187,8 @@ fn malformed_splices_do_not_panic() {
 fn large_entries_are_not_copied_at_any_position() {
     let mut large = Vec::new();
     crate::Entry::new(b"k", &[7; 5000]).pack(&mut large);
-    let (owner, small) = (Bytes::from(large), [1, 2, 1, 3]);
+    let owner = Bytes::from(large);
+    let small = [1, 2, 1, 3];
     for (len, at, removed) in [(0, 0, 0), (9, 0, 0), (9, 4, 2), (9, 9, 0), (2000, 700, 900)] {
         let [mut tree, mut twin] = [(); 2].map(|()| Tree::of(&small.repeat(len)));
         let splice = Splice { at, removed, inserted: &owner };

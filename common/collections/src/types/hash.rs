@@ -395,7 +395,8 @@ impl<'a> FieldDeadlines<'a> {
     /// Returns a copy of the tree in which all deadlines, including the item's, are `by_ms` later.
     pub fn postponed(self, by_ms: u64) -> Tree {
         let head = Head { shift_ms: self.head.shift_ms.saturating_add(by_ms), ..self.head };
-        let (mut tree, mut inserted) = (self.tree.clone(), Vec::new());
+        let mut tree = self.tree.clone();
+        let mut inserted = Vec::new();
         Entry::new(HEAD, &head.encode()).pack(&mut inserted);
         tree.apply(Splice { at: 0, removed: 1, inserted: &inserted }, &mut Remains::default());
         tree
@@ -450,7 +451,8 @@ fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
         entries.insert(HEAD, &Head::default().encode());
         Head::default()
     });
-    let (field_key, time_key) = (hashed::key(BY_FIELD, field), head.time_key(deadline_ms, field));
+    let field_key = hashed::key(BY_FIELD, field);
+    let time_key = head.time_key(deadline_ms, field);
     let (ranks, old_ms) = match entries.search(&field_key) {
         Ok((at, time)) => (at..at + 1, head.deadline_of(time)),
         Err(at) => (at..at, None),
@@ -470,7 +472,8 @@ fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
 /// Removes a field's deadline and returns it.
 fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
     let deadlines = deadline_of(entries)?;
-    let (head, deadline_ms) = (deadlines.head, deadlines.get(field)?);
+    let head = deadlines.head;
+    let deadline_ms = deadlines.get(field)?;
     if deadlines.nth(1).is_none() {
         entries.remove_range(0..3);
     } else {

@@ -46,7 +46,8 @@ pub(super) fn page(
     count: usize,
 ) -> (Range<usize>, u64) {
     let Ok(hash) = u32::try_from(cursor) else { return (0..0, 0) };
-    let (start, end) = (all.rank(&head(section, hash)), all.section(&[section]).end);
+    let start = all.rank(&head(section, hash));
+    let end = all.section(&[section]).end;
     let last = start.saturating_add(count.max(1) - 1);
     let last = all.at(last).filter(|_| last < end).and_then(|entry| entry.key.first_chunk());
     let Some(last @ &[_, a, b, c, d]) = last else { return (start..end, 0) };

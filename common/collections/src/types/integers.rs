@@ -45,7 +45,8 @@ impl<'a> Integers<'a> {
     /// Searches for `wanted`. Returns `Ok` with its rank, or `Err` with the rank at which it would
     /// be inserted.
     pub(super) fn search(self, wanted: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             (low, high) = if self.at(middle) < wanted { (middle + 1, high) } else { (low, middle) };
@@ -66,7 +67,8 @@ impl<'a> Integers<'a> {
 
     /// Returns the binary form without the integers at `ranks`, which must be in bounds.
     pub(super) fn without(self, ranks: std::ops::Range<usize>) -> Vec<u8> {
-        let (front, back) = (ranks.start * self.width, ranks.end * self.width);
+        let front = ranks.start * self.width;
+        let back = ranks.end * self.width;
         [&[self.width as u8], &self.bytes[..front], &self.bytes[back..]].concat()
     }
 }

@@ -110,7 +110,8 @@ impl Set {
             return &self.entries;
         };
         texts.get_or_init(|| {
-            let (mut packed, mut digits) = (Vec::new(), itoa::Buffer::new());
+            let mut packed = Vec::new();
+            let mut digits = itoa::Buffer::new();
             integers
                 .iter()
                 .for_each(|it| Entry::new(digits.format(it).as_bytes(), b"").pack(&mut packed));
@@ -311,7 +312,8 @@ mod tests {
     proptest! {
         #[test]
         fn integer_form_behaves_like_the_text_form(changes in vec((member(), 0..5_u8), 0..80)) {
-            let (mut set, mut twin) = (Set::default(), Set::default());
+            let mut set = Set::default();
+            let mut twin = Set::default();
             set.use_integers();
             for (member, how) in changes {
                 let [changed, expected] = [&mut set, &mut twin].map(|it| match how {

@@ -310,7 +310,8 @@ impl SortedSet {
         if let Some(next) =
             neighbour(rank).filter(|(other, score)| *score == new.1 && is_long(other))
         {
-            let (key, needed) = (member_key(next.0), member_value(Some(new), next));
+            let key = member_key(next.0);
+            let needed = member_value(Some(new), next);
             if self.entries.get(&key).is_some_and(|value| value.len() < needed.len()) {
                 self.entries.insert(&key, &needed);
             }
@@ -467,7 +468,8 @@ mod tests {
 
     fn assert_has(set: &SortedSet, expected: &[Scored<'_>]) {
         assert_eq!(set.members().collect::<Vec<_>>(), expected);
-        let (mut scanned, mut cursor) = (Vec::new(), Some(0));
+        let mut scanned = Vec::new();
+        let mut cursor = Some(0);
         while let Some((members, next)) = cursor.map(|cursor| set.page(cursor, 7)) {
             scanned.extend(members);
             cursor = Some(next).filter(|next| *next != 0);
@@ -485,9 +487,11 @@ mod tests {
             let paddings = [0, 29, if seed > 4 { 300 } else { 50 }];
             let names = (0..400).map(|n| format!("{}{}", "x".repeat(paddings[n % 3]), n / 3));
             let names: Vec<_> = names.collect();
-            let (mut set, mut twin) = (SortedSet::default(), Vec::<Scored<'_>>::new());
+            let mut set = SortedSet::default();
+            let mut twin = Vec::<Scored<'_>>::new();
             for step in 0..1000 {
-                let (member, score) = (names[below(400)].as_bytes(), scores[below(scores.len())]);
+                let member = names[below(400)].as_bytes();
+                let score = scores[below(scores.len())];
                 let found = twin.iter().position(|it| it.0 == member).map(|at| (at, twin[at].1));
                 assert_eq!(set.rank(member), found);
                 for or_equal in [false, true] {

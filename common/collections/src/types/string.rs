@@ -248,7 +248,8 @@ fn count_ones(bytes: &[u8]) -> u64 {
 }
 
 fn count_in_leaves<'a>(leaves: impl Iterator<Item = &'a [u8]>) -> u64 {
-    let (mut count, mut joined) = (0, Vec::with_capacity(JOINED_BYTES));
+    let mut count = 0;
+    let mut joined = Vec::with_capacity(JOINED_BYTES);
     for leaf in leaves {
         if joined.len() + leaf.len() > JOINED_BYTES {
             count += count_ones(&joined);
@@ -267,7 +268,9 @@ fn count_in_blocks(blocks: &[Block]) -> u64 {
     for block in blocks {
         for lane in 0..LANES {
             let mut add = |level: usize, words: &[u64], pair: usize| {
-                let (sum, one, other) = (sums[level][lane], words[2 * pair], words[2 * pair + 1]);
+                let sum = sums[level][lane];
+                let one = words[2 * pair];
+                let other = words[2 * pair + 1];
                 sums[level][lane] = sum ^ one ^ other;
                 sum & one | (sum ^ one) & other
             };

@@ -173,7 +173,8 @@ impl Access {
     pub fn load(files: AccessFiles, key: &ClusterKey) -> Result<Self, AccessError> {
         let rules = Rules::read(&files)?;
         rules.warn(&Rules::default());
-        let (by_key, rules) = (Mutex::new(Some(key.accepting_tls())), Mutex::new(Arc::new(rules)));
+        let by_key = Mutex::new(Some(key.accepting_tls()));
+        let rules = Mutex::new(Arc::new(rules));
         let access = Access { files, by_key, rules, ..Access::default() };
         access.expiries.set_host_ms(key.expires_ms());
         access.combine(&ClusterSettings::default());
@@ -233,7 +234,8 @@ impl Access {
     /// Fails in the same cases as [`Access::load`], and then keeps the previous rules.
     pub fn reload(&self) -> Result<bool, AccessError> {
         self.reload_directives();
-        let (before, new) = (self.rules(), Rules::read(&self.files)?);
+        let before = self.rules();
+        let new = Rules::read(&self.files)?;
         new.warn(&before);
         let is_new = before.bytes != new.bytes;
         // The warnings can change even if the files do not, because certificates expire.

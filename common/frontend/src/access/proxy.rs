@@ -169,12 +169,14 @@ mod tests {
     /// for the parser.
     async fn read(trusted: &str, sent: &[u8], piece: usize) -> Option<(String, Vec<u8>)> {
         let proxies = Proxies::new(trusted.split(',').flat_map(str::parse).collect());
-        let ((mut near, mut far), sent) = (tokio::io::duplex(piece), sent.to_vec());
+        let (mut near, mut far) = tokio::io::duplex(piece);
+        let sent = sent.to_vec();
         tokio::spawn(async move {
             let _ = far.write_all(&sent).await;
             tokio::time::sleep(HEADER_WITHIN * 2).await;
         });
-        let (peer, mut input) = (ClientAddress::Tcp(PEER.parse().unwrap()), BytesMut::new());
+        let peer = ClientAddress::Tcp(PEER.parse().unwrap());
+        let mut input = BytesMut::new();
         let client = proxies.client(peer, &mut near, &mut input).await?;
         let mut rest = input.to_vec();
         near.read_to_end(&mut rest).await.unwrap();

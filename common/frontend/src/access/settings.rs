@@ -123,7 +123,8 @@ impl Access {
             closed
         });
         let settings = closed.as_ref().unwrap_or(settings);
-        let (own, tls) = (self.rules(), self.files.required_tls());
+        let own = self.rules();
+        let tls = self.files.required_tls();
         let rules = self.in_force.rules().next(
             (own.users.as_deref(), RedisConf(&self.directives.text())),
             tls,

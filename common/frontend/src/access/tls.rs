@@ -53,7 +53,8 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn read(files: &TlsFiles) -> Result<Self, FileError> {
-        let (cert, key) = (PkiFile::read(&files.cert)?, PkiFile::read(&files.key)?);
+        let cert = PkiFile::read(&files.cert)?;
+        let key = PkiFile::read(&files.key)?;
         let own = pki::identity(&cert, &key, Usage::Server)?;
         let mut bytes = vec![cert.bytes().to_vec(), key.bytes().to_vec()];
         // A flawed certificate is only a warning, because some TLS libraries are more lenient and

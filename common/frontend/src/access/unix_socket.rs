@@ -158,7 +158,8 @@ impl UnixSocket {
     ) -> Poll<io::Result<(TcpStream, ClientAddress)>> {
         let (stream, _) = ready!(self.listener.poll_accept(cx))?;
         let who = stream.peer_cred().ok();
-        let (uid, pid) = (who.map(|who| who.uid()), who.and_then(|who| who.pid()));
+        let uid = who.map(|who| who.uid());
+        let pid = who.and_then(|who| who.pid());
         let stream = TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())?;
         Poll::Ready(Ok((stream, ClientAddress::Unix { uid, pid })))
     }

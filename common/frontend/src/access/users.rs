@@ -89,7 +89,9 @@ impl Users {
     /// Parses a users file. Returns the users, and warnings about lines that may not work as
     /// intended.
     pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<(Self, Vec<FileError>), FileError> {
-        let (mut users, mut trimmed, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut users = Vec::new();
+        let mut trimmed = Vec::new();
+        let mut warnings = Vec::new();
         for (number, line) in (1..).zip(text_file::decode(bytes).split(|byte| *byte == b'\n')) {
             // Never quote any part of a line, because it could belong to a password.
             let about = |why: &str| FileError::new(path, format!("line {number}: {why}"));

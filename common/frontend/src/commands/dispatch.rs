@@ -256,7 +256,8 @@ impl Dispatcher {
             Ok(spec) => match self.count(spec, command) {
                 None if self.queue.is_none() => {
                     let body = self.body_of(command.words(), command.bytes());
-                    let (form, limit) = (self.profile.form, self.max_value_bytes.unwrap_or(0));
+                    let form = self.profile.form;
+                    let limit = self.max_value_bytes.unwrap_or(0);
                     match Transaction::of_command((spec, command.words()), body, form, limit) {
                         Ok(mut single) => {
                             single.peeks = self.profile.peeks;
@@ -577,7 +578,8 @@ impl Dispatcher {
             self.profile.is_at_replica =
                 self.node.as_ref().is_some_and(|it| it.shard().is_replica());
         }
-        let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
+        let arguments = command.arguments();
+        let awaits_login = self.max_value_bytes.is_none();
         let (greeting, credentials) = match verb {
             Verb::Auth => auth(&arguments)?,
             _ => hello(&arguments)?,
@@ -726,7 +728,8 @@ impl Dispatcher {
             _ => {}
         }
         let mut alone = Questions::default();
-        let (state, most_bytes) = (self.client_state(), self.most_bytes());
+        let state = self.client_state();
+        let most_bytes = self.most_bytes();
         if concerns_node {
             words.insert(0, CHANGE_SETTINGS.as_bytes());
             let place = self.queue.as_ref().map(Queue::commands);

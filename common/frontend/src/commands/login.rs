@@ -64,7 +64,8 @@ pub(super) fn hello<'a>(
             ));
         }
     };
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while let Some(option) = arguments.split_off_first() {
         match (&option.to_ascii_lowercase()[..], arguments) {
             (b"auth", [user, password, rest @ ..]) => {

@@ -425,7 +425,8 @@ impl Counters {
 /// Adds a sample to a moving average in nanoseconds, with a weight of `1 / many`. The first sample
 /// initializes the average.
 fn average(of: &Counter, newest: Duration, many: u64) {
-    let (average, newest) = (of.get(), newest.as_nanos() as u64);
+    let average = of.get();
+    let newest = newest.as_nanos() as u64;
     let sum = average * (many - 1) + newest;
     of.set(if average == 0 { newest } else { sum / many });
 }

@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn rate_limiter_counts_omitted_lines() {
-        let (mut lines, start) = (Lines::default(), Instant::now());
+        let mut lines = Lines::default();
+        let start = Instant::now();
         let admitted = (0..100).filter(|_| lines.admit(start).is_some()).count();
         assert_eq!(admitted, LINES as usize);
         assert_eq!(lines.admit(start + Duration::from_secs(1)), Some(90));

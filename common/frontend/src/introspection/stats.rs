@@ -83,7 +83,8 @@ fn words(what: &[u8]) -> impl Iterator<Item = &[u8]> {
 impl Stats<'_> {
     /// Answers `stats <what>`. `own` appends the store's own statistics after memcached's.
     pub fn answer(&self, what: &[u8], own: impl FnOnce(&mut Statistics), to: &mut Responder<'_>) {
-        let (mut words, mut values) = (words(what), Statistics::default());
+        let mut words = words(what);
+        let mut values = Statistics::default();
         let out = &mut values;
         match (words.next().unwrap_or_default(), words.next().unwrap_or_default()) {
             (b"", _) => {
@@ -248,8 +249,12 @@ mod tests {
     fn answer_with(connections: &Counters, what: &str, items: u64) -> String {
         let mut counts = Counts::default();
         counts.add_get(3, 1);
-        let (items_bytes, limit_bytes) = (items * 100, 0);
-        let (pid, uptime_s, time_s, port) = (7, 60, 1_800_000_000, 11211);
+        let items_bytes = items * 100;
+        let limit_bytes = 0;
+        let pid = 7;
+        let uptime_s = 60;
+        let time_s = 1_800_000_000;
+        let port = 11211;
         let stats = Stats {
             pid,
             uptime_s,

@@ -96,7 +96,8 @@ impl Listener {
             if config.drains { Arrival::inherited(&config.channels) } else { Vec::new() };
         let own_requests = spawn_own_requests(&config, &service, &closed);
         let workers = Workers::start(config.threads);
-        let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
+        let mut connections = JoinSet::new();
+        let mut over_limit = OverLimit::default();
         let mut unauthenticated = UnauthenticatedTasks::default();
         let mut warned = None;
         if config.drains && handover::has_inherited() {
@@ -126,8 +127,10 @@ impl Listener {
                             over_limit.add(socket, &config.counters);
                             continue;
                         }
-                        let (config, large) = (config.clone(), large.clone());
-                        let (service, shutdown) = (service.clone(), shutdown.child_token());
+                        let config = config.clone();
+                        let large = large.clone();
+                        let service = service.clone();
+                        let shutdown = shutdown.child_token();
                         let reader = reader.accepted(socket.as_raw_fd());
                         unauthenticated.add(|pending_auth| {
                             workers.spawn(&mut connections, socket, move |socket| {

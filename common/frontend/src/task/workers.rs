@@ -56,7 +56,8 @@ impl Workers {
             None => (Some(Arc::clone(&self.on_the_loop)), Ok(socket)),
             Some(workers) => {
                 // Register the socket with the workers' runtime, by entering that runtime.
-                let (socket, _entered) = (socket.into_std(), workers.enter());
+                let socket = socket.into_std();
+                let _entered = workers.enter();
                 (None, socket.and_then(TcpStream::from_std))
             }
         };
@@ -93,7 +94,8 @@ mod tests {
     #[tokio::test]
     async fn first_connections_stay_on_the_loop_and_their_slots_are_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (workers, mut tasks) = (Workers::start(2), JoinSet::new());
+        let workers = Workers::start(2);
+        let mut tasks = JoinSet::new();
         let connect = async |tasks: &mut JoinSet<()>| {
             let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (tell, told) = oneshot::channel();

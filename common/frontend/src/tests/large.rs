@@ -106,7 +106,8 @@ async fn writing_many_large_replies_yields_to_other_tasks() {
         client.write_all(b"get k\r\n").await.expect("sent");
         crowd.push(client);
     }
-    let (batches, mut written) = (take(&running, CLIENTS).await, vec![0]);
+    let batches = take(&running, CLIENTS).await;
+    let mut written = vec![0];
     batches.into_iter().for_each(|batch| running.service.answer(batch));
     // Other tasks get to run in each of these rounds.
     for _ in 0..CLIENTS {

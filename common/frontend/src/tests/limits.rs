@@ -105,7 +105,8 @@ async fn a_long_get_has_a_batch_of_its_own() {
 async fn backlog_holds_a_burst_of_connections() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
-    let (config, service) = (PortConfig::default(), Arc::new(Memory::default()));
+    let config = PortConfig::default();
+    let service = Arc::new(Memory::default());
     let serving = Listener::serve(listener, config, service, CancellationToken::new());
     tokio::pin!(serving);
     // The port is now listening, but cannot accept while this thread is busy.
@@ -121,7 +122,8 @@ async fn tcp_keepalive_is_enabled() {
     let mut client = running.connect().await;
     exchange(&mut client, "get none\r\n", "END\r\n").await;
     let port = |address: SocketAddr| format!(":{:04X}", address.port());
-    let (server, client) = (port(running.address), port(client.local_addr().expect("bound")));
+    let server = port(running.address);
+    let client = port(client.local_addr().expect("bound"));
     // The sixth field identifies the active timer, and 02 is the keepalive timer.
     let asks = |row: &str| {
         let fields: Vec<_> = row.split_whitespace().collect();

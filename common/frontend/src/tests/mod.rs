@@ -77,7 +77,8 @@ impl Memory {
                 }
                 Request::Write { operation, .. } => {
                     if let Operation::Store(store) = operation {
-                        let (key, value) = (store.key.clone(), store.value.clone());
+                        let key = store.key.clone();
+                        let value = store.value.clone();
                         self.values.lock().expect("no panic").insert(key, value);
                     }
                     to.send(Response::Written { outcome: Outcome::Stored, cas: None, item: None });

@@ -13,7 +13,8 @@ use crate::handler::Handler;
 fn early(protocol: Protocol, input: &str) -> (Handler, PortConfig) {
     let port = PortConfig::default();
     port.access.set_settings(&Arc::default(), false);
-    let (client, gate) = (ClientAddress::Unix { uid: None, pid: None }, port.access.gate());
+    let client = ClientAddress::Unix { uid: None, pid: None };
+    let gate = port.access.gate();
     (Handler::admitted(protocol, client, gate, BytesMut::from(input), port.clone()), port)
 }
 
@@ -53,7 +54,8 @@ fn a_client_keeps_its_connection_when_the_first_setting_of_a_cluster_is_a_passwo
     let access = Arc::new(Access::of_directives(""));
     access.set_settings(&Arc::default(), false);
     access.set_settings(&Arc::default(), true);
-    let (client, gate) = (ClientAddress::Unix { uid: None, pid: None }, access.gate());
+    let client = ClientAddress::Unix { uid: None, pid: None };
+    let gate = access.gate();
     // A load balancer learns that newer settings exist before it receives them.
     access.set_settings(&Arc::default(), false);
     let rules = ["on", ">secret", "~*", "+@all"].map(str::as_bytes);

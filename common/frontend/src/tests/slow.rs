@@ -37,7 +37,8 @@ async fn start_short_of_memory() -> Running {
 #[tokio::test]
 async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
     let running = start_short_of_memory().await;
-    let (mut slow, mut other) = (running.connect().await, running.connect().await);
+    let mut slow = running.connect().await;
+    let mut other = running.connect().await;
     let value = "v".repeat(VALUE_BYTES);
     exchange(&mut slow, &set(&value), "STORED\r\n").await;
     slow.write_all("get k\r\n".repeat(40).as_bytes()).await.expect("sent");
@@ -51,7 +52,8 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 async fn client_with_incomplete_request_is_disconnected_when_memory_is_short() {
     for value_bytes in [VALUE_BYTES, KEEP_BYTES / 2] {
         let running = start_short_of_memory().await;
-        let (mut slow, mut other) = (running.connect().await, running.connect().await);
+        let mut slow = running.connect().await;
+        let mut other = running.connect().await;
         let request = set(&"v".repeat(value_bytes));
         slow.write_all(&request.as_bytes()[..value_bytes / 2]).await.expect("sent");
         running.until(|counters| counters.cut_off_connections() == 1).await;
@@ -64,7 +66,8 @@ async fn client_with_incomplete_request_is_disconnected_when_memory_is_short() {
 #[tokio::test]
 async fn client_that_only_announces_a_large_value_does_not_block_others() {
     let running = start_short_of_memory().await;
-    let (mut slow, mut other) = (running.connect().await, running.connect().await);
+    let mut slow = running.connect().await;
+    let mut other = running.connect().await;
     let request = set(&"v".repeat(VALUE_BYTES));
     slow.write_all(&request.as_bytes()[..30]).await.expect("sent");
     running.until(|counters| counters.bytes_read() == 30).await;

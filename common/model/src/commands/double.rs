@@ -111,7 +111,8 @@ static POWERS: [(u64, i32); 87] = {
         let mut left = FIRST_POWER + POWER_STEP * at as i32;
         // With 124 bits of precision, the accumulated error stays far below the last bit that is
         // kept.
-        let (mut mantissa, mut exponent) = (1_u128 << 123, -123);
+        let mut mantissa = 1_u128 << 123;
+        let mut exponent = -123;
         while left != 0 {
             mantissa = if left > 0 { mantissa * 10 } else { (mantissa << 4) / 10 };
             let excess = 4 - mantissa.leading_zeros() as i32;
@@ -160,9 +161,12 @@ fn grisu2(number: f64) -> (u64, i32) {
     let high = scaled(4 * mantissa + 2) - 1;
 
     // Generate digits from `high` until the remainder falls within the rounding interval.
-    let (mut width, mut distance) = (high - (low + 1), high - exact);
-    let (mut digits, mut rest) = (0, high);
-    let (mut unit, mut place) = (1_000_000_000_u128 << bits, 9);
+    let mut width = high - (low + 1);
+    let mut distance = high - exact;
+    let mut digits = 0;
+    let mut rest = high;
+    let mut unit = 1_000_000_000_u128 << bits;
+    let mut place = 9;
     loop {
         digits = digits * 10 + (rest / unit) as u64;
         rest %= unit;

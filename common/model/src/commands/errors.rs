@@ -45,7 +45,8 @@ pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
         let Some(room @ 1..) = QUOTED_BYTES.checked_sub(arguments.len()) else { break };
         arguments.extend([b"'", &word[..word.len().min(room)], b"' "].concat());
     }
-    let (begin, middle) = (&b"ERR unknown command '"[..], b"', with args beginning with: ");
+    let begin = &b"ERR unknown command '"[..];
+    let middle = b"', with args beginning with: ";
     Reply::error([begin, name, middle, &arguments, b"(this store lacks the command)"].concat())
 }
 

@@ -43,7 +43,8 @@ impl Float {
         }
         let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let (digits, (is_small, power)) = ([whole, fraction].concat(), signed(power));
+        let digits = [whole, fraction].concat();
+        let (is_small, power) = signed(power);
         let is_decimal = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
         *work_bytes += 8 * text.len();
         if !is_decimal(&digits) || !is_decimal(power) {
@@ -88,7 +89,8 @@ impl Float {
         }
         let exponent = exponent + 64 - wide.leading_zeros() as i32;
         let wide = wide << wide.leading_zeros();
-        let (mantissa, rest) = ((wide >> 64) as u64, wide as u64);
+        let mantissa = (wide >> 64) as u64;
+        let rest = wide as u64;
         let rounds_up = rest > 1 << 63 || rest == 1 << 63 && mantissa % 2 == 1;
         match mantissa.checked_add(rounds_up.into()) {
             Some(mantissa) => Float { is_negative, mantissa, exponent },
@@ -134,7 +136,8 @@ impl Float {
         }
         let digits: String = parts.iter().rev().map(|part| format!("{part:019}")).collect();
         let (whole, fraction) = digits.split_at(digits.len() - PLACES);
-        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let whole = whole.trim_start_matches('0');
+        let fraction = fraction.trim_end_matches('0');
         let point = if fraction.is_empty() { "" } else { "." };
         format!("{sign}{whole:0>1}{point}{fraction}")
     }
@@ -174,7 +177,8 @@ impl Natural<'_> {
     /// Divides in place, and returns the remainder.
     fn divide(&mut self, divisor: u64) -> u64 {
         *self.work_bytes += Self::BYTES_PER_LIMB * (1 + self.limbs.len());
-        let (divisor, mut remainder) = (u128::from(divisor), 0);
+        let divisor = u128::from(divisor);
+        let mut remainder = 0;
         for limb in self.limbs.iter_mut().rev() {
             let wide = remainder << 64 | u128::from(*limb);
             (*limb, remainder) = ((wide / divisor) as u64, wide % divisor);
@@ -186,7 +190,8 @@ impl Natural<'_> {
     /// Multiplies by `base^power`, rounding down. Returns whether a nonzero remainder was
     /// discarded.
     fn scale(&mut self, base: u64, power: i32) -> bool {
-        let (mut left, mut is_inexact) = (power.unsigned_abs(), false);
+        let mut left = power.unsigned_abs();
+        let mut is_inexact = false;
         while left > 0 {
             let step = left.min(u64::MAX.ilog(base));
             match power > 0 {

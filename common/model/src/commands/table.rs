@@ -72,7 +72,8 @@ const SLOT_BITS: u32 = 10;
 /// A hash table with linear probing that maps the [`code`] of each name to its command.
 static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
     let mut slots = [None; 1 << SLOT_BITS];
-    let (mut families, mut count) = (FAMILIES, 0);
+    let mut families = FAMILIES;
+    let mut count = 0;
     while let [(_, family), later @ ..] = families {
         let mut specs = *family;
         while let [spec, rest @ ..] = specs {

@@ -104,7 +104,8 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         };
         let initial = match makes {
             true => {
-                let (number, exptime) = (codec::u64(input)?, codec::u64(input)?.cast_signed());
+                let number = codec::u64(input)?;
+                let exptime = codec::u64(input)?.cast_signed();
                 Some(Initial { number, exptime })
             }
             false => None,
@@ -167,7 +168,8 @@ pub fn sign_and_digits(text: &[u8]) -> Option<(bool, u64)> {
         [b'+', digits @ ..] => (false, digits),
         digits => (false, digits),
     };
-    let (mut number, mut rest) = (0_u64, digits);
+    let mut number = 0_u64;
+    let mut rest = digits;
     while let [digit @ b'0'..=b'9', after @ ..] = rest {
         number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
         rest = after;

@@ -370,7 +370,8 @@ mod tests {
     }
 
     fn item<'a>(key: &'a str, deadline_ms: u64, value: &'a str) -> ItemView<'a> {
-        let (key, value) = (key.as_bytes(), value.as_bytes());
+        let key = key.as_bytes();
+        let value = value.as_bytes();
         ItemView {
             key,
             flags: 0,

@@ -129,7 +129,8 @@ impl<B: AsRef<[u8]>> Meta<B> {
         let ([compare, cas, exptime, None], more) = codec::options(input)? else {
             return Err(OperationError::Options);
         };
-        let (stale, empty) = (more & STALE != 0, more & EMPTY != 0);
+        let stale = more & STALE != 0;
+        let empty = more & EMPTY != 0;
         let exptime = exptime.map(u64::cast_signed);
         let terms = Terms { compare, cas, exptime, stale, empty };
         if terms == Terms::default() || more & !(STALE | EMPTY) != 0 {
@@ -184,7 +185,8 @@ impl<'a> Meta<&'a [u8]> {
             }
             (StoreVerb::Cas(token), Some(old), _) if self.terms.stale && token < old.cas => {
                 let marks = Marks { stale: true, ..old.marks };
-                let (flags, deadline_ms) = (store.flags, old.deadline_ms);
+                let flags = store.flags;
+                let deadline_ms = old.deadline_ms;
                 let value = NewValue::Whole(store.value);
                 (Change::Put { flags, deadline_ms, marks, cas: None, value }, Outcome::Stored)
             }

@@ -236,7 +236,10 @@ impl<B: AsRef<[u8]>> Operation<B> {
             }
             Operation::OpenSession(open) => Operation::OpenSession(*open),
             Operation::Refresh(Refresh { key, exptime, vivify, recache, cas }) => {
-                let (exptime, vivify, recache, cas) = (*exptime, *vivify, *recache, *cas);
+                let exptime = *exptime;
+                let vivify = *vivify;
+                let recache = *recache;
+                let cas = *cas;
                 Operation::Refresh(Refresh { key: key.as_ref(), exptime, vivify, recache, cas })
             }
             Operation::Meta(Meta { terms, write }) => {

@@ -54,7 +54,8 @@ impl<B: AsRef<[u8]>> Refresh<B> {
     }
 
     pub(super) fn describe(&self) -> Description<'_> {
-        let (key, exptime) = (Some(self.key.as_ref()), self.exptime);
+        let key = Some(self.key.as_ref());
+        let exptime = self.exptime;
         Description { name: "refresh", key, exptime, ..Description::default() }
     }
 
@@ -82,7 +83,8 @@ impl<B: AsRef<[u8]>> Refresh<B> {
         let Some(old) = old else {
             let Some(exptime) = self.vivify else { return (Change::Keep, Outcome::NotFound) };
             let marks = Marks { stale: false, claimed: true };
-            let (deadline_ms, value) = (deadline_ms(exptime, stamp), NewValue::Whole(b""));
+            let deadline_ms = deadline_ms(exptime, stamp);
+            let value = NewValue::Whole(b"");
             let made = Change::Put { flags: 0, deadline_ms, marks, cas: self.cas, value };
             return (made, Outcome::Won);
         };

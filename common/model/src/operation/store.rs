@@ -98,7 +98,8 @@ impl StoreVerb {
 impl<B: AsRef<[u8]>> Store<B> {
     pub(super) fn borrowed(&self) -> Store<&[u8]> {
         let Store { verb, key, flags, exptime, value } = self;
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         Store { verb: *verb, key, flags: *flags, exptime: *exptime, value }
     }
 
@@ -111,10 +112,11 @@ impl<B: AsRef<[u8]>> Store<B> {
             StoreVerb::Prepend(_) => ("prepend", true, None),
             StoreVerb::Cas(token) => ("cas", false, Some(token)),
         };
-        let (key, value) = (Some(self.key.as_ref()), Some(self.value.as_ref()));
+        let key = Some(self.key.as_ref());
+        let value = Some(self.value.as_ref());
         // Appending and prepending change neither the flags nor the expiry time.
-        let (flags, exptime) =
-            ((!is_part).then_some(self.flags), (!is_part).then_some(self.exptime));
+        let flags = (!is_part).then_some(self.flags);
+        let exptime = (!is_part).then_some(self.exptime);
         Description { name, key, value, is_part, flags, cas, exptime, ..Description::default() }
     }
 
@@ -189,7 +191,8 @@ impl<'a> Store<&'a [u8]> {
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'a>, Outcome) {
         let refused = |outcome| (Change::Keep, outcome);
         let stored = |flags, deadline_ms, value| {
-            let (marks, cas) = (Marks::default(), None);
+            let marks = Marks::default();
+            let cas = None;
             (Change::Put { flags, deadline_ms, marks, cas, value }, Outcome::Stored)
         };
         let concatenated = |old: ItemView<'_>, most: u32, value| {

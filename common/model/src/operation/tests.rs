@@ -70,9 +70,11 @@ fn store(verb: StoreVerb, old: Option<ItemView<'_>>) -> (Change<'static>, Outcom
 
 #[test]
 fn storage_commands_check_their_conditions() {
-    let (old, deadline_ms) = (Some(item("old")), NOW + 5000);
+    let old = Some(item("old"));
+    let deadline_ms = NOW + 5000;
     let value = NewValue::Whole(b"new");
-    let (marks, cas) = (Marks::default(), None);
+    let marks = Marks::default();
+    let cas = None;
     let stored = (Change::Put { flags: 1, deadline_ms, marks, cas, value }, Outcome::Stored);
     for (verb, absent, present) in [
         (StoreVerb::Set, stored, stored),
@@ -93,7 +95,8 @@ fn append_and_prepend_keep_flags_and_expiry() {
         (StoreVerb::Prepend(100), NewValue::Prepended(b"new")),
     ] {
         assert_eq!(store(verb, None), (Change::Keep, Outcome::NotStored));
-        let (marks, cas) = (Marks::default(), None);
+        let marks = Marks::default();
+        let cas = None;
         let put = Change::Put { flags: 7, deadline_ms: 99, marks, cas, value };
         assert_eq!(store(verb, Some(item("old"))), (put, Outcome::Stored));
         let longest = [b'x'; 97];
@@ -122,7 +125,9 @@ fn incr_wraps_and_decr_stops_at_0() {
     let incr = by(Delta::Incr(1));
     assert_eq!(incr.apply(None, 0.into()), (Change::Keep, Outcome::NotFound));
     let incr = Arithmetic { initial: Some(Initial { number: 7, exptime: 2 }), ..incr };
-    let (marks, cas, value) = (Marks::default(), None, NewValue::Number(7));
+    let marks = Marks::default();
+    let cas = None;
+    let value = NewValue::Number(7);
     let made = Change::Put { flags: 0, deadline_ms: 2500, marks, cas, value };
     assert_eq!(incr.apply(None, 500.into()), (made, Outcome::Number(7)));
     assert_eq!(incr.apply(Some(item("5")), 500.into()).1, Outcome::Number(6));
@@ -159,7 +164,8 @@ fn left(operation: Operation<&[u8]>, old: Option<ItemView<'_>>) -> (String, Outc
 #[test]
 fn refresh_lets_only_one_client_win() {
     let item = |deadline_s: u64, stale, claimed| {
-        let (deadline_ms, marks) = (NOW + deadline_s * 1000, Marks { stale, claimed });
+        let deadline_ms = NOW + deadline_s * 1000;
+        let marks = Marks { stale, claimed };
         Some(ItemView { deadline_ms, marks, ..item("old") })
     };
     let refresh = Refresh::of(&b"k"[..]);
@@ -189,7 +195,8 @@ fn refresh_lets_only_one_client_win() {
 
 #[test]
 fn meta_writes_honor_their_terms() {
-    let (key, value) = (&b"k"[..], &b"new"[..]);
+    let key = &b"k"[..];
+    let value = &b"new"[..];
     let store = |verb| Plain::Store(Store { verb, key, flags: 1, exptime: 5, value });
     let delete = Plain::Delete(Delete { key });
     let count = Plain::Arithmetic(Arithmetic { key, delta: Delta::Incr(1), initial: None });

@@ -48,7 +48,8 @@ impl<B: AsRef<[u8]>> Touch<B> {
     }
 
     pub(super) fn describe(&self) -> Description<'_> {
-        let (keys, exptime) = (self.keys.as_ref(), Some(self.exptime));
+        let keys = self.keys.as_ref();
+        let exptime = Some(self.exptime);
         Description { name: "touch", keys, exptime, ..Description::default() }
     }
 

@@ -68,7 +68,8 @@ impl Page {
         let [items, Reply::Integer(revision), Reply::Boolean(has_more), ..] = &parts[..] else {
             return None;
         };
-        let (encoded, revision) = (events_of(items)?, u64::try_from(*revision).ok()?);
+        let encoded = events_of(items)?;
+        let revision = u64::try_from(*revision).ok()?;
         Some(Page { encoded, revision, has_more: *has_more })
     }
 }

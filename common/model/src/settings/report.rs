@@ -149,7 +149,8 @@ impl ClusterSettings {
             .differing(options)
             .filter(|(name, _)| !is_free(name) && !name.starts_with(IN_FILE));
         let each = each.map(|(name, own)| {
-            let (node, cluster) = (show(name, own), show(name, self.value_or_default(name)));
+            let node = show(name, own);
+            let cluster = show(name, self.value_or_default(name));
             // Two different files may contain the same number of users.
             let node = if node == cluster { format!("{node} of another file") } else { node };
             Conflict { setting: name.clone(), node, cluster }

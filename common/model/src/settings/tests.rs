@@ -19,7 +19,8 @@ fn user(name: &str, password: &str) -> String {
 
 #[test]
 fn operator_overrides_adopted_options_which_override_node_options() {
-    let (mut settings, own) = (ClusterSettings::default(), options(&[(KEEP, "3")]));
+    let mut settings = ClusterSettings::default();
+    let own = options(&[(KEEP, "3")]);
     let at = |settings: &ClusterSettings| settings.at::<u32>(&own, KEEP);
     assert_eq!((at(&settings), settings.adoptable(&own)), (Some(3), own.clone()));
     set(&mut settings, Source::Options, KEEP, "5");
@@ -73,7 +74,8 @@ fn added_users_override_file_and_removing_last_user_keeps_login() {
 
 #[test]
 fn reports_never_contain_password_hashes() {
-    let (mut settings, line) = (ClusterSettings::default(), user("a", "1"));
+    let mut settings = ClusterSettings::default();
+    let line = user("a", "1");
     let hash = line.rsplit(':').next().unwrap();
     let own = options(&[(AUTH_FILE, &line)]);
     set(&mut settings, Source::Options, AUTH_FILE, &user("a", "2"));

@@ -89,7 +89,8 @@ impl<'a> Iterator for Commands<'a> {
     #[inline]
     fn next(&mut self) -> Option<Words<'a>> {
         let mut rest = self.0;
-        let (count, packed) = (take_length(&mut rest).filter(|count| *count > 0)?, rest);
+        let count = take_length(&mut rest).filter(|count| *count > 0)?;
+        let packed = rest;
         for _ in 0..count {
             take_bytes(&mut rest)?;
         }
@@ -118,7 +119,8 @@ impl<'a> Parts<'a> {
         let shapes = [Shape::Single, Shape::Exec, Shape::Branch];
         let shape = *shapes.get(usize::from(take_u8(&mut body)? & SHAPE_BITS))?;
         let db = take_u8(&mut body)?;
-        let (conditions, otherwise) = (take_bytes(&mut body)?, take_bytes(&mut body)?);
+        let conditions = take_bytes(&mut body)?;
+        let otherwise = take_bytes(&mut body)?;
         Some(Parts { shape, db, conditions, then: Commands(body), otherwise: Commands(otherwise) })
     }
 

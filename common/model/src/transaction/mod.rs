@@ -181,7 +181,9 @@ impl Transaction {
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
-        let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
+        let mut needs = Needs::default();
+        let mut commands = 0;
+        let mut words = 0;
         let mut may_block = false;
         let mut publishes = false;
         let mut needs_acls = false;
@@ -257,7 +259,8 @@ impl Transaction {
         if exceeds_format_3(1, words.len(), body.len(), 0) {
             return Transaction::new(body, form, max_value_bytes);
         }
-        let (mut needs, scope) = (Needs::default(), Scope::default());
+        let mut needs = Needs::default();
+        let scope = Scope::default();
         needs.add(spec, words.clone(), Shape::Single);
         let may_block = spec.may_block(words) && form != ReplyForm::Packed;
         let new = Transaction {

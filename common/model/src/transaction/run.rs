@@ -126,9 +126,11 @@ impl Transaction {
         draft.is_logged = self.needs.entry;
         let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
-        let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
-        let (flushes, changes, needs_room) =
-            (OwnedFlushes::default(), Vec::new(), draft.needs_room);
+        let (keys_read, hits) = draft.reads;
+        let work_bytes = draft.work_bytes();
+        let flushes = OwnedFlushes::default();
+        let changes = Vec::new();
+        let needs_room = draft.needs_room;
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
         let is_undone = is_unfinished
@@ -194,7 +196,9 @@ impl Transaction {
         }
         let shape = parts.shape;
         let holds = parts.conditions().all(|condition| condition.holds(source));
-        let (mut replies, mut bytes, mut words) = (Vec::new(), 0, SmallVec::<[Bytes; 8]>::new());
+        let mut replies = Vec::new();
+        let mut bytes = 0;
+        let mut words = SmallVec::<[Bytes; 8]>::new();
         for command in if holds { parts.then } else { parts.otherwise } {
             words.clear();
             words.extend(command.map(|word| self.body.slice_ref(word)));

@@ -177,7 +177,8 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
         Command::LogIn => return Parsed::Login(Login::Unsupported),
         Command::Store(verb) => {
             let verb = if header.cas == 0 { verb } else { StoreVerb::Cas(header.cas) };
-            let (flags, exptime) = (extras.get_u32(), extras.get_u32().into());
+            let flags = extras.get_u32();
+            let exptime = extras.get_u32().into();
             Operation::Store(Store { verb, key, flags, exptime, value })
         }
         Command::Concatenate(verb) => {
@@ -187,7 +188,9 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
         Command::Delete => Plain::Delete(Delete { key }).on(terms),
         Command::Incr | Command::Decr => {
             let by = if command == Command::Incr { Delta::Incr } else { Delta::Decr };
-            let (delta, number, exptime) = (extras.get_u64(), extras.get_u64(), extras.get_u32());
+            let delta = extras.get_u64();
+            let number = extras.get_u64();
+            let exptime = extras.get_u32();
             let initial = Initial { number, exptime: exptime.into() };
             let initial = (exptime != NO_INITIAL).then_some(initial);
             Plain::Arithmetic(Arithmetic { key, delta: by(delta), initial }).on(terms)
@@ -200,7 +203,8 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
             let mut keys = BytesMut::new();
             pack_key(&key, &mut keys);
             // Even the reply to a plain touch includes the flags and the cas token.
-            let (fetch, exptime) = (Fetch::ItemsWithCas, extras.get_u32().into());
+            let fetch = Fetch::ItemsWithCas;
+            let exptime = extras.get_u32().into();
             Operation::Touch(Touch { fetch, exptime, keys: keys.freeze() })
         }
     };
@@ -328,7 +332,8 @@ impl Header {
     fn read(mut bytes: &[u8]) -> Self {
         bytes.advance(1);
         let opcode = bytes.get_u8();
-        let (key_bytes, extras_bytes) = (bytes.get_u16().into(), bytes.get_u8().into());
+        let key_bytes = bytes.get_u16().into();
+        let extras_bytes = bytes.get_u8().into();
         bytes.advance(3);
         let body_bytes = bytes.get_u32() as usize;
         Header {
@@ -430,7 +435,8 @@ pub(super) fn write_replies(asked: &[RequestHead], from: &mut Replies) -> Replie
 /// `SERVER_ERROR`.
 pub(super) fn read_head(frames: &[u8]) -> Option<(usize, bool)> {
     let mut fields = frames.get(6..HEADER_BYTES)?;
-    let (status, body_bytes) = (fields.get_u16(), fields.get_u32());
+    let status = fields.get_u16();
+    let body_bytes = fields.get_u32();
     let is_error = [TOO_BIG.0, NO_MEMORY.0, INTERNAL_ERROR, TEMPORARY_FAILURE].contains(&status);
     Some((HEADER_BYTES + body_bytes as usize, is_error))
 }
@@ -650,7 +656,8 @@ mod tests {
     /// Parses `input`, delivering it in chunks of `size` bytes.
     fn parse(input: &[u8], size: usize) -> (Vec<Request>, Vec<RequestHead>, bool) {
         let mut parser = Parser::new(MAX_VALUE_BYTES);
-        let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
+        let mut buffer = BytesMut::new();
+        let mut requests = Vec::new();
         for piece in input.chunks(size) {
             buffer.extend_from_slice(piece);
             loop {
@@ -679,7 +686,8 @@ mod tests {
 
     /// Encodes the header of an item with flags 5 and cas token 9.
     fn head(value: &[u8]) -> BytesMut {
-        let (key, marks) = (&b"k"[..], Marks::default());
+        let key = &b"k"[..];
+        let marks = Marks::default();
         let mut head = BytesMut::new();
         put_item(
             &ItemView {
@@ -717,10 +725,12 @@ mod tests {
     #[test]
     fn frames_decode_to_the_same_requests_as_text_commands() {
         let write = |operation| Request::Write { operation, confirm: Confirm::Typed };
-        let (key, value) = (Bytes::from_static(b"a b\r\n"), Bytes::from_static(b"v"));
+        let key = Bytes::from_static(b"a b\r\n");
+        let value = Bytes::from_static(b"v");
         let stored = [0, 0, 0, 5, 0, 0, 0, 9];
         let store = |verb, flags, exptime| {
-            let (key, value) = (key.clone(), value.clone());
+            let key = key.clone();
+            let value = value.clone();
             write(Operation::Store(Store { verb, key, flags, exptime, value }))
         };
         for (opcode, verb) in [
@@ -876,7 +886,8 @@ mod tests {
 
     #[test]
     fn write_replies_frames_items_with_arbitrary_bytes() {
-        let (key, value) = (b"a 1 2\r\n", b"v\r\nEND\r\n");
+        let key = b"a 1 2\r\n";
+        let value = b"v\r\nEND\r\n";
         let hit = [&head(value)[..], value].concat();
         let mut miss = BytesMut::new();
         put_outcome(Outcome::NotFound, None, &mut miss);

@@ -166,7 +166,8 @@ impl Decoder for Memcached {
             let Some(blank) = memchr::memchr(b' ', &store.value) else {
                 return Unauthenticated::Other(Request::answered(BAD_LOGIN, false));
             };
-            let (name, password) = (store.value.slice(..blank), store.value.slice(blank + 1..));
+            let name = store.value.slice(..blank);
+            let password = store.value.slice(blank + 1..);
             return Unauthenticated::Login(Login::Password { name, password });
         }
         Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))

@@ -139,7 +139,8 @@ fn written(
 fn replied(reply: &Reply, out: &mut Replies) {
     let plain = reply.limit_as_plain_error();
     let reply = plain.as_ref().unwrap_or(reply);
-    let (mut block, mut large) = (Vec::new(), Vec::new());
+    let mut block = Vec::new();
+    let mut large = Vec::new();
     reply.encode_with(&mut block, &mut |value, block| match value.len() > REPLY_PART_BYTES {
         true => large.push((block.len(), value.clone())),
         false => block.put_slice(value),

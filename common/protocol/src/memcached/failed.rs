@@ -18,11 +18,13 @@ static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(SERVER_ER
 pub(crate) fn count_errors(replies: &Replies) -> u64 {
     // Searching many small replies for the error prefix is faster than parsing them. Replies with
     // large values are parsed instead, so that the values can be skipped.
-    let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
+    let text = &replies.text[..];
+    let is_whole = replies.len() == replies.text.len();
     if is_whole && text.first() != Some(&REPLY) && ERROR.find(text).is_none() {
         return 0;
     }
-    let (mut errors, mut skipped) = (0, 0);
+    let mut errors = 0;
+    let mut skipped = 0;
     // A value may be in a separate chunk, but a line or a frame header never spans chunks.
     for piece in replies.parts() {
         while skipped < piece.len() {

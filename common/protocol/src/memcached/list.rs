@@ -182,7 +182,8 @@ mod tests {
     }
 
     fn written(form: ListForm, keys: &[&[u8]], more: bool) -> String {
-        let (list, mut out) = (all(form), BytesMut::new());
+        let list = all(form);
+        let mut out = BytesMut::new();
         for key in keys {
             let before = out.len();
             write_item(&list, &item(key), 10_000, &mut out);

@@ -112,7 +112,9 @@ pub fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
 
 /// Like `visit_replies`, but stops after `most` replies. Chunk boundaries may fall anywhere.
 fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, &[u8])) {
-    let (mut start, mut at, mut parts_left) = (0, 0, 0_usize);
+    let mut start = 0;
+    let mut at = 0;
+    let mut parts_left = 0_usize;
     // The part of the line at `at` that was in earlier chunks.
     let mut cut = Vec::new();
     for piece in replies.parts() {

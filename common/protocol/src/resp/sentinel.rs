@@ -148,7 +148,8 @@ impl SentinelView {
     /// Returns the channel and message of each event to publish for the changes since the view
     /// `old`.
     pub fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
-        let (name, master) = (&self.name, words(self.shard.master).join(" "));
+        let name = &self.name;
+        let master = words(self.shard.master).join(" ");
         let switch = (old.shard.master != self.shard.master).then(|| {
             ("+switch-master", format!("{name} {} {master}", words(old.shard.master).join(" ")))
         });

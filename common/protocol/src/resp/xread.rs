@@ -73,7 +73,8 @@ impl Xread {
     }
 
     fn parse(transaction: &Transaction, mut words: &[&[u8]]) -> Result<Xread, Reply> {
-        let (db, form) = (transaction.parts().db, transaction.form);
+        let db = transaction.parts().db;
+        let form = transaction.form;
         let mut read = Xread { db, streams: Vec::new(), count: 0, block: Duration::ZERO, form };
         let (names, ids) = loop {
             let [option, value, rest @ ..] = words else { return Err(SYNTAX_ERROR) };
@@ -190,7 +191,8 @@ impl Xread {
         stream: &'a Stream,
         events: Events<'a>,
     ) -> impl Iterator<Item = Event<'a>> + use<'a> {
-        let (db, after) = (self.db, stream.after());
+        let db = self.db;
+        let after = stream.after();
         let later = events.filter(move |event| event.id > after);
         later.filter_map(move |event| event.for_prefix(db, &stream.prefix))
     }
@@ -240,9 +242,11 @@ fn put_bookmark(through: EventId, prefix: &[u8], out: &mut BytesMut) {
 
 #[inline]
 fn begin_entry(id: EventId, fields: usize, out: &mut BytesMut) {
-    let (mut revision, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
+    let mut revision = itoa::Buffer::new();
+    let mut number = itoa::Buffer::new();
     out.put_slice(b"*2\r\n");
-    let (revision, number) = (revision.format(id.revision), number.format(id.number));
+    let revision = revision.format(id.revision);
+    let number = number.format(id.number);
     put_bulk(&[revision.as_bytes(), b"-", number.as_bytes()], out);
     put_number(b'*', 2 * fields, out);
 }

@@ -139,7 +139,8 @@ fn receive<About: DeserializeOwned>(
 ) -> Result<Answer<About>, FetchError> {
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
     let mut fetched: Option<Fetched<About>> = None;
-    let (mut crc, mut room) = (0, 0);
+    let mut crc = 0;
+    let mut room = 0;
     loop {
         let frame = match events.recv_timeout(SILENCE) {
             Ok(FromServer::Frame(frame)) => frame,

@@ -46,8 +46,10 @@ async fn links_open_at_every_step_of_key_rotation() {
         std::fs::write(dir.path().join("key"), lines.join("\n")).unwrap();
         ClusterKey::read(&dir.path().join("key")).unwrap()
     };
-    let (old, both, new_first, new) =
-        (keys(&["0a"]), keys(&["0a", "0b"]), keys(&["0b", "0a"]), keys(&["0b"]));
+    let old = keys(&["0a"]);
+    let both = keys(&["0a", "0b"]);
+    let new_first = keys(&["0b", "0a"]);
+    let new = keys(&["0b"]);
     let a = Endpoint::new(socket(), &old, hello("a")).unwrap();
     let b = Endpoint::new(socket(), &old, hello("b")).unwrap();
     let (first, _other) = super::pair(&a, &b).await;
@@ -163,7 +165,8 @@ async fn a_dialler_without_any_key_is_refused() {
 
 #[tokio::test]
 async fn random_packets_do_not_disturb_links() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (link, other) = super::pair(&a, &b).await;
     let mut events = super::start(&other);
     let noise = socket();
@@ -194,7 +197,8 @@ async fn random_packets_do_not_disturb_links() {
 
 #[tokio::test]
 async fn peer_without_hello_does_not_delay_others() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     // These peers authenticate but never send a hello.
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
@@ -214,7 +218,8 @@ async fn peer_without_hello_does_not_delay_others() {
 
 #[tokio::test]
 async fn stalled_handshakes_do_not_block_new_links() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (client, _) = settings::sides(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     // Finish before the stalled handshakes would time out by themselves.

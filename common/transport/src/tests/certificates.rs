@@ -27,7 +27,8 @@ impl Authority {
     /// Creates the files of a host whose certificate has the serial `number` and expires in the
     /// year `ends`.
     fn host(&self, number: u64, ends: i32) -> Host {
-        let (host, key) = (Host(TempDir::new().unwrap()), KeyPair::generate().unwrap());
+        let host = Host(TempDir::new().unwrap());
+        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         (params.serial_number, params.not_after) = (Some(number.into()), date_time_ymd(ends, 1, 1));
         host.write("ca.pem", &self.0.pem());
@@ -87,7 +88,8 @@ async fn are_refused(one: &Endpoint, other: &Endpoint, reason: &str) {
 
 #[tokio::test]
 async fn only_certificates_of_a_trusted_authority_are_accepted() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let hosts = [old.host(1, 4000), old.host(2, 4000), new.host(1, 4000)];
     let [a, b, c] = hosts.each_ref().map(Host::endpoint);
     let (to, from) = pair(&a, &b).await;

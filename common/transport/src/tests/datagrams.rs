@@ -5,9 +5,11 @@ use super::{Lane, endpoint, pair, start};
 #[tokio::test]
 async fn back_to_back_unreliable_frames_bypass_quic() {
     const ROUNDS: u32 = 2000;
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (there, back) = pair(&a, &b).await;
-    let (mut at_a, mut at_b) = (start(&there), start(&back));
+    let mut at_a = start(&there);
+    let mut at_b = start(&back);
     for round in 0..ROUNDS {
         for (link, events) in [(&there, &mut at_b), (&back, &mut at_a)] {
             link.send_unreliably(Lane::Urgent, |out| out.put_u32(round)).unwrap();

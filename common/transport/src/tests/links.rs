@@ -9,7 +9,8 @@ use crate::{ConnectError, Endpoint, Lane, SendError};
 
 #[tokio::test]
 async fn both_sides_receive_the_peers_hello() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     b.set_hello(hello("b, renamed"));
     let (dialled, accepted) = tokio::join!(a.connect(address(&b)), accept(&b));
     let (link, theirs) = dialled.unwrap();
@@ -23,7 +24,8 @@ async fn both_sides_receive_the_peers_hello() {
 #[tokio::test]
 async fn frames_keep_their_order_within_a_lane() {
     const COUNT: u32 = 500;
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     let mut events = start(&to);
     for number in 0..COUNT {
@@ -60,7 +62,8 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
     let part =
         |number: usize| pattern.slice(number..number + [0, 3, 20_000, 40_000, 700_001][number % 5]);
     let whole = |number: usize| [part(number), part(number / 5)].concat();
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     for number in 0..100 {
         match number % 3 {
@@ -82,7 +85,8 @@ async fn shared_frames_keep_their_order_among_copied_ones() {
 
 #[tokio::test]
 async fn frames_sent_before_start_are_delivered_after_it() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (dialled, accepted) = pair(&a, &b).await;
     accepted.send(Lane::Request, b"early").unwrap();
     accepted.send(Lane::Control, b"").unwrap();
@@ -102,7 +106,8 @@ async fn frames_sent_before_start_are_delivered_after_it() {
 
 #[tokio::test]
 async fn the_longest_frame_passes_and_a_longer_one_is_refused() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     let mut events = start(&to);
     let frame = vec![5; MAX_FRAME_BYTES];
@@ -116,7 +121,8 @@ async fn the_longest_frame_passes_and_a_longer_one_is_refused() {
 
 #[tokio::test]
 async fn a_slow_peer_fills_the_queue_of_its_lane_only() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     // The peer is not reading, so its window fills up and then our queue does.
     let frame = vec![1; 1024 * 1024];
@@ -145,7 +151,8 @@ async fn a_slow_peer_fills_the_queue_of_its_lane_only() {
 
 #[tokio::test]
 async fn heartbeats_overtake_a_bulk_backlog() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     let mut events = start(&to);
     let part = vec![0; 64 * 1024];
@@ -165,9 +172,11 @@ async fn heartbeats_overtake_a_bulk_backlog() {
 
 #[tokio::test]
 async fn close_reason_reaches_both_sides_once() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (dialled, accepted) = pair(&a, &b).await;
-    let (mut here, mut there) = (start(&dialled), start(&accepted));
+    let mut here = start(&dialled);
+    let mut there = start(&accepted);
     dialled.send(Lane::Request, b"last words").unwrap();
     assert_eq!(there.frame().await.1, "last words");
     dialled.close("removed from the cluster");
@@ -182,9 +191,11 @@ async fn close_reason_reaches_both_sides_once() {
 
 #[tokio::test]
 async fn close_during_bulk_transfer_ends_both_sides() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
-    let (mut here, mut there) = (start(&from), start(&to));
+    let mut here = start(&from);
+    let mut there = start(&to);
     from.send(Lane::Bulk, &vec![0; 1024]).unwrap();
     from.send(Lane::Bulk, &vec![0; MAX_FRAME_BYTES]).unwrap();
     assert_eq!(there.frame().await.1.len(), 1024);
@@ -198,7 +209,8 @@ async fn close_during_bulk_transfer_ends_both_sides() {
 
 #[tokio::test]
 async fn drop_closes_only_links_that_were_never_started() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (dialled, accepted) = pair(&a, &b).await;
     let events = start(&accepted);
     drop(dialled);
@@ -207,7 +219,8 @@ async fn drop_closes_only_links_that_were_never_started() {
 
     // A started link stays open without a handle.
     let (dialled, accepted) = pair(&a, &b).await;
-    let (mut here, _there) = (start(&dialled), start(&accepted));
+    let mut here = start(&dialled);
+    let _there = start(&accepted);
     drop(dialled);
     accepted.send(Lane::Control, b"still there?").unwrap();
     assert_eq!(here.frame().await, (Lane::Control, "still there?".into()));
@@ -220,7 +233,8 @@ async fn drop_closes_only_links_that_were_never_started() {
 
 #[tokio::test]
 async fn closed_endpoint_fails_connect_and_accept() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (dialled, accepted) = pair(&a, &b).await;
     a.close().await;
     assert!(a.accept().await.is_none());
@@ -231,7 +245,8 @@ async fn closed_endpoint_fails_connect_and_accept() {
 
 #[tokio::test]
 async fn a_closed_endpoint_frees_its_address_while_its_links_are_still_held() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let _links = pair(&a, &b).await;
     a.close().await;
     let socket = std::net::UdpSocket::bind(address(&a)).unwrap();
@@ -252,7 +267,8 @@ async fn version_mismatch_error_names_both_versions() {
     assert!(text.contains("version 4711") && text.contains("other versions 1 to "), "{text}");
     let said = warnings.take();
     assert!(said.iter().any(|line| line.contains("version")), "{said:?}");
-    let (other, _keep) = (endpoint("c"), a);
+    let other = endpoint("c");
+    let _keep = a;
     // Another dialler is refused as well, and no link is queued.
     other.connect(address(&b)).await.unwrap_err();
     let nobody = tokio::time::timeout(Duration::from_millis(50), b.accept()).await;
@@ -268,7 +284,8 @@ async fn connect_to_port_zero_fails_as_unusable() {
 
 #[tokio::test]
 async fn long_frames_arrive_intact_without_blocking_any_lane() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (from, to) = pair(&a, &b).await;
     let mut events = start(&to);
     let long = Bytes::from(b"0123456".repeat(MAX_FRAME_BYTES / 7 + 2));

@@ -204,7 +204,8 @@ async fn queued_handshake_attempts_produce_only_one_link() {
     let both = async { tokio::join!(dialling, accept(&late)) };
     let (dialled, accepted) = within(PROMISE, both).await;
     let (link, _) = dialled.unwrap();
-    let (mut here, _there) = (start(&link), start(&accepted.0));
+    let mut here = start(&link);
+    let _there = start(&accepted.0);
     accepted.0.send(Lane::Control, b"welcome").unwrap();
     assert_eq!(here.frame().await.1, "welcome");
     let more = time::timeout(SILENCE_LIMIT, late.accept()).await;
@@ -250,7 +251,8 @@ async fn tolerate_pauses_extends_the_idle_timeout() {
 
 #[tokio::test]
 async fn an_idle_link_stays_open() {
-    let (a, b) = (endpoint("a"), endpoint("b"));
+    let a = endpoint("a");
+    let b = endpoint("b");
     let (dialled, accepted) = super::pair(&a, &b).await;
     time::sleep(SILENCE_LIMIT * 3 / 2).await;
     let mut events = start(&accepted);

@@ -74,7 +74,8 @@ async fn an_earlier_release_gets_no_datagrams() {
         link.send_unreliably(super::Lane::Urgent, |out| out.extend([number])).unwrap();
     });
     let _hello = earlier.connection.accept_uni().await.unwrap();
-    let (mut urgent, mut bytes) = (earlier.connection.accept_uni().await.unwrap(), [0; 16]);
+    let mut urgent = earlier.connection.accept_uni().await.unwrap();
+    let mut bytes = [0; 16];
     urgent.read_exact(&mut bytes).await.unwrap();
     assert_eq!(&bytes, b"U\x01\0\0\0\x00\x01\0\0\0\x01\x01\0\0\0\x02");
 }

@@ -111,7 +111,8 @@ fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) 
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
     let Some(name) = ledger.replacing.take() else { return Ok(()) };
     let path = |name: String| data_dir.dir().join(name);
-    let (place, new) = (data_dir.node(&name).dir, path(format!("{name}{RESTORING}")));
+    let place = data_dir.node(&name).dir;
+    let new = path(format!("{name}{RESTORING}"));
     let aside = path(format!("{REPLACED}{RESTORING}"));
     let moves = || -> io::Result<()> {
         if new.exists() {

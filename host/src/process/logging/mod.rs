@@ -100,7 +100,9 @@ fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) 
 /// Appends an audit line to the log file of a stopped node, recording what an administrator did to
 /// it.
 pub fn note_act(log: &Path, act: &str) {
-    let (now, target, who) = (Timestamp::now(), audit::TARGET, audit::who());
+    let now = Timestamp::now();
+    let target = audit::TARGET;
+    let who = audit::who();
     let line = format!("{now}  INFO {target}: {act} who={who:?}\n");
     let written = append_to(log).and_then(|mut file| file.write_all(line.as_bytes()));
     if let Err(error) = written {

@@ -277,13 +277,15 @@ impl Variables<'_> {
             .max_redirects(0);
         let authority = url.authority().map_or("", |authority| authority.as_str());
         let shown = format!("{}://{authority}", url.scheme_str().unwrap_or_default());
-        let (resource, agent) = (self.resource(name), config.build().new_agent());
+        let resource = self.resource(name);
+        let agent = config.build().new_agent();
         Ok(Some(Collector { url, shown, headers, resource, agent }))
     }
 
     fn is_switched_off(&mut self) -> bool {
         let word = |name| self.value(name).map(|value| value.to_ascii_lowercase());
-        let (disabled, sampler) = (word("OTEL_SDK_DISABLED"), word("OTEL_TRACES_SAMPLER"));
+        let disabled = word("OTEL_SDK_DISABLED");
+        let sampler = word("OTEL_TRACES_SAMPLER");
         let exporters = word("OTEL_TRACES_EXPORTER").unwrap_or_else(|| "otlp".to_owned());
         if !matches!(disabled.as_deref(), None | Some("true" | "false")) {
             self.warnings.push("OTEL_SDK_DISABLED is ignored: write true or false".to_owned());

@@ -103,7 +103,8 @@ impl Churn {
     /// if a member reports within a second, so in that case the members reconnect, one per round.
     fn restart(&mut self) {
         let forget = self.random.one_in(2);
-        let (links, settings) = (self.world.links, self.world.balancer.settings().clone());
+        let links = self.world.links;
+        let settings = self.world.balancer.settings().clone();
         self.world = self.world.restart(EXPECT);
         // Link ids must never be reused.
         self.world.links = links;

@@ -33,7 +33,9 @@ fn every_load_balancer_stops_a_removed_server() {
     let (leader, third) = after_the_removal(INCARNATION);
     // Neither of these load balancers relayed the removal order to the leader.
     for _ in 0..2 {
-        let (mut world, mut leader, mut third) = (World::new(2), leader.clone(), third.clone());
+        let mut world = World::new(2);
+        let mut leader = leader.clone();
+        let mut third = third.clone();
         world.connect(&mut leader);
         world.connect(&mut third);
         let told = world.received(&third).pop();

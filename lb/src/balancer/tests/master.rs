@@ -11,7 +11,8 @@ fn at(port: u16) -> SocketAddr {
 /// Builds a list with version `changes` whose master has the given port and state. The load
 /// balancer under test has port 1.
 fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
-    let (name, client) = (format!("lb-{port}"), at(port));
+    let name = format!("lb-{port}");
+    let client = at(port);
     let master = ListedLb {
         name,
         client,

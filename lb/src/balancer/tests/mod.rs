@@ -169,8 +169,8 @@ impl World {
         let folder = server.report.info.folder;
         let from = match server.report.member {
             Some((cluster, id)) => {
-                let (peer, incarnations) =
-                    (server.report.info.peer, server.report.incarnations.clone());
+                let peer = server.report.info.peer;
+                let incarnations = server.report.incarnations.clone();
                 Party::Member { cluster, id, folder, peer, incarnations, disk: None }
             }
             None => Party::Fresh { folder },

@@ -247,7 +247,8 @@ fn auto_discovery_gets_all_voters_of_the_newest_list_whoever_leads() {
         let list = world.balancer.server_list();
         (list.version, list.servers.iter().map(|at| at.port() - 7000).collect::<Vec<_>>())
     };
-    let (mut world, mut members) = (World::new(2), voters(7));
+    let mut world = World::new(2);
+    let mut members = voters(7);
     members[6].voter = false;
     let mut old = Server::leader(2, 3, &members);
     world.connect(&mut old);

@@ -12,7 +12,8 @@ fn hear(server: &mut Server, other: &World) {
 
 #[test]
 fn only_the_designated_load_balancer_forms_a_cluster() {
-    let (mut first, mut second) = (World::new(2), World::new(2));
+    let mut first = World::new(2);
+    let mut second = World::new(2);
     let mut servers = [Server::fresh(1), Server::fresh(2)];
     for server in &mut servers {
         let mut elsewhere = server.clone();
@@ -124,11 +125,13 @@ fn load_balancers_of_two_clusters_do_not_share_a_server() {
 
 #[test]
 fn two_load_balancers_assign_a_server_the_same_id() {
-    let (mut first, mut second) = (World::new(1), World::new(1));
+    let mut first = World::new(1);
+    let mut second = World::new(1);
     let mut leader = Server::leader(1, 1, &voters(1));
     let mut late = Server::fresh(2);
     for world in [&mut first, &mut second] {
-        let (mut leader, mut late) = (leader.clone(), late.clone());
+        let mut leader = leader.clone();
+        let mut late = late.clone();
         world.connect(&mut leader);
         world.connect(&mut late);
         let admit = ToServer::Admit { info: late.report.info.clone(), incarnations: Vec::new() };
@@ -139,7 +142,8 @@ fn two_load_balancers_assign_a_server_the_same_id() {
     leader.report.members.push(record(2, 2, false));
     let mut adoptions = Vec::new();
     for world in [&mut first, &mut second] {
-        let (mut leader, mut late) = (leader.clone(), late.clone());
+        let mut leader = leader.clone();
+        let mut late = late.clone();
         world.connect(&mut leader);
         world.connect(&mut late);
         adoptions.push(world.adoption(&late).unwrap());
@@ -191,7 +195,8 @@ fn a_fresh_server_that_reports_from_its_address_survives_failed_probes() {
 fn introduction_reaches_current_and_future_servers() {
     let mut world = World::new(2);
     let members = voters(2);
-    let (mut here, mut later) = (Server::leader(1, 1, &members), Server::follower(2, 1, &members));
+    let mut here = Server::leader(1, 1, &members);
+    let mut later = Server::follower(2, 1, &members);
     world.connect(&mut here);
     let lb = "10.0.0.2:5001".parse().unwrap();
     let asks = operator(&mut world, &Order::Introduce { lb });

@@ -416,7 +416,8 @@ fn client_assigned_write_ids_are_preserved() {
         assert_eq!(client.answer().unwrap(), answer);
     }
     world.nobody_leads();
-    let (new, old) = (world.ask("incr n 1 @5.9.9\r\n"), world.ask("incr n 1 @5.9.9!\r\n"));
+    let new = world.ask("incr n 1 @5.9.9\r\n");
+    let old = world.ask("incr n 1 @5.9.9!\r\n");
     world.pass(REQUEST_DEADLINE);
     assert_eq!(new.answer().unwrap(), NO_LEADER_LINE);
     assert_eq!(old.answer().unwrap(), UNKNOWN_LINE);
@@ -429,7 +430,8 @@ fn requests_without_a_leader_fail_at_their_deadline() {
     let sent = world.ask(SET);
     world.nobody_leads();
     world.lose(0);
-    let (write, read) = (world.ask(SET), world.ask("get k\r\n"));
+    let write = world.ask(SET);
+    let read = world.ask("get k\r\n");
     let quiet = world.ask("set k 0 0 1 noreply\r\nv\r\n");
     assert_eq!(world.router.waiting(), (0, 4));
     world.pass(REQUEST_DEADLINE - Duration::from_millis(1));

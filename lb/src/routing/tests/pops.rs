@@ -80,7 +80,8 @@ fn writes_are_retried_while_their_client_waits() {
         [(45, false, true), (45, true, false), (55, false, false)]
     {
         let mut world = World::new(Policy::Leader);
-        let (client, presence) = (Client::default(), Arc::new(()));
+        let client = Client::default();
+        let presence = Arc::new(());
         let requests = vec![Request::Transaction(blocking().transaction)];
         let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(client.clone()));
         batch.set_patience(&presence, frontend::MAX_PAUSE);

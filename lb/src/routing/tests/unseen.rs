@@ -36,7 +36,8 @@ fn writes_use_a_follower_until_the_leader_is_reachable() {
     world.reply(1, again.number, done("STORED\r\n"));
     assert_eq!(client.answer().unwrap(), "STORED\r\n");
 
-    let (write, read) = (world.ask(SET), world.ask("get k\r\n"));
+    let write = world.ask(SET);
+    let read = world.ask("get k\r\n");
     let seen = world.seen(1);
     assert_eq!(seen.len(), 2);
 

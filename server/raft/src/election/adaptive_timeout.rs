@@ -76,7 +76,8 @@ impl AdaptiveTimeout {
 
     /// Returns the minimum and maximum election timeout at `now`.
     fn timeouts(&self, now: Time, config: &Config) -> (u64, u64) {
-        let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
+        let min = config.election_timeout_min_us;
+        let max = config.election_timeout_max_us;
         let wanted = self.typical_silence(now).saturating_mul(SILENCES_PER_TIMEOUT);
         if wanted <= min || min == 0 {
             return (min, max);
@@ -88,7 +89,8 @@ impl AdaptiveTimeout {
 /// Scales the configured election timeout range so that its maximum is `longest`, clamped to the
 /// configured limits.
 fn scaled_timeouts(config: &Config, longest: u64) -> (u64, u64) {
-    let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
+    let min = config.election_timeout_min_us;
+    let max = config.election_timeout_max_us;
     let longest = longest.min(config.election_timeout_limit_us).max(max);
     (min.saturating_mul(longest) / max.max(1), longest)
 }

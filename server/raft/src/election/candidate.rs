@@ -138,7 +138,8 @@ impl<P: Payload> Node<P> {
             if voter == self.config.id || answered {
                 continue;
             }
-            let (last_index, last_term) = (last.index, last.term);
+            let last_index = last.index;
+            let last_term = last.term;
             if candidate.pre {
                 let term = self.ballot.term() + 1;
                 self.out.say_freely(voter, term, Message::PreVote { last_index, last_term });

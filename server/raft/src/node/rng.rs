@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn between_stays_in_range_and_is_deterministic() {
-        let (mut a, mut b) = (Rng::new(7), Rng::new(7));
+        let mut a = Rng::new(7);
+        let mut b = Rng::new(7);
         for _ in 0..1000 {
             let drawn = a.between(200, 400);
             assert!((200..=400).contains(&drawn));

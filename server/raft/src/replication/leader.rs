@@ -115,7 +115,8 @@ impl<P: Payload> Node<P> {
     /// voter that is far behind would stall the commits that depend on it.
     pub fn is_close(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let (last, limit) = (self.log.last().index, self.config.promote_lag);
+        let last = self.log.last().index;
+        let limit = self.config.promote_lag;
         let lags = |peer: &Peer| !peer.is_close && last.saturating_sub(peer.matched) > limit;
         let peer = leader.peers.iter().find(|peer| peer.id == id);
         !peer.is_some_and(lags)
@@ -123,7 +124,8 @@ impl<P: Payload> Node<P> {
 
     pub(crate) fn become_leader(&mut self) {
         self.drop_resigned();
-        let (commits_from, first_own) = (self.end_of_leases(), self.log.last().index + 1);
+        let commits_from = self.end_of_leases();
+        let first_own = self.log.last().index + 1;
         let leader = Leader { commits_from, first_own, ..Leader::default() };
         self.role = Role::Leader(Box::new(leader));
         self.leader = Some(self.config.id);
@@ -146,7 +148,8 @@ impl<P: Payload> Node<P> {
     }
 
     pub(crate) fn append_own(&mut self, body: Body<P>) -> (Index, Term) {
-        let (index, term) = (self.log.last().index + 1, self.term());
+        let index = self.log.last().index + 1;
+        let term = self.term();
         self.log.append(Entry { index, term, body });
         (index, term)
     }
@@ -243,7 +246,9 @@ impl<P: Payload> Node<P> {
     /// Stops replicating to removed peers once they have the committed entry that removes them, or
     /// their grace period has expired.
     fn drop_removed_peers(&mut self) {
-        let (now, removal, commit) = (self.now, self.memberships.index(), self.commit);
+        let now = self.now;
+        let removal = self.memberships.index();
+        let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|peer| {
             let told = commit >= removal && peer.matched >= removal;
@@ -255,7 +260,8 @@ impl<P: Payload> Node<P> {
     /// every entry that existed at the previous heartbeat. The second rule is for high write rates,
     /// at which `promote_lag` entries represent very little time.
     fn note_close_learners(&mut self) {
-        let (now, last) = (self.now, self.log.last().index);
+        let now = self.now;
+        let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
         let before = core::mem::replace(&mut leader.last_at_heartbeat, last);
         for peer in leader.peers.iter_mut().filter(|peer| !peer.voter && peer.leaving.is_none()) {
@@ -280,7 +286,8 @@ impl<P: Payload> Node<P> {
     }
 
     pub(crate) fn on_append_reply(&mut self, from: NodeId, match_index: Index, read_round: u64) {
-        let (now, last) = (self.now, self.log.last().index);
+        let now = self.now;
+        let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
         let newest = leader.reads.round;
         let Some(peer) = leader.peer(from) else { return };

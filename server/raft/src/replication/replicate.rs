@@ -213,7 +213,8 @@ impl<P: Payload> Supplier<'_, P> {
     /// Sends an append. Returns false if the log no longer contains `prev_index`.
     fn append(&mut self, to: NodeId, prev_index: Index, entries: Vec<Entry<P>>) -> bool {
         let Some(prev_term) = self.log.term_at(prev_index) else { return false };
-        let (commit, read_round) = (self.commit, self.read_round);
+        let commit = self.commit;
+        let read_round = self.read_round;
         let append = Message::Append { prev_index, prev_term, commit, read_round, entries };
         self.out.say(self.ballot, to, append);
         true
@@ -286,7 +287,8 @@ impl CommitRate {
     /// Records a commit. If the leader is busy, returns the time at which the next commit becomes
     /// overdue.
     fn committed(&mut self, config: &Config, now: Time) -> Option<Time> {
-        let (heartbeat, longest) = (config.heartbeat_us, config.heartbeat_us / BUSY_SHARE);
+        let heartbeat = config.heartbeat_us;
+        let longest = config.heartbeat_us / BUSY_SHARE;
         let usual = self.commits.map_or(heartbeat, |(last, usual)| {
             let interval = now.saturating_sub(last).min(heartbeat);
             usual - usual / AVERAGE_OF + interval / AVERAGE_OF

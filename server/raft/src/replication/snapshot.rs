@@ -116,7 +116,8 @@ impl<P: Payload> Node<P> {
 
     fn reply_snapshot(&mut self, to: NodeId) {
         let Some(incoming) = &self.incoming else { return };
-        let (index, next_offset) = (incoming.meta.index, incoming.next_offset);
+        let index = incoming.meta.index;
+        let next_offset = incoming.next_offset;
         let reply = Message::SnapshotReply { index, next_offset, installed: false };
         self.out.say(&self.ballot, to, reply);
     }

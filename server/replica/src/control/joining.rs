@@ -81,7 +81,8 @@ impl Joining {
         if self.is_over {
             return;
         }
-        let (role, id) = (driver.roster().own_role(), ServerId(driver.node().id().0));
+        let role = driver.roster().own_role();
+        let id = ServerId(driver.node().id().0);
         if driver.node().leader().is_none() || role == Role::Candidate {
             return;
         }
@@ -163,8 +164,9 @@ mod tests {
     /// Returns a membership entry for the given pairs of server ID and port.
     fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
         let voters = members.iter().map(|&(id, port)| {
-            let (folder, name, peer) =
-                (FolderId(id.into()), format!("srv-{port}"), ([0; 4], port).into());
+            let folder = FolderId(id.into());
+            let name = format!("srv-{port}");
+            let peer = ([0; 4], port).into();
             let info =
                 MemberInfo { folder, name, peer, client: peer, incarnation: None, standby: false };
             (NodeId(id), info_bytes(&info))

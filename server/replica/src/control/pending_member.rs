@@ -210,7 +210,8 @@ mod tests {
     fn report_tracks_unheard_load_balancers_and_their_cluster() {
         let mut pending = pending();
         let mut is_news = |from, cluster: Option<u128>| {
-            let (name, cluster) = ("lb".to_owned(), cluster.map(ClusterId));
+            let name = "lb".to_owned();
+            let cluster = cluster.map(ClusterId);
             let message = ToServer::Registered { lb: name, cluster, waiting_for: None };
             matches!(pending.hear(lb(from), message), Heard::Registered { is_news: true, .. })
         };

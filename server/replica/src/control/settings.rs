@@ -249,7 +249,8 @@ impl SettingsHandler<'_> {
     }
 
     fn leading(&mut self, now: Now) -> &mut Leading {
-        let (term, leading) = (self.driver.node().term(), &mut self.in_force.leading);
+        let term = self.driver.node().term();
+        let leading = &mut self.in_force.leading;
         if leading.term != term {
             *leading = Leading { term, since: now.mono_us, ..Leading::default() };
         }
@@ -261,7 +262,8 @@ impl SettingsHandler<'_> {
         let leading = self.leading(now);
         leading.heard.retain(|_, heard| elapsed(now, heard.at) < OPTIONS_VALID_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
-        let (since, is_free) = (leading.since, leading.proposed.is_none());
+        let since = leading.since;
+        let is_free = leading.proposed.is_none();
         if !leads_with_all_applied(self.driver) {
             return;
         }
@@ -292,7 +294,8 @@ impl SettingsHandler<'_> {
     }
 
     fn has_heard_a_majority(&self) -> bool {
-        let (own, voters) = (self.driver.node().id(), || self.driver.node().membership().voters());
+        let own = self.driver.node().id();
+        let voters = || self.driver.node().membership().voters();
         let is_heard = |id: &NodeId| {
             *id == own
                 || self.in_force.leading.heard.contains_key(id)
@@ -375,7 +378,8 @@ impl SettingsHandler<'_> {
         if let Err(outcome) = self.must_lead() {
             return outcome;
         }
-        let (wanted, live) = (change.values.get(VOTERS), live_voters(self.driver, now));
+        let wanted = change.values.get(VOTERS);
+        let live = live_voters(self.driver, now);
         if wanted.and_then(|it| it.as_ref()?.parse().ok()).is_some_and(|it: usize| it < live) {
             return OrderOutcome::Refused(format!(
                 "the cluster has {live} voters that are alive: `store removesrv NAME` removes one"

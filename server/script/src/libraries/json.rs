@@ -211,7 +211,8 @@ impl Decoder<'_> {
         if depth == MAX_NESTING.min(self.settings.decode_depth) {
             return Err(self.too_deep(depth + 1)?);
         }
-        let (table, mut token) = (self.native.lua.create_table()?, self.token()?);
+        let table = self.native.lua.create_table()?;
+        let mut token = self.token()?;
         if matches!(token, Token::Mark(mark) if mark == close) {
             return Ok(Value::Table(table));
         }

@@ -102,7 +102,8 @@ impl Packer<'_> {
 /// Unpacks up to `most` values starting at `offset`. If both are 0, all values are unpacked.
 /// Otherwise the first result is the offset of the remaining input, or -1 if none remains.
 fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
-    let (text, is_all) = (native.string(1)?.as_bytes(), most == 0 && offset == 0);
+    let text = native.string(1)?.as_bytes();
+    let is_all = most == 0 && offset == 0;
     if most < 0 || offset < 0 {
         let text =
             format!("Invalid request to unpack with offset of {offset} and limit of {most}.");
@@ -112,7 +113,8 @@ fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
     let rest = text.get(offset as usize..).ok_or_else(|| {
         native.error(format_args!("Start offset {offset} greater than input length {length}."))
     })?;
-    let (mut unpacker, mut results) = (Unpacker { native, rest }, MultiValue::new());
+    let mut unpacker = Unpacker { native, rest };
+    let mut results = MultiValue::new();
     while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < most) {
         native.add_result(&mut results, unpacker.value(0)?)?;
     }
@@ -180,7 +182,8 @@ impl<'a> Unpacker<'a> {
         if depth > MAX_NESTING {
             return Err(self.native.meter.abort(Limit::Nesting));
         }
-        let (table, is_map) = (self.native.lua.create_table()?, matches!(code, ..0x90 | 0xde..));
+        let table = self.native.lua.create_table()?;
+        let is_map = matches!(code, ..0x90 | 0xde..);
         for index in 1..=self.length(code)? {
             let key = if is_map { self.value(depth)? } else { Value::Number(index as f64) };
             match key {

@@ -119,7 +119,8 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
 /// Converts the Lua arguments after the first `skipped` into command arguments. Returns `None` if
 /// any is neither a string nor a number.
 fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
-    let (mut words, mut bytes) = (Vec::with_capacity(native.arguments.len()), 0);
+    let mut words = Vec::with_capacity(native.arguments.len());
+    let mut bytes = 0;
     let mut short = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
         let word = match (argument, as_number(argument)) {

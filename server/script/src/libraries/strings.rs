@@ -31,7 +31,8 @@ pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'
 /// Returns the offset at which a search starts, from the third argument. A negative position counts
 /// from the end.
 fn start(native: &Native<'_>, length: usize) -> Result<usize> {
-    let (position, length) = (native.integer_or(3, 1)?, length as i64);
+    let position = native.integer_or(3, 1)?;
+    let length = length as i64;
     Ok(if position < 0 { length + position } else { position - 1 }.clamp(0, length) as usize)
 }
 
@@ -45,7 +46,8 @@ fn no_match() -> MultiValue {
 }
 
 fn find(native: &Native<'_>) -> Result<MultiValue> {
-    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let text = native.string(1)?.as_bytes();
+    let pattern = native.string(2)?.as_bytes();
     let from = start(native, text.len())?;
     let is_plain = !matches!(native.value(4), Value::Nil | Value::Boolean(false));
     native.spend_bytes(pattern.len())?;
@@ -63,7 +65,8 @@ fn find(native: &Native<'_>) -> Result<MultiValue> {
 }
 
 fn first_match(native: &Native<'_>) -> Result<MultiValue> {
-    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let text = native.string(1)?.as_bytes();
+    let pattern = native.string(2)?.as_bytes();
     let mut matcher = Matcher::new(native, &text, &pattern, true);
     let Some(found) = matcher.find(start(native, text.len())?)? else { return Ok(no_match()) };
     let mut results = MultiValue::new();
@@ -74,7 +77,8 @@ fn first_match(native: &Native<'_>) -> Result<MultiValue> {
 /// Finds the next match for the loops in `sandbox.lua`. The fourth argument says whether `^` is an
 /// anchor.
 fn next_match(native: &Native<'_>) -> Result<MultiValue> {
-    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let text = native.string(1)?.as_bytes();
+    let pattern = native.string(2)?.as_bytes();
     let may_anchor = matches!(native.value(4), Value::Boolean(true));
     let mut matcher = Matcher::new(native, &text, &pattern, may_anchor);
     let Some(found) = matcher.find(native.integer(3)? as usize - 1)? else { return Ok(no_match()) };
@@ -86,13 +90,17 @@ fn next_match(native: &Native<'_>) -> Result<MultiValue> {
 /// Implements `string.gsub` with a string as the replacement. `sandbox.lua` handles tables and
 /// functions.
 fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
-    let (text, pattern) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let text = native.string(1)?.as_bytes();
+    let pattern = native.string(2)?.as_bytes();
     let most = native.integer_or(4, i64::MAX)?;
     let Some(replacement) = native.text_of(native.value(3))?.map(|it| it.as_bytes()) else {
         return Err(native.bad_argument(3, "string/function/table expected"));
     };
     let mut matcher = Matcher::new(native, &text, &pattern, true);
-    let (mut out, mut matches, mut copied, mut from) = (Vec::new(), 0, 0, 0);
+    let mut out = Vec::new();
+    let mut matches = 0;
+    let mut copied = 0;
+    let mut from = 0;
     while matches < most
         && let Some(found) = matcher.find(from)?
     {
@@ -138,7 +146,8 @@ fn changed(native: &Native<'_>, change: fn(&mut [u8])) -> Result<Value> {
 
 fn concat(native: &Native<'_>) -> Result<Value> {
     let separator = (!native.value(2).is_nil()).then(|| native.string(2)).transpose()?;
-    let (table, separator) = (native.table(1)?, separator.map(|it| it.as_bytes()));
+    let table = native.table(1)?;
+    let separator = separator.map(|it| it.as_bytes());
     let last = native.integer_or(4, table.raw_len() as i64)?;
     let mut out = Vec::new();
     for index in native.integer_or(3, 1)?..=last {

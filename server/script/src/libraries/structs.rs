@@ -120,7 +120,9 @@ impl<'a> Format<'a> {
 
 fn pack(native: &Native<'_>) -> Result<Value> {
     let format = native.string(1)?.as_bytes();
-    let (mut format, mut out, mut position) = (Format::new(native, &format), Vec::new(), 1);
+    let mut format = Format::new(native, &format);
+    let mut out = Vec::new();
+    let mut position = 1;
     while let Some((kind, start, size)) = format.next(out.len())? {
         out.resize(start, 0);
         position += usize::from(kind != Field::Padding);
@@ -148,12 +150,14 @@ fn pack(native: &Native<'_>) -> Result<Value> {
 /// Implements `struct.unpack`, which returns the values followed by the position of the remaining
 /// data.
 fn unpack(native: &Native<'_>) -> Result<MultiValue> {
-    let (format, data) = (native.string(1)?.as_bytes(), native.string(2)?.as_bytes());
+    let format = native.string(1)?.as_bytes();
+    let data = native.string(2)?.as_bytes();
     let mut offset = match native.integer_or(3, 1)? {
         position @ 1.. => position as usize - 1,
         _ => return Err(native.bad_argument(3, "offset must be 1 or greater")),
     };
-    let (mut format, mut results) = (Format::new(native, &format), MultiValue::new());
+    let mut format = Format::new(native, &format);
+    let mut results = MultiValue::new();
     let too_short = || native.bad_argument(2, "data string too short");
     while let Some((kind, start, mut size)) = format.next(offset)? {
         let rest = data.get(start..).ok_or_else(too_short)?;
@@ -195,7 +199,8 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
 
 fn size(native: &Native<'_>) -> Result<usize> {
     let format = native.string(1)?.as_bytes();
-    let (mut format, mut offset) = (Format::new(native, &format), 0);
+    let mut format = Format::new(native, &format);
+    let mut offset = 0;
     while let Some((_, start, size)) = format.next(offset)? {
         if size == 0 {
             return Err(native.bad_argument(1, "options 'c0' - 's' have undefined sizes"));

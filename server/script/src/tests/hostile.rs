@@ -92,7 +92,8 @@ fn the_clock_aborts_scripts_too() {
 
 #[test]
 fn time_spent_off_the_cpu_does_not_count() {
-    let (mut scripts, source) = (Scripts::new(LIMITS), b"redis.call('a') redis.call('b') return 1");
+    let mut scripts = Scripts::new(LIMITS);
+    let source = b"redis.call('a') redis.call('b') return 1";
     let script = model::transaction::Script {
         sha: "",
         source,
@@ -109,7 +110,8 @@ fn time_spent_off_the_cpu_does_not_count() {
 
 #[test]
 fn the_scripts_of_a_transaction_share_its_time() {
-    let (mut scripts, source) = (scripts(), b"for i = 1, 30000 do end return 1");
+    let mut scripts = scripts();
+    let source = b"for i = 1, 30000 do end return 1";
     let runs = (0..100).take_while(|_| run_within(&mut scripts, source, &[]).is_ok()).count();
     assert_eq!(runs, 6);
     assert!(scripts.compile("other", b"return 1").is_err());
@@ -151,7 +153,8 @@ fn garbage_does_not_count_as_memory() {
 #[test]
 fn the_deepest_reply_can_be_decoded() {
     let source = b"local t = 1 for i = 1, 64 do t = {t} end return t";
-    let (reply, mut bytes) = (run_within(&mut scripts(), source, &[]).unwrap(), Vec::new());
+    let reply = run_within(&mut scripts(), source, &[]).unwrap();
+    let mut bytes = Vec::new();
     reply.encode(&mut bytes);
     assert_eq!(Reply::decode(&bytes), Some(reply));
 }
@@ -178,7 +181,8 @@ fn sources_that_compile_slowly_are_refused() {
 
 #[test]
 fn the_cache_of_compiled_scripts_is_bounded() {
-    let (mut scripts, mut drops) = (scripts(), 0);
+    let mut scripts = scripts();
+    let mut drops = 0;
     for number in 0..4 * MAX_CACHE_BYTES / 50_000 {
         let source = format!("return #'{number:050000}'");
         assert_eq!(run(&mut scripts, &source), "50000");

@@ -156,13 +156,15 @@ fn patterns_match_as_in_lua() {
     ];
     let pattern = prop::collection::vec(prop::sample::select(pieces.to_vec()), 0..6);
     let cases = (r"[aab1 ()\]\x00-]{0,8}", pattern, "(x|%0|%1|%2|%%|%){0,2}", -3..6_i32);
-    let (scripts, lua) = (std::cell::RefCell::new(scripts()), mlua::Lua::new());
+    let scripts = std::cell::RefCell::new(scripts());
+    let lua = mlua::Lua::new();
     let original = lua.load(PATTERN_FUNCTIONS).into_function().unwrap();
     proptest!(seeded(), |((text, pattern, with, position) in cases)| {
         let words = [text, pattern.concat(), with, position.to_string()];
         lua.globals().set("ARGV", words.clone()).unwrap();
         let expected: mlua::LuaString = original.call(()).unwrap();
-        let (source, words) = (PATTERN_FUNCTIONS.as_bytes(), words.map(Bytes::from));
+        let source = PATTERN_FUNCTIONS.as_bytes();
+        let words = words.map(Bytes::from);
         let found = run_within(&mut scripts.borrow_mut(), source, &words);
         scripts.borrow_mut().take_time();
         prop_assert_eq!(found, Ok(Reply::bulk(expected.as_bytes())));

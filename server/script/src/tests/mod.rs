@@ -104,7 +104,8 @@ fn show(reply: &Reply) -> String {
 /// continue on the next line if that line starts with `=>`.
 #[track_caller]
 fn check(cases: &str) {
-    let (mut scripts, mut wrong) = (scripts(), Vec::new());
+    let mut scripts = scripts();
+    let mut wrong = Vec::new();
     let lines = Vec::from_iter(cases.trim().lines().map(str::trim));
     for case in lines.join("\n").replace("\n=>", " =>").lines() {
         let (source, expected) = case.split_once(" => ").expect(case);
@@ -119,8 +120,8 @@ fn check(cases: &str) {
 #[test]
 fn a_large_source_runs_on_the_loop_once_a_thread_has_compiled_it() {
     let source = "if not KEYS then return 0 end\n".repeat(5000) + "return missing";
-    let (mut on_loop, mut on_thread) =
-        (scripts(), Scripts::new(Limits::whole(std::time::Duration::from_secs(60))));
+    let mut on_loop = scripts();
+    let mut on_thread = Scripts::new(Limits::whole(std::time::Duration::from_secs(60)));
     assert!(run(&mut on_loop, &source).contains("size limit"));
     let reply = run(&mut on_thread, &source);
     assert!(reply.contains("nonexistent global variable 'missing' @5001"), "{reply}");

@@ -66,7 +66,8 @@ pub(crate) fn look(
     is_new: bool,
     inbox: &Arc<Inbox>,
 ) -> Backups {
-    let (location, inbox) = (plan.to.clone(), Arc::clone(inbox));
+    let location = plan.to.clone();
+    let inbox = Arc::clone(inbox);
     tokio::task::spawn_blocking(move || {
         let all = Repository::open(&location).and_then(|repository| repository.list());
         let newest = all.map(|all| {
@@ -148,7 +149,8 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
         return refuse(resources, &asker, "the server has just installed a snapshot");
     };
     let MemberInfo { name, .. } = &resources.info;
-    let (cluster, server) = (Some(driver.process().cluster), name.clone());
+    let cluster = Some(driver.process().cluster);
+    let server = name.clone();
     let id = Some(cluster::ids::ServerId(driver.node().id().0));
     let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
         let about = BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
@@ -167,14 +169,16 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
         }
         Asker::Schedule => {
             let Some(plan) = resources.backups.clone() else { return };
-            let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
+            let dir = resources.config.dir.clone();
+            let inbox = Arc::clone(&resources.inbox);
             tokio::task::spawn_blocking(move || {
                 let frozen = frozen.settled();
                 let about = about(&frozen, &meta);
                 let added = Repository::open(&plan.to)
                     .and_then(|repository| repository.add(plan.keep, &dir, frozen, &meta, &about));
                 if let Ok(kept) = &added {
-                    let (file, bytes) = (kept.name(), kept.bytes);
+                    let file = kept.name();
+                    let bytes = kept.bytes;
                     tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
                 }
                 inbox.push(Input::BackedUp(

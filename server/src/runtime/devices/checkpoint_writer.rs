@@ -68,8 +68,10 @@ impl CheckpointWriter {
     /// Starts a thread that writes `dump` as a Redis RDB file, if given, and then a checkpoint. The
     /// result arrives as [`Input::Checkpointed`].
     pub(crate) fn write(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
-        let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
-        let (counters, stops) = (Arc::clone(&self.counters), Arc::clone(&self.stops));
+        let path = self.path.clone();
+        let inbox = Arc::clone(&self.inbox);
+        let counters = Arc::clone(&self.counters);
+        let stops = Arc::clone(&self.stops);
         self.hurries = Arc::default();
         let hurries = Arc::clone(&self.hurries);
         let dump_file = self.dump.clone().filter(|it| dump.is_some() || it.is_rewrite_pending());
@@ -91,7 +93,8 @@ impl CheckpointWriter {
             };
             // Keep the old checkpoint open, so that its space can be freed gradually after it is
             // replaced.
-            let (began, old) = (Instant::now(), File::open_rw(&path));
+            let began = Instant::now();
+            let old = File::open_rw(&path);
             counters.set_checkpointing(true);
             let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
             counters.set_checkpointing(false);

@@ -122,7 +122,8 @@ fn write_beside(
     syncers: &mut Syncers,
     inbox: &Inbox,
 ) -> Result<(), LogError> {
-    let (began, spacing) = (Instant::now(), syncers.spacing());
+    let began = Instant::now();
+    let spacing = syncers.spacing();
     let Persist { hard_state, entries, mark, .. } = persist;
     let sync = match spacing {
         Some(_) => locked(log).append_overlapping(*hard_state, entries, commit)?,
@@ -209,7 +210,8 @@ fn retry_until_space(
                     Err(mpsc::TryRecvError::Disconnected) => return Err(error),
                     _ => {}
                 }
-                let (trouble, error) = (error.trouble(), error.to_string());
+                let trouble = error.trouble();
+                let error = error.to_string();
                 inbox.push(Input::NotLogged { trouble, error });
                 std::thread::sleep(RETRY_LOG_AFTER);
             }
@@ -293,10 +295,12 @@ mod tests {
             (from..).find(|&index| write(&log, &batch(index, bytes), index).is_err()).unwrap()
         };
         let full = fill(fill(20, 280), 1);
-        let (inbox, (orders, queue)) = (Arc::<Inbox>::default(), mpsc::channel());
+        let inbox = Arc::<Inbox>::default();
+        let (orders, queue) = mpsc::channel();
         orders.send(Work::Write(batch(full, 280), full)).unwrap();
         let heard = std::thread::scope(|scope| {
-            let (log, inbox) = (&log, &inbox);
+            let log = &log;
+            let inbox = &inbox;
             scope.spawn(move || run(log, &queue, inbox));
             let waits = next(inbox);
             orders.send(Work::Compact(full)).unwrap();
@@ -347,7 +351,8 @@ mod tests {
 
     /// Waits for the next input from the log thread.
     fn next(inbox: &Inbox) -> Input {
-        let (began, mut heard) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut heard = Vec::new();
         while heard.is_empty() && began.elapsed() < Duration::from_secs(60) {
             std::thread::sleep(Duration::from_millis(5));
             inbox.take(&mut heard);

@@ -182,7 +182,8 @@ impl Links for RealDevices {
 
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
         let link = self.link(id.from)?.clone();
-        let (number, counters) = (id.number, Arc::clone(&self.resources.counters));
+        let number = id.number;
+        let counters = Arc::clone(&self.resources.counters);
         let lone_of = self.lbs.lone_of(id);
         Some(Arc::new(ForwardOrigin { link, number, lone_of, counters, arrived: Instant::now() }))
     }
@@ -291,7 +292,8 @@ impl LogStore for RealDevices {
 
     fn fetch(&mut self, fetch: Fetch) {
         let Some(files) = &self.files else { return };
-        let (reader, inbox) = (files.reader.clone(), Arc::clone(&self.resources.inbox));
+        let reader = files.reader.clone();
+        let inbox = Arc::clone(&self.resources.inbox);
         tokio::task::spawn_blocking(move || {
             let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
             let entries = read.unwrap_or_else(|error| {

@@ -121,7 +121,8 @@ impl SnapshotFiles {
 
     /// Reads a chunk for `peer` in the background, and then sends [`Input::ChunkRead`].
     pub(crate) fn read(&self, peer: NodeId, index: Index, offset: u64) {
-        let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
+        let path = self.path.clone();
+        let inbox = Arc::clone(&self.inbox);
         let outgoing = Arc::clone(&self.outgoing);
         tokio::task::spawn_blocking(move || {
             let open = locked(&outgoing).remove(&peer).filter(|open| open.meta.index == index);
@@ -175,8 +176,10 @@ impl SnapshotFiles {
 
     fn start_writer(&self) -> io::Result<Writer> {
         let (queue, chunks) = mpsc::channel();
-        let (path, inbox) = (side_path(&self.path), Arc::clone(&self.inbox));
-        let (stops, arrival) = (Arc::clone(&self.stops), Arc::clone(&self.arrival));
+        let path = side_path(&self.path);
+        let inbox = Arc::clone(&self.inbox);
+        let stops = Arc::clone(&self.stops);
+        let arrival = Arc::clone(&self.arrival);
         let runtime = Handle::try_current().ok();
         let side = Side { path, open: None, stops, arrival, given_up: None, runtime };
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
@@ -295,7 +298,8 @@ impl Side {
         if offset == 0 {
             let file = File::create(&self.path)?;
             tracing::info!(index = meta.index, "receiving a snapshot");
-            let (meta, growth) = (meta.clone(), Growth::default());
+            let meta = meta.clone();
+            let growth = Growth::default();
             self.open = Some(Incoming { meta, file, length: 0, synced: 0, growth });
         } else if self.open.as_ref().is_none_or(|open| open.meta != *meta) {
             self.open = self.resume(meta)?;
@@ -326,7 +330,8 @@ impl Side {
         let file = File::open_rw(&self.path)?;
         file.set_len(length)?;
         tracing::info!(index = meta.index, bytes = length, "resuming a snapshot");
-        let (meta, growth) = (meta.clone(), Growth::default());
+        let meta = meta.clone();
+        let growth = Growth::default();
         Ok(Some(Incoming { meta, file, length, synced: 0, growth }))
     }
 

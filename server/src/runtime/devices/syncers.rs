@@ -92,7 +92,8 @@ impl Syncers {
         let previous = std::mem::replace(&mut self.newest, newest);
         let order = Order { sync, mark, began, previous, _next };
         if self.threads.len() < THREADS {
-            let ((orders, queue), shared) = (mpsc::sync_channel(0), Arc::clone(&self.shared));
+            let (orders, queue) = mpsc::sync_channel(0);
+            let shared = Arc::clone(&self.shared);
             let work = move || queue.into_iter().for_each(|order| shared.finish(&order));
             let thread = std::thread::Builder::new().name("log-sync".to_owned()).spawn(work);
             self.threads.extend(thread.map(|thread| (orders, thread)));

@@ -20,7 +20,9 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Ac
     let access = Arc::clone(access);
     let backups = Arc::clone(inbox);
     let asked = move |asked| backups.push(Arrival::BackupAsked(Asker::Operator(asked)));
-    let (inbox, operator, name) = (Arc::clone(inbox), link.clone(), who.to_owned());
+    let inbox = Arc::clone(inbox);
+    let operator = link.clone();
+    let name = who.to_owned();
     serve::listen(link, who, asked, move |frame| {
         match ToLb::from_json(frame) {
             Ok(ToLb::Operate(order)) => {

@@ -198,7 +198,8 @@ mod tests {
 
     /// Creates a link from a server to a forwarder that reads nothing until it is started.
     async fn link() -> (Link, Link, [Endpoint; 2]) {
-        let (server, forwarder) = (endpoint("server"), endpoint("forwarder"));
+        let server = endpoint("server");
+        let forwarder = endpoint("forwarder");
         let address = forwarder.local_addr().unwrap();
         let (dialled, accepted) = tokio::join!(server.connect(address), forwarder.accept());
         (dialled.unwrap().0, accepted.unwrap().0, [server, forwarder])
@@ -242,7 +243,8 @@ mod tests {
     async fn small_reply_overtakes_queued_large_replies() {
         test_clock::start();
         let (to, from, _endpoints) = link().await;
-        let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
+        let large = Bytes::from(vec![7; 1 << 20]);
+        let small = Bytes::from_static(b"STORED\r\n");
         for number in 0..50 {
             answer(&to, number, replies(&large));
         }

@@ -73,7 +73,7 @@ pub(crate) async fn concede(endpoint: &Endpoint, address: SocketAddr, own: Claim
             let _ = timeout(PROBE_TIMEOUT, link.closed()).await;
         }
         Err(error) => {
-            tracing::warn!(%error, "this server's last writes were not reported to the rival cluster")
+            tracing::warn!(%error, "this server's last writes were not reported to the rival cluster");
         }
     }
 }

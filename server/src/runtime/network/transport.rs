@@ -225,7 +225,8 @@ impl Transport {
             return;
         };
         if peer.dialler.as_ref().is_none_or(|(_, dialled)| *dialled != address) {
-            let (endpoint, inbox) = (self.endpoint.clone(), Arc::clone(&self.inbox));
+            let endpoint = self.endpoint.clone();
+            let inbox = Arc::clone(&self.inbox);
             let dialling = dial(endpoint, inbox, id, address, after.max(pause));
             let task = tokio::spawn(dialling);
             peer.dialler = Some((tokio_util::task::AbortOnDropHandle::new(task), address));
@@ -350,7 +351,9 @@ impl Transport {
         };
         let Some(peer) = self.peers.get_mut(&envelope.to) else { return false };
         let Some((number, link)) = &peer.link else { return false };
-        let (what, now, sent) = ((*number, meta.index, *offset), Instant::now(), link.bytes_sent());
+        let what = (*number, meta.index, *offset);
+        let now = Instant::now();
+        let sent = link.bytes_sent();
         if let Some(chunk) = peer.chunk.as_mut().filter(|chunk| chunk.what == what) {
             if sent < chunk.leaves_at {
                 chunk.waits_since = now;
@@ -616,7 +619,8 @@ mod tests {
     async fn removed_member_keeps_its_link_during_replication() {
         test_clock::start();
         let peer = endpoint(4);
-        let (there, inbox) = (peer.local_addr().unwrap(), Arc::new(Inbox::default()));
+        let there = peer.local_addr().unwrap();
+        let inbox = Arc::new(Inbox::default());
         let mut transport = transport(1, &inbox);
         let here = record(1, transport.endpoint.local_addr().unwrap());
         transport.set_members(&[here.clone(), record(4, there)], 5, &[NodeId(4)]);
@@ -657,7 +661,8 @@ mod tests {
         peer.set_hello(Hello::new(from));
         assert!(transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]).is_empty());
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
-        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        let dialled = dialled.unwrap().0;
+        let (link, hello) = accepted.unwrap();
         assert_eq!(transport.accept(&link, &hello, None), Some((NodeId(2), false)));
         assert_eq!(transport.incarnation_of(NodeId(2)), Some(incarnation(5, 1)));
 
@@ -667,13 +672,15 @@ mod tests {
         let why = dialled.closed().await;
         assert!(!dialled.is_turned_away() && why.contains("not committed yet"), "{why}");
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
-        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        let dialled = dialled.unwrap().0;
+        let (link, hello) = accepted.unwrap();
         assert_eq!(transport.accept(&link, &hello, None), None);
         dialled.closed().await;
         assert!(!dialled.is_turned_away());
         transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]);
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
-        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        let dialled = dialled.unwrap().0;
+        let (link, hello) = accepted.unwrap();
         assert!(transport.accept(&link, &hello, None).is_some());
 
         // Once that membership is committed, the rejection is permanent.
@@ -685,7 +692,8 @@ mod tests {
 
         // A new link from the copy is rejected too.
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
-        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        let dialled = dialled.unwrap().0;
+        let (link, hello) = accepted.unwrap();
         assert_eq!(transport.accept(&link, &hello, None), None);
         dialled.closed().await;
         assert!(dialled.is_turned_away());
@@ -717,7 +725,8 @@ mod tests {
         test_clock::start();
         let inbox = Arc::new(Inbox::default());
         let mut transport = transport(1, &inbox);
-        let (peer, copy) = (endpoint(2), endpoint(2));
+        let peer = endpoint(2);
+        let copy = endpoint(2);
         let here = transport.endpoint.local_addr().unwrap();
         let [there, elsewhere] = [&peer, &copy].map(|end| end.local_addr().unwrap());
         transport.set_members(&[record(1, here), record(2, there)], 5, &[]);
@@ -787,17 +796,20 @@ mod tests {
         // Sending 2 MiB takes 4 s, which is twice `REPEAT_CHUNK_AFTER`.
         let link = Bottleneck { bits_per_second: 4_200_000, queue_bytes: 60_000 };
         let path = Path { bottleneck: Some(link), ..Path::CLEAR };
-        let (peer, inbox) = (endpoint(1), Arc::new(Inbox::default()));
+        let peer = endpoint(1);
+        let inbox = Arc::new(Inbox::default());
         let mut transport = transport(4, &Arc::default());
         let relay =
             relay(transport.endpoint.local_addr().unwrap(), peer.local_addr().unwrap(), path).await;
         let (dialled, accepted) = tokio::join!(peer.connect(relay), transport.endpoint.accept());
-        let ((dialled, _), (link, hello)) = (dialled.unwrap(), accepted.unwrap());
+        let (dialled, _) = dialled.unwrap();
+        let (link, hello) = accepted.unwrap();
         transport.accept(&link, &hello, None).expect("a member");
         dialled.start(Arc::new(PeerReceiver { inbox: inbox.clone(), from: NodeId(4), link: 1 }));
 
         let bytes = 2 * 1024 * 1024;
-        let (mut inputs, mut chunks) = (Vec::new(), 0);
+        let mut inputs = Vec::new();
+        let mut chunks = 0;
         let began = Instant::now();
         while chunks == 0 {
             transport.send(&chunk(0, bytes));

@@ -176,13 +176,15 @@ mod tests {
     async fn a_leader_without_room_for_clients_is_watched_too() {
         test_clock::start();
         let (listener, address) = listen().await;
-        let (shutdown, counters) = (CancellationToken::new(), Arc::<Counters>::default());
+        let shutdown = CancellationToken::new();
+        let counters = Arc::<Counters>::default();
         let config = PortConfig {
             max_connections: 0,
             counters: Arc::clone(&counters),
             ..PortConfig::default()
         };
-        let (inbox, ending) = (Arc::<Inbox>::default(), shutdown.clone());
+        let inbox = Arc::<Inbox>::default();
+        let ending = shutdown.clone();
         let leader = tokio::spawn(Listener::serve(listener, config, inbox, ending));
         let watching = tokio::spawn(until_refused(address, sleep));
         tokio::time::sleep(2 * STEADY_AFTER).await;

@@ -43,8 +43,10 @@ const BATCH: usize = 64;
 /// Fails if the files are damaged or belong to a cluster with other members, or if the disk fails.
 /// The original files are then kept.
 pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::Result<()> {
-    let (dir, log) = (&config.dir, &config.log_file);
-    let (old_log, snapshot) = (beside(log, ".format-0"), dir.join("snapshot"));
+    let dir = &config.dir;
+    let log = &config.log_file;
+    let old_log = beside(log, ".format-0");
+    let snapshot = dir.join("snapshot");
     let is_converted = || anyhow::Ok(Folder::look(dir)?.is_some());
     let is_moved = old_log.try_exists()?;
     if !is_moved && (is_converted()? || !log_file::has_format0(log)?) {
@@ -103,14 +105,17 @@ fn decode_snapshot(mut bytes: Bytes) -> Option<(Position, Membership, Bytes)> {
     bytes = bytes.slice_ref(bytes.strip_prefix(b"STORESNA\x01\0\0\0")?);
     bytes.try_get_u32_le().ok().filter(|crc| *crc == crc32c::crc32c(&bytes))?;
     let mut number = || bytes.try_get_u64_le().ok();
-    let (index, term, length) = (number()?, number()?, number()?);
+    let index = number()?;
+    let term = number()?;
+    let length = number()?;
     let membership = take_membership(&mut bytes)?;
     (bytes.len() as u64 == length).then_some((Position { index, term }, membership, bytes))
 }
 
 /// Reads the old log, keeping only the entries that continue from `state`.
 fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payload>> {
-    let (index, term) = (state.meta.index, state.meta.term);
+    let index = state.meta.index;
+    let term = state.meta.term;
     let mut found = log_file::read_unconverted(path, index)?;
     let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
     ensure!(
@@ -167,7 +172,9 @@ fn stamped(entry: &Entry<Payload>) -> Entry<Payload> {
         // fixed and are recorded in the checkpoint.
         return Entry { body: Body::Noop, ..*entry };
     };
-    let (verb, key, value) = (StoreVerb::Replace, &b"format-0"[..], &value[..]);
+    let verb = StoreVerb::Replace;
+    let key = &b"format-0"[..];
+    let value = &value[..];
     let store = Store { verb, key, flags: 0, exptime: 0, value };
     let mut bytes = Vec::new();
     Command::write(0, None, Operation::Store(store)).encode(&mut bytes);

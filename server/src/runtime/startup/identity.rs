@@ -75,7 +75,8 @@ pub(crate) fn identify(
     };
     let last = identity.incarnations.last().filter(|_| config.goes_on);
     let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
-    let (name, own) = (config.name.clone(), identity.folder);
+    let name = config.name.clone();
+    let own = identity.folder;
     if let Err(error) = folder.save(identity) {
         // Tolerate a full disk, so that the server can still serve reads.
         let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {

@@ -71,7 +71,8 @@ pub(crate) fn older_than_its_log(
     let high_water = log_file::high_water(log_file)?;
     let is_older = !is_member && high_water.is_some_and(LogEnd::is_behind_records);
     Ok(is_older.then(|| {
-        let (dir, log_file) = (folder.dir().display(), log_file.display());
+        let dir = folder.dir().display();
+        let log_file = log_file.display();
         format!("the identity in {dir} names no cluster, but {log_file} was written in one")
     }))
 }
@@ -267,7 +268,8 @@ fn read_checkpoint(
             tracing::warn!(file = %path.display(), offset, what, kept = %aside.display(), "damaged");
             files::rename(path, &aside)
                 .with_context(|| format!("cannot move {} out of the way", path.display()))?;
-            let (file, what) = (path.clone(), what.to_owned());
+            let file = path.clone();
+            let what = what.to_owned();
             FoundCheckpoint::Damaged(Damage { file, offset, bytes: 0, what })
         }
     };

@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn move_into_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
-        let (aside, log) = (dir.path().join("damaged-1"), dir.path().join("log-file"));
+        let aside = dir.path().join("damaged-1");
+        let log = dir.path().join("log-file");
         files::create_dir_all(&aside).unwrap();
         files::create_dir_all(&log).unwrap();
         for _ in 0..2 {

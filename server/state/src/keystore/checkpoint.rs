@@ -85,7 +85,8 @@ impl Frozen {
     pub fn settled(mut self) -> Self {
         if !self.is_settled {
             self.is_settled = true;
-            let (alive, tombstones) = (&self.position.alive, &self.tombstones);
+            let alive = &self.position.alive;
+            let tombstones = &self.tombstones;
             let items = self.groups.iter().flat_map(|(_, group)| group.items());
             items
                 .filter(|item| alive.holds(*item) && tombstones.hide(*item))
@@ -152,7 +153,8 @@ impl Frozen {
 
     /// Iterates over the visible items in shard `at` of the table.
     pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
-        let (alive, tombstones) = (&self.position.alive, &self.tombstones);
+        let alive = &self.position.alive;
+        let tombstones = &self.tombstones;
         let group = self.group(at / SHARDS_PER_GROUP);
         let items = group.into_iter().flat_map(move |group| group.shard(at % SHARDS_PER_GROUP));
         items.filter(move |item| alive.shows(*item, tombstones))
@@ -161,7 +163,8 @@ impl Frozen {
     /// Consumes the snapshot and yields its non-empty groups with their numbers. Dropping a group
     /// frees the memory that only the group kept alive.
     pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
-        let (alive, tombstones) = (self.position.alive, self.tombstones);
+        let alive = self.position.alive;
+        let tombstones = self.tombstones;
         let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
         groups.map(move |(number, group)| {
             (
@@ -367,7 +370,8 @@ mod tests {
                 value: b"",
                 ..ItemView::default()
             };
-            let (head, mut bytes) = (Head { item, database: DatabaseId(0), index: 1 }, Vec::new());
+            let head = Head { item, database: DatabaseId(0), index: 1 };
+            let mut bytes = Vec::new();
             Item::build(&mut Default::default(), &head).borrowed().encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);
             part.put(None, &bytes).unwrap();

@@ -141,7 +141,8 @@ impl Faults {
     /// Removes all faults.
     pub fn heal(&self) {
         let mut state = lock(&self.root.state);
-        let (journal, calls) = (std::mem::take(&mut state.journal), state.calls);
+        let journal = std::mem::take(&mut state.journal);
+        let calls = state.calls;
         *state = WatchedFolder { journal, calls, ..WatchedFolder::default() };
     }
 
@@ -506,7 +507,8 @@ impl Journal {
                 }
             }
             Change::Rename(from, to) => {
-                let (from, to) = (self.relative(from), self.relative(to));
+                let from = self.relative(from);
+                let to = self.relative(to);
                 self.move_names(&from, &to);
                 self.push(Op::Rename(from, to));
             }
@@ -564,7 +566,8 @@ mod tests {
         files::sync_dir(&sub).unwrap();
         files::remove_file(&dir.path().join("old")).unwrap();
         assert_eq!(files::read(&sub.join("b")).unwrap(), b"oxetwo");
-        let (old, a) = (FileId(1), FileId(2));
+        let old = FileId(1);
+        let a = FileId(2);
         let name = |name: &str| Path::new(name).to_owned();
         let expected = [
             Op::Present(name("old"), old, b"old".to_vec()),

@@ -35,7 +35,8 @@ pub(super) struct Footer {
 
 fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     let mut number = || body.try_get_u64_le().ok();
-    let (index, term) = (number()?, number()?);
+    let index = number()?;
+    let term = number()?;
     let mut position = Position {
         applied: index,
         cas_counter: number()?,
@@ -163,7 +164,7 @@ impl<'a, R: Read> Blocks<'a, R> {
                 );
             }
             DATABASES => {
-                *databases = Databases::decode(body).ok_or("the databases cannot be decoded")?
+                *databases = Databases::decode(body).ok_or("the databases cannot be decoded")?;
             }
             HISTORY => {
                 take_event_id(&mut body)
@@ -241,11 +242,13 @@ impl<'a, R: Read> Blocks<'a, R> {
 
     /// Reads the next block without verifying it, reusing `body` as the buffer.
     pub(super) fn next(&mut self, mut body: Vec<u8>) -> Result<Block, KeystoreFileError> {
-        let (number, offset) = (self.number, self.at);
+        let number = self.number;
+        let offset = self.at;
         let mut header = [0; BLOCK_HEADER_BYTES];
         self.read(&mut header)?;
         let mut rest = &header[4..];
-        let (kind, length) = (rest.get_u32_le(), rest.get_u32_le());
+        let kind = rest.get_u32_le();
+        let length = rest.get_u32_le();
         if u64::from(length) > self.size - self.at {
             return Err(self.truncated());
         }
@@ -271,7 +274,8 @@ impl<'a, R: Read> Blocks<'a, R> {
     }
 
     pub(super) fn truncated(&self) -> KeystoreFileError {
-        let (file, offset) = (self.path.to_owned(), self.size);
+        let file = self.path.to_owned();
+        let offset = self.size;
         KeystoreFileError::Truncated { file, offset, way_out: REJOIN }
     }
 

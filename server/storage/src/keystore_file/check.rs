@@ -27,7 +27,8 @@ pub fn verify<R: Read>(
     let start = blocks.start()?;
     let mut buffer = Vec::new();
     loop {
-        let (count, digest) = (blocks.number, blocks.digest);
+        let count = blocks.number;
+        let digest = blocks.digest;
         let block = blocks.next(buffer)?;
         if block.kind == ITEMS {
             blocks.check(&block)?;
@@ -70,7 +71,8 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
     }
     let mut buffer = Vec::new();
     loop {
-        let (count, digest) = (blocks.number, blocks.digest);
+        let count = blocks.number;
+        let digest = blocks.digest;
         let block = match blocks.next(std::mem::take(&mut buffer)) {
             Ok(block) => block,
             Err(error) => {
@@ -171,7 +173,9 @@ impl Growth {
             return false;
         }
         let mut rest = &head[4..];
-        let (kind, length, group) = (rest.get_u32_le(), rest.get_u32_le(), rest.get_u32_le());
+        let kind = rest.get_u32_le();
+        let length = rest.get_u32_le();
+        let group = rest.get_u32_le();
         if kind == ITEMS {
             let passed = (group as usize).min(GROUPS) * 1000 / GROUPS;
             self.permille = self.permille.max(passed as u16);

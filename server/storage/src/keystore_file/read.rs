@@ -122,7 +122,8 @@ fn read_items<R: Read>(
     contents: &mut Option<u64>,
 ) -> Result<Footer, KeystoreFileError> {
     loop {
-        let (count, digest) = (blocks.number, blocks.digest);
+        let count = blocks.number;
+        let digest = blocks.digest;
         let block = blocks.next(crew.buffer())?;
         if block.kind == ITEMS {
             if block.is_format0 {
@@ -199,7 +200,8 @@ impl<'scope> Crew<'scope> {
         let (give_back, spare) = channel();
         let start = |_| {
             let (blocks, queue) = sync_channel(QUEUED_BLOCKS);
-            let (restorer, give_back) = (restorer(), give_back.clone());
+            let restorer = restorer();
+            let give_back = give_back.clone();
             let handle = scope.spawn(move || work(restorer, &queue, &give_back));
             Worker { blocks, handle }
         };
@@ -313,7 +315,8 @@ pub fn read_in_parts<R: Read>(
     let mut part_bytes = 0;
     let mut last_group = None;
     let footer = loop {
-        let (count, digest) = (blocks.number, blocks.digest);
+        let count = blocks.number;
+        let digest = blocks.digest;
         let block = blocks.next(Vec::new())?;
         if block.kind == ITEMS {
             let group = block.body.first_chunk::<4>().copied();

@@ -206,7 +206,8 @@ fn stream<W: Write>(
     for number in [meta.index, meta.term, position.cas_counter, position.alive.clock_ms] {
         out.buffer.put_u64_le(number);
     }
-    let (seed, id) = (frozen.hasher().seed(), rand::random());
+    let seed = frozen.hasher().seed();
+    let id = rand::random();
     for number in [position.flush_at_ms, position.sum.items, seed, id] {
         out.buffer.put_u64_le(number);
     }
@@ -241,7 +242,8 @@ fn stream<W: Write>(
     if let Some(ring) = ring {
         ring.pieces().try_for_each(|piece| out.piece(MESSAGES, ring.oldest(), piece))?;
     }
-    let (mut items, mut contents) = (0, 0u64);
+    let mut items = 0;
+    let mut contents = 0u64;
     for (number, group) in frozen.without_history().into_groups() {
         let mut begin = out.begin_items(number);
         for item in group.items() {
@@ -258,7 +260,8 @@ fn stream<W: Write>(
         out.end(begin)?;
     }
     if (items, contents) != (position.sum.items, position.sum.contents) {
-        let (index, applied) = (meta.index, position.sum.contents);
+        let index = meta.index;
+        let applied = position.sum.contents;
         return Err(WriteError::Contents { index, applied, found: contents });
     }
     let footer = [out.blocks, items, contents, out.digest];

@@ -68,7 +68,8 @@ impl LogArchive {
         &self,
         range: RangeInclusive<Index>,
     ) -> impl Iterator<Item = Result<Entry<Payload>, LogError>> + '_ {
-        let (mut next, to) = (*range.start(), (*range.end()).min(self.last));
+        let mut next = *range.start();
+        let to = (*range.end()).min(self.last);
         let mut read = Vec::new().into_iter();
         std::iter::from_fn(move || {
             if read.len() == 0 && next <= to {

@@ -49,7 +49,9 @@ pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
 pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> {
     let head = bytes.get(..HEAD_BYTES).ok_or("its header is truncated")?;
     let mut fields = head.strip_prefix(MAGIC).ok_or("it is not a log excerpt")?;
-    let (version, first, last) = (fields.get_u32_le(), fields.get_u64_le(), fields.get_u64_le());
+    let version = fields.get_u32_le();
+    let first = fields.get_u64_le();
+    let last = fields.get_u64_le();
     let seed = fields.get_u32_le();
     if seed != crc32c::crc32c(&head[..HEAD_BYTES - 4]) {
         return Err("the checksum of its header does not match");
@@ -57,7 +59,8 @@ pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> 
     if version != VERSION {
         return Err("a newer program wrote it");
     }
-    let (mut entries, mut at) = (Vec::new(), HEAD_BYTES);
+    let mut entries = Vec::new();
+    let mut at = HEAD_BYTES;
     for index in first..=last {
         let Found::Record(head) = look(&bytes[at..], seed, at) else {
             return Err("an entry in it is damaged");

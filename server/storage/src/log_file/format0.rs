@@ -16,7 +16,9 @@ pub(super) fn starts(head: Head) -> bool {
 /// Returns whether the segment in `bytes` is in format 0. If its start record is damaged, the
 /// format is inferred from its commands.
 pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
-    let (mut gaps, mut at, mut has_commands) = (walk.gaps.iter().peekable(), HEADER_BYTES, false);
+    let mut gaps = walk.gaps.iter().peekable();
+    let mut at = HEADER_BYTES;
+    let mut has_commands = false;
     while at < walk.end {
         if let Some(gap) = gaps.next_if(|gap| gap.at == at) {
             at = gap.end;

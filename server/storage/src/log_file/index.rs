@@ -100,7 +100,9 @@ impl LogIndex {
         segment: u64,
         mut offset: usize,
     ) {
-        let (begin, mut term, mut next_point) = (offset, 0, 0);
+        let begin = offset;
+        let mut term = 0;
+        let mut next_point = 0;
         for entry in entries {
             if entry.term != term || offset >= next_point {
                 term = entry.term;

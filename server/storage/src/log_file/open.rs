@@ -371,7 +371,8 @@ fn write_startup_marker(
         return Ok(0);
     }
     let mut record = Vec::with_capacity(STOP_BYTES);
-    let (seed, offset) = (active.seed, end as u32);
+    let seed = active.seed;
+    let offset = end as u32;
     put(&mut record, FrameContext { seed, offset, durable: offset, votes }, &Record::Stop);
     file.write_all_at(&record, end as u64)?;
     file.sync_data()?;

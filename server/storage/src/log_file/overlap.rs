@@ -45,7 +45,8 @@ impl LogFile {
         entries: &[Entry<Payload>],
         commit: Index,
     ) -> Result<Option<PendingSync>, LogError> {
-        let (file, segment) = (File::open_rw(&self.active.path), self.active.number);
+        let file = File::open_rw(&self.active.path);
+        let segment = self.active.number;
         self.append(hard_state, entries, commit)?;
         let is_usual = segment == self.active.number && !self.noteworthy;
         Ok(file.ok().filter(|_| is_usual).map(|file| PendingSync { file, segment, end: self.end }))

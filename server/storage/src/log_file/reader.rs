@@ -151,7 +151,8 @@ impl Taken {
     ) -> Result<(usize, usize), LogError> {
         let mut at = 0;
         while self.next <= span.end && !self.full() {
-            let (rest, here) = (&buffer[at..], start + at);
+            let rest = &buffer[at..];
+            let here = start + at;
             let total = rest.get(..HEAD_BYTES).map_or(HEAD_BYTES, |head| parse(head).total());
             if total > rest.len() {
                 if here.saturating_add(total) > span.segment.capacity {

@@ -103,7 +103,8 @@ impl Replay {
 
     /// Records a damaged range.
     pub(super) fn gap(&mut self, segment: u64, path: &Path, gap: Gap) {
-        let (bytes, offset) = (gap.end - gap.at, gap.at as u64);
+        let bytes = gap.end - gap.at;
+        let offset = gap.at as u64;
         let known = if bytes >= usize::MAX / 2 { 0 } else { bytes as u64 };
         let file = path.to_owned();
         let damage = Damage { file, offset, bytes: known, what: gap.what.to_owned() };

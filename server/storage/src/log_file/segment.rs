@@ -172,7 +172,8 @@ impl Header {
             return Err(LogError::NewerVersion { file: file(), version, known: VERSION });
         }
         rest.advance(4);
-        let (log, found) = (rest.get_u128_le(), rest.get_u64_le());
+        let log = rest.get_u128_le();
+        let found = rest.get_u64_le();
         rest.advance(8);
         let zeroed = rest.get_u8() == 0;
         if found != number {
@@ -246,14 +247,17 @@ impl Segment {
         let path = path_of(dir, number);
         files::rename(from, &path)?;
         sync_dir(dir)?;
-        let (capacity, path, file) = (file.len()? as usize, path.into(), Some(Arc::new(file)));
+        let capacity = file.len()? as usize;
+        let path = path.into();
+        let file = Some(Arc::new(file));
         Ok(Segment { number, seed, zeroed, capacity, path, file, before: None, is_format0: false })
     }
 
     /// Creates a handle for an existing segment whose header has been read.
     pub(super) fn found(path: &Path, header: Header, capacity: usize) -> Segment {
         let Header { number, seed, zeroed, .. } = header;
-        let (path, is_format0) = (path.into(), false);
+        let path = path.into();
+        let is_format0 = false;
         Segment { number, seed, zeroed, capacity, path, file: None, before: None, is_format0 }
     }
 
@@ -333,7 +337,8 @@ pub(super) fn read_all(path: &Path) -> Result<Content, LogError> {
     }
     let file = File::open(path).context("cannot open", path)?;
     let size = file.len().context("cannot look at", path)? as usize;
-    let (mut bytes, mut unreadable) = (vec![0; size], Vec::new());
+    let mut bytes = vec![0; size];
+    let mut unreadable = Vec::new();
     for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
         let from = number * BLOCK_BYTES;
         if let Err(error) = file.read_exact_at(block, from as u64) {

@@ -394,7 +394,8 @@ impl LogFile {
     }
 
     fn context(&self) -> FrameContext {
-        let (offset, durable) = (self.end as u32, self.durable as u32);
+        let offset = self.end as u32;
+        let durable = self.durable as u32;
         FrameContext { seed: self.active.seed, offset, durable, votes: self.votes }
     }
 

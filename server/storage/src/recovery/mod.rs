@@ -280,7 +280,8 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     // removed the entries that name them, so `latest` can be out of date.
     let is_resumed = scan.floor.is_some();
     let damaged = !scan.damage.is_empty();
-    let (end, floor) = (scan.end, scan.floor);
+    let end = scan.end;
+    let floor = scan.floor;
     let checkpoint_lost = checkpoint.is_none();
     let snapshot = checkpoint.unwrap_or_default();
     let joined = Log::join(scan.stretches, &snapshot).filter(|log| log.connects_to(&snapshot));

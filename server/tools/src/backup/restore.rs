@@ -227,7 +227,8 @@ fn apply(
 
 fn info_of(identity: &Identity) -> std::sync::Arc<[u8]> {
     let Identity { folder, peer, client, .. } = *identity;
-    let (name, incarnation) = (identity.name.clone(), identity.incarnations.last());
+    let name = identity.name.clone();
+    let incarnation = identity.incarnations.last();
     let info = MemberInfo { folder, name, peer, client, incarnation, standby: false };
     serde_json::to_vec(&info).unwrap_or_default().into()
 }
@@ -345,7 +346,8 @@ impl Survivor {
             losses.pop();
         }
         if let Some(floor) = restored.floor {
-            let (from, to) = (self.last().index + 1, floor.index);
+            let from = self.last().index + 1;
+            let to = floor.index;
             losses.push(format!("some or all of entries {from} to {to} are lost"));
         }
         losses
@@ -392,7 +394,8 @@ impl Survivor {
     pub fn recover(self, lost: ClusterId, cluster: ClusterId) -> anyhow::Result<()> {
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
-        let (last, commit) = (self.last(), self.commit());
+        let last = self.last();
+        let commit = self.commit();
         let member = Member { suffrage: Suffrage::Voter, info: info_of(&self.identity) };
         let next_id = self.membership().next_id.max(id.0 + 1);
         let membership =
@@ -518,7 +521,8 @@ mod tests {
 
     #[test]
     fn old_event_ids_cannot_resume_after_recovery_even_if_the_clock_goes_back() {
-        let (mut state, mut log) = (ReplayedState::empty(), Vec::new());
+        let mut state = ReplayedState::empty();
+        let mut log = Vec::new();
         for unix_ms in [1_800_000_000_000, 1_800_000_001_000, 5] {
             let kept = state.keystore.history_end();
             let lost = EventId::end_of(kept.revision + 100_000);

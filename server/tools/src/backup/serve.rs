@@ -49,7 +49,8 @@ pub fn listen(
     asked: impl Fn(BackupRequest) + Send + Sync + 'static,
     other: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
 ) {
-    let (room, began) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicBool::new(false)));
+    let room = Arc::new(Semaphore::new(0));
+    let began = Arc::new(AtomicBool::new(false));
     let receiver = OperatorReceiver {
         asked: BackupRequest { link: link.clone(), wanted: Wanted::Backup, room, began },
         who: who.to_owned(),
@@ -167,7 +168,8 @@ impl BackupRequest {
             }
             Ok::<_, WriteError>(())
         });
-        let (mut bytes, mut crc32c) = (0u64, 0);
+        let mut bytes = 0u64;
+        let mut crc32c = 0;
         while let Some(chunk) = chunks.recv().await {
             crc32c = crc32c::crc32c_append(crc32c, &chunk);
             bytes += chunk.len() as u64;

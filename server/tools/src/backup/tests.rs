@@ -24,8 +24,11 @@ use super::*;
 fn keystore(items: u64, value_bytes: usize) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for index in 1..=items {
-        let (key, value) = (format!("key-{index}"), vec![index as u8; value_bytes]);
-        let (verb, key, value) = (StoreVerb::Set, key.as_bytes(), value.as_slice());
+        let key = format!("key-{index}");
+        let value = vec![index as u8; value_bytes];
+        let verb = StoreVerb::Set;
+        let key = key.as_bytes();
+        let value = value.as_slice();
         let operation = Operation::Store(Store { verb, key, flags: 7, exptime: 0, value });
         keystore.apply(index, &Command::write(1000 + index, None, operation));
     }
@@ -47,7 +50,8 @@ fn contents(keystore: &Keystore) -> Vec<(Vec<u8>, u32, u64, Vec<u8>)> {
 }
 
 fn bytes(keystore: &Keystore) -> Vec<u8> {
-    let (frozen, meta) = (keystore.freeze(), meta(keystore));
+    let frozen = keystore.freeze();
+    let meta = meta(keystore);
     let about = BackupMeta { server: "srv-2".to_owned(), ..BackupMeta::new(&frozen, &meta, 5) };
     write_to(Vec::new(), &frozen, &meta, &about).unwrap()
 }
@@ -161,7 +165,9 @@ fn served(answer: impl Fn(serve::BackupRequest) + Clone + Send + Sync + 'static)
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket.set_nonblocking(true).unwrap();
             let peer = socket.local_addr().unwrap();
-            let (cluster, id, folder) = (ClusterId(1), ServerId(1), FolderId(1));
+            let cluster = ClusterId(1);
+            let id = ServerId(1);
+            let folder = FolderId(1);
             let from =
                 Party::Member { cluster, id, folder, peer, incarnations: Vec::new(), disk: None };
             let hello = Hello::new(from);

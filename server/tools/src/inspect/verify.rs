@@ -219,7 +219,8 @@ fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Find
     let read = log_file::look(path).map_err(OfflineError::from).and_then(|(reader, _)| {
         // The server may have removed or added entries meanwhile.
         let (begin, end) = reader.range();
-        let (from, to) = (first.max(begin), last.min(end));
+        let from = first.max(begin);
+        let to = last.min(end);
         replay::each(&reader, from, to, |entry| -> Result<(), OfflineError> {
             if let raft::Body::Command(payload) = &entry.body {
                 replay::command(entry.index, payload)?;
@@ -400,7 +401,9 @@ pub(crate) fn opened_backup<R: Read>(
         findings.push(Finding { offset: Some(0), ..Finding::new(path, Health::Damaged, what) });
     } else if findings.is_empty() {
         let cluster = about.cluster.map_or("an unknown cluster".to_owned(), |c| c.to_string());
-        let (items, index, term) = (about.visible_items(), about.index, about.term);
+        let items = about.visible_items();
+        let index = about.index;
+        let term = about.term;
         let what = format!(
             "backup of cluster {cluster}: {items} items as of entry {index} of term {term}"
         );
@@ -426,7 +429,9 @@ mod tests {
         let mut keystore = Keystore::new(KeystoreLimits::default());
         for index in 1..=items {
             let key = format!("key-{index}");
-            let (verb, key, value) = (StoreVerb::Set, key.as_bytes(), b"value".as_slice());
+            let verb = StoreVerb::Set;
+            let key = key.as_bytes();
+            let value = b"value".as_slice();
             let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
             keystore.apply(index, &Command::write(index, None, operation));
         }

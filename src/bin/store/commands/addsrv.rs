@@ -49,7 +49,8 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
         confirm_new(name, &stopped)?;
     }
     let reporter = if args.json { Reporter::Json } else { Reporter::Text };
-    let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
+    let client = sockets::shown(plan.place.client);
+    let peer = sockets::shown(plan.place.peer);
     reporter.tell("Distributed Key Value Store.");
     reporter.tell(&format!("Adding Server @ clients {client}, servers {peer}"));
     let process =

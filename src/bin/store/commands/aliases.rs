@@ -157,7 +157,8 @@ mod tests {
         let data_dir = tempfile::tempdir().unwrap();
         let server = data_dir.path().join("srv-1");
         std::fs::create_dir_all(server.join("log-file")).unwrap();
-        let (data_dir, server) = (data_dir.path().display(), server.display());
+        let data_dir = data_dir.path().display();
+        let server = server.display();
         assert_eq!(
             reworded(&format!("backup b --dir {server}")),
             format!("backup b --from {server}")

@@ -301,7 +301,8 @@ pub(super) fn change(
         // of the unset values. Wait for one such round.
         std::thread::sleep(Duration::from_millis(1200));
     }
-    let (version, cluster) = (settings(args)?.version(), Cluster::find(args)?);
+    let version = settings(args)?.version();
+    let cluster = Cluster::find(args)?;
     let lbs = cluster.clients().unwrap_or_default();
     let until = Instant::now() + PROPAGATION_TIMEOUT;
     loop {

@@ -26,7 +26,9 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     }
     let had_foreground = lifeline::tell(data_dir.dir(), &Greeting::Down);
     let began = Instant::now();
-    let (mut lock, mut ended, mut told) = (None, had_foreground, false);
+    let mut lock = None;
+    let mut ended = had_foreground;
+    let mut told = false;
     loop {
         // Make the last pass while holding the command lock, so that no other command can start a
         // node afterwards.

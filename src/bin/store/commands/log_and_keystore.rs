@@ -16,7 +16,10 @@ use crate::command_line::{KeystoreArgs, LogArgs};
 pub(crate) fn log(args: &LogArgs) -> CommandResult {
     let files = Files::find(&named(&args.server, &args.data_dir), "log")?;
     in_order(args.from, args.to)?;
-    let (from, to, all, json) = (args.from, args.to, args.all, args.json);
+    let from = args.from;
+    let to = args.to;
+    let all = args.all;
+    let json = args.json;
     let committed =
         if args.follow { files.reported_commit() } else { files.last_entry(args.uncommitted) };
     let options = PrintOptions { from, to, committed, all, json };
@@ -33,7 +36,9 @@ pub(crate) fn keystore(args: &KeystoreArgs) -> CommandResult {
     let files = Files::find(&named(&args.server, &args.data_dir), "keystore")?;
     in_order(args.from.as_deref(), args.to.as_deref())?;
     let key = |text: &Option<String>| text.as_ref().map(|text| text.as_bytes().to_vec());
-    let (from, to, json) = (key(&args.from), key(&args.to), args.json);
+    let from = key(&args.from);
+    let to = key(&args.to);
+    let json = args.json;
     let options = ItemOptions { from, to, committed: files.last_entry(args.uncommitted), json };
     let mut out = output();
     finished(print_keystore_file(&files.keystore, &files.log, &mut out, &options))

@@ -124,7 +124,8 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     if has(b"--announce") {
         return Ok(Some(if has(b"--log-format=json") { LogFormat::Json } else { LogFormat::Text }));
     }
-    let (name, unit) = (&node.name, if has(b"addlb") { "store-lb" } else { "store-server" });
+    let name = &node.name;
+    let unit = if has(b"addlb") { "store-lb" } else { "store-server" };
     Err(Failure::refused(format!(
         "{name} runs in the foreground (pid {pid}), so whatever started it must restart \
              it, e.g. systemctl restart {unit}@{name}. Nothing was changed."
@@ -239,7 +240,9 @@ impl Restart<'_> {
     /// Polls `look` until it succeeds, fails permanently or times out. The error is the last reason
     /// for being blocked.
     fn wait(&self, look: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
-        let (began, timeout, mut told) = (Instant::now(), self.args.shared.wait, false);
+        let began = Instant::now();
+        let timeout = self.args.shared.wait;
+        let mut told = false;
         loop {
             let why = match look() {
                 Ok(()) => return Ok(()),
@@ -319,8 +322,10 @@ mod tests {
     /// Returns when server 1 may stop. Servers numbered above `voters` are learners.
     fn verdict(voters: u16, learners: u16, down: &[u16]) -> &'static str {
         let member = |number: u16| {
-            let (folder, name) = (FolderId(number.into()), format!("srv-{number}"));
-            let (peer, client) = (at(number), at(number));
+            let folder = FolderId(number.into());
+            let name = format!("srv-{number}");
+            let peer = at(number);
+            let client = at(number);
             let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
             MemberRecord { id: ServerId(number.into()), voter: number <= voters, info }
         };

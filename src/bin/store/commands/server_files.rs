@@ -62,11 +62,13 @@ impl Files {
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let node = Node { name, dir: dir.to_owned() };
         if let Some(Settings::Fixed(server)) = node.readable_settings() {
-            let (log, keystore) = (server.log_file, server.keystore_file);
+            let log = server.log_file;
+            let keystore = server.keystore_file;
             return Ok(Some(Files { node, log, keystore }));
         }
         let is_one = ["log-file", "identity"].iter().any(|name| dir.join(name).exists());
-        let (log, keystore) = (dir.join("log-file"), dir.join("keystore-file"));
+        let log = dir.join("log-file");
+        let keystore = dir.join("keystore-file");
         Ok(is_one.then_some(Files { node, log, keystore }))
     }
 

@@ -79,7 +79,8 @@ impl CheckedNode {
             let option = option.name;
             return Err(Failure::usage(format!("nodes cannot share --{option}: name only one")));
         }
-        let (mut all, several) = (Vec::<CheckedNode>::new(), nodes.len() > 1);
+        let mut all = Vec::<CheckedNode>::new();
+        let several = nodes.len() > 1;
         for node in nodes {
             let settings = settings(&node)?;
             // As with `store up`, exclusive options such as ports go to the first load balancer.
@@ -140,7 +141,8 @@ impl CheckedNode {
     /// Starts the node. For a server, waits up to `wait` for it to become a voter, provided that
     /// the cluster has a leader.
     pub(super) fn start(&self, supervisor: &Supervisor<'_>, wait: Duration) -> CommandResult {
-        let (name, data_dir) = (&self.node.name, supervisor.data_dir);
+        let name = &self.node.name;
+        let data_dir = supervisor.data_dir;
         let serves = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
         if self.is_lb() {
             let mut process = supervisor.start(NodeKind::LoadBalancer, name, &self.changed)?;

@@ -37,8 +37,8 @@ impl Swapper {
             return Some(Sending::Commands(lines.map(|line| words(&line)).into()));
         }
         let select = &*format!("SELECT {}", rng.pick(&SWAPPED));
-        let (swap, count) =
-            (&*format!("SWAPDB {one} {other}"), &*format!("INCR {}", name(COUNTER)));
+        let swap = &*format!("SWAPDB {one} {other}");
+        let count = &*format!("INCR {}", name(COUNTER));
         let lines = match rng.below(4) {
             0 => vec![select, count, swap, count],
             1 => vec![select, "MULTI", count, swap, count, "EXEC"],

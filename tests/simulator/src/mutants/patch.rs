@@ -58,7 +58,8 @@ impl Mutant {
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
         let about: Vec<_> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
-        let (mut path, mut hunks) = (None, Vec::new());
+        let mut path = None;
+        let mut hunks = Vec::new();
         while let Some(line) = lines.next() {
             if let Some(named) = line.strip_prefix("+++ b/") {
                 path = Some(named);
@@ -111,7 +112,8 @@ impl Hunk {
         let mut ranges = head.split(' ');
         let counts = count(ranges.next()).zip(count(ranges.next()));
         let (mut before, mut after) = counts.ok_or_else(|| format!("no head of a hunk: {head}"))?;
-        let (mut old, mut new) = (String::new(), String::new());
+        let mut old = String::new();
+        let mut new = String::new();
         while before + after > 0 {
             let line = lines.next().ok_or("it ends in the middle of a hunk")?;
             // Editors may remove the blank that stands for an empty line.
@@ -135,7 +137,8 @@ impl Hunk {
 
 /// Replaces whole lines that occur exactly once. Otherwise returns how often they occur.
 fn replace(text: &str, old: &str, new: &str) -> Result<String, usize> {
-    let (text, old) = (format!("\n{text}"), format!("\n{old}"));
+    let text = format!("\n{text}");
+    let old = format!("\n{old}");
     let mut found = Vec::new();
     let mut from = 0;
     while let Some(at) = text[from..].find(&old) {

@@ -94,11 +94,15 @@ fn merge<'a>(text: &str, versions: &[(&'a str, String)]) -> Result<String, &'a s
 
 /// Cuts a formatted file at the bodies of its functions. Every second piece is a body.
 fn pieces(text: &str) -> Vec<&str> {
-    let (mut pieces, mut from, mut end) = (Vec::new(), 0, 0);
+    let mut pieces = Vec::new();
+    let mut from = 0;
+    let mut end = 0;
     // The indentation of the function in whose head or body a line is.
-    let (mut head, mut body) = (None, None);
+    let mut head = None;
+    let mut body = None;
     for line in text.split_inclusive('\n') {
-        let (start, code) = (end, line.trim());
+        let start = end;
+        let code = line.trim();
         end += line.len();
         let indentation = line.len() - line.trim_start().len();
         if body.is_some() {

@@ -59,7 +59,8 @@ pub(super) fn describe(number: OpId, op: &Op) -> String {
 
 fn describe_transaction(transaction: &Transaction) -> String {
     let Transaction { shape, conditions, then, otherwise, form, .. } = transaction;
-    let (then, otherwise) = (describe_commands(then), describe_commands(otherwise));
+    let then = describe_commands(then);
+    let otherwise = describe_commands(otherwise);
     match conditions.is_empty() {
         true => format!("{form:?} {shape:?} {then}"),
         false => format!("{form:?} {shape:?} if {conditions:?} then [{then}] else [{otherwise}]"),

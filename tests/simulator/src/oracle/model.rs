@@ -256,7 +256,8 @@ impl Model {
             Effect::Put { value, flags } => {
                 self.lingering.remove(&key);
                 self.cas += 1;
-                let (cas, index) = (self.cas, self.applied);
+                let cas = self.cas;
+                let index = self.applied;
                 let item = Item { value, flags, cas, deadline_ms, marks, index, ..Item::default() };
                 self.items.insert(key, item);
             }

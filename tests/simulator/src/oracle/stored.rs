@@ -115,7 +115,8 @@ fn members(entry: Element) -> Vec<Element> {
 }
 
 fn stream(entries: impl Iterator<Item = Element>) -> Option<Vec<Element>> {
-    let (mut elements, mut last) = (Vec::new(), 0);
+    let mut elements = Vec::new();
+    let mut last = 0;
     for (key, value) in entries {
         match &key[..] {
             // Consumer groups and the common names of fields, then the header.

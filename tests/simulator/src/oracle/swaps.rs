@@ -28,7 +28,8 @@ pub(super) fn check(entry: &Entry, effects: &Effects<'_>, model: &Model) -> Resu
     };
     for db in SWAPPED.into_iter().filter(|db| entry.changed.contains(&key_in(*db, COUNTER))) {
         let origin = effects.swap().map_or(db, |swap| swap.origin(db));
-        let (old, new) = (count(&model.items, origin), count(&entry.items, db));
+        let old = count(&model.items, origin);
+        let new = count(&entry.items, db);
         if old.zip(new).is_none_or(|(old, new)| new != old + 1) {
             let what = format!("entry {} counts from {old:?} to {new:?}", model.applied);
             return Err(Violation::new("a write sees the swaps before it", what));

@@ -39,7 +39,8 @@ impl Story {
     }
 
     fn call(&mut self, action: Action) -> OpId {
-        let (number, call) = (self.history.ops.len(), self.moment());
+        let number = self.history.ops.len();
+        let call = self.moment();
         self.history.ops.push(Op {
             client: number,
             batch: number as u64,
@@ -67,7 +68,8 @@ impl Story {
     fn append(&mut self, command: &Command<'_>) {
         let mut bytes = BytesMut::new();
         command.encode(&mut bytes);
-        let (moment, body) = (self.moment(), Body::Command(Payload(bytes.freeze())));
+        let moment = self.moment();
+        let body = Body::Command(Payload(bytes.freeze()));
         self.log.push(Applied { term: 1, body, moment });
         self.model.applied = self.log.len() as u64;
     }
@@ -107,7 +109,8 @@ impl Story {
     }
 
     fn end(&mut self, op: OpId, outcome: Outcome) {
-        let (ret, applied) = (self.moment(), self.log.len() as u64);
+        let ret = self.moment();
+        let applied = self.log.len() as u64;
         let op = &mut self.history.ops[op as usize];
         (op.ret, op.applied_at_ret, op.outcome) = (Some(ret), applied, outcome);
     }
@@ -138,7 +141,8 @@ fn read_concurrent_with_a_write_may_see_either_value() {
     let mut story = Story::default();
     story.write(0, "a");
     let write = story.set(0, "b");
-    let (early, late) = (story.get(&[0]), story.get(&[0]));
+    let early = story.get(&[0]);
+    let late = story.get(&[0]);
     let before = story.read(&[0]);
     story.end(early, before);
     let reply = story.apply(write);

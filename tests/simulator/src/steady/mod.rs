@@ -85,7 +85,8 @@ impl World {
         }
         let leader = self.leader().filter(|leader| self.is_well(*leader))?;
         let driver = self.hosts[leader].driver()?;
-        let (id, term) = (driver.node().id(), driver.node().term());
+        let id = driver.node().id();
+        let term = driver.node().term();
         let membership = driver.node().membership();
         let follow: Vec<usize> = (0..self.hosts.len())
             .filter(|host| *host != leader && self.follows(*host, id, term))

@@ -96,7 +96,8 @@ struct Inventor<'a> {
 
 impl Inventor<'_> {
     fn invent(&mut self) -> Transaction {
-        let (key, number) = (self.key(), self.number);
+        let key = self.key();
+        let number = self.number;
         if self.rng.chance(self.all.read_permille) {
             return Transaction::single(self.read_all(key));
         }
@@ -105,7 +106,8 @@ impl Inventor<'_> {
             0..35 if self.item_type != ItemType::String => Transaction::single(self.add(key)),
             35..38 => Transaction::single(Command::Watch(vec![key])),
             38..58 => {
-                let (by_sha, commands) = (self.rng.chance(400), self.commands());
+                let by_sha = self.rng.chance(400);
+                let commands = self.commands();
                 Transaction::single(Command::EvalEach { by_sha, number, commands })
             }
             kind => {
@@ -162,7 +164,8 @@ impl Inventor<'_> {
                 return Command::SetRange(key, at, self.value());
             }
             ItemType::Hash => {
-                let (count, is_burst) = (self.count(), self.rng.chance(40));
+                let count = self.count();
+                let is_burst = self.rng.chance(40);
                 let ranks = if is_burst { self.burst() } else { self.ranks(count) };
                 let mut value = || if is_burst { value_of(self.number) } else { self.value() };
                 let fields = ranks.into_iter().map(|rank| (field(rank), value()));
@@ -174,7 +177,8 @@ impl Inventor<'_> {
 
     /// A command that changes or removes elements.
     fn change(&mut self, key: Key) -> Command {
-        let (rank, kind) = (self.rng.below(self.most()), self.rng.below(10));
+        let rank = self.rng.below(self.most());
+        let kind = self.rng.below(10);
         let verb = match (self.item_type, kind) {
             (ItemType::String, 0) => {
                 let value = self.value().repeat(self.most() as usize * 3 / 4).into();
@@ -304,7 +308,8 @@ impl Inventor<'_> {
 
     /// Another key of the same database.
     fn beside(&mut self, key: Key) -> Key {
-        let ([first, second], other) = (self.keys(), self.key());
+        let [first, second] = self.keys();
+        let other = self.key();
         match key {
             _ if other != key => other,
             _ if key == first => second,

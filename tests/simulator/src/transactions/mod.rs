@@ -204,7 +204,8 @@ impl Command {
 impl Transaction {
     /// A transaction without conditions. It selects the databases that its commands need.
     pub(crate) fn new(shape: Shape, commands: impl IntoIterator<Item = Command>) -> Self {
-        let (mut then, mut selected) = (Vec::new(), None);
+        let mut then = Vec::new();
+        let mut selected = None;
         for command in commands {
             if let Some(db) = command.db()
                 && selected.replace(db).is_some_and(|before| before != db)
@@ -213,7 +214,8 @@ impl Transaction {
             }
             then.push(command);
         }
-        let (conditions, otherwise) = (Vec::new(), Vec::new());
+        let conditions = Vec::new();
+        let otherwise = Vec::new();
         Transaction {
             shape,
             conditions,

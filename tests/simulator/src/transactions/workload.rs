@@ -126,7 +126,8 @@ const HIGH_DATABASES_FROM: u64 = 1_000_000_000;
 impl Workload {
     /// `None` in a run without transactions.
     pub(crate) fn new(plan: &Plan) -> Option<Self> {
-        let (rng, work) = (&mut Rng::new(plan.seed, 61), &plan.work);
+        let rng = &mut Rng::new(plan.seed, 61);
+        let work = &plan.work;
         let is_high = plan.seed >= HIGH_DATABASES_FROM && !plan.faults.has(Fault::Upgrade);
         let other_db = rng.between(1, if is_high { 30 } else { 15 }) as Db;
         let accounts_db = *rng.pick(&[0, other_db]);
@@ -322,7 +323,8 @@ impl Inventor<'_> {
 
     /// Makes a key that soon expires, deletes it, or makes and deletes it at once.
     fn come_or_go(&mut self) -> Transaction {
-        let (key, lasts_ms) = (self.fleeting(), Some(self.rng.between(1, 40)));
+        let key = self.fleeting();
+        let lasts_ms = Some(self.rng.between(1, 40));
         let set = Command::Set { key, value: value_of(self.number), only_new: false, lasts_ms };
         match self.rng.below(10) {
             0..6 => Transaction::single(set),
@@ -339,7 +341,8 @@ impl Inventor<'_> {
         };
         // Both branches begin in one database.
         let key = self.key();
-        let (then, otherwise) = ([Command::Get(key), self.write()], [self.set(key)]);
+        let then = [Command::Get(key), self.write()];
+        let otherwise = [self.set(key)];
         let otherwise = self.tagged(Shape::Branch, otherwise).then;
         Transaction { conditions: vec![(key, test)], otherwise, ..self.tagged(Shape::Branch, then) }
     }
@@ -400,14 +403,15 @@ impl Inventor<'_> {
     }
 
     fn script(&mut self) -> Command {
-        let (script, key) =
-            (*self.rng.pick(&[Script::Copy, Script::Copy, Script::List]), self.key());
+        let script = *self.rng.pick(&[Script::Copy, Script::Copy, Script::List]);
+        let key = self.key();
         let keys = [key, self.beside(key)];
         self.eval(script, keys)
     }
 
     fn eval(&mut self, script: Script, keys: [Key; 2]) -> Command {
-        let (by_sha, amount) = (self.rng.chance(400), self.amount());
+        let by_sha = self.rng.chance(400);
+        let amount = self.amount();
         Command::Eval { script, by_sha, number: self.number, keys, amount }
     }
 

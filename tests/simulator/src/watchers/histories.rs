@@ -33,10 +33,12 @@ impl Plan {
 impl Held {
     pub(crate) fn of(host: usize, keystore: &Keystore) -> Self {
         let history = keystore.history();
-        let (mut events, all) = (Vec::new(), history.pieces().flat_map(Events));
+        let mut events = Vec::new();
+        let all = history.pieces().flat_map(Events);
         let lost = all.filter(|event| keystore.encode_event(*event, &mut events).is_none());
         let lost = lost.map(|event| event.id).collect();
-        let (oldest, applied) = (history.oldest(), keystore.applied());
+        let oldest = history.oldest();
+        let applied = keystore.applied();
         Held { host, oldest, applied, events: events.into(), lost }
     }
 }
@@ -55,8 +57,10 @@ impl World {
     /// Checks the size of a server's history, after a turn.
     pub(crate) fn check_history(&mut self, host: usize) {
         let Some(driver) = self.hosts[host].driver() else { return };
-        let (keystore, (_, largest)) = (driver.keystore(), self.clients.history.watched.limits);
-        let (history, bytes) = (keystore.history(), keystore.history().bytes());
+        let keystore = driver.keystore();
+        let (_, largest) = self.clients.history.watched.limits;
+        let history = keystore.history();
+        let bytes = keystore.history().bytes();
         if bytes > history.limit_bytes().min(largest) + largest / SEGMENTS
             && history.pieces().flat_map(Events).nth(1).is_some()
         {

@@ -172,7 +172,8 @@ impl World {
 
     /// Sends a request to one of these hosts, or to a load balancer.
     fn send_question(&mut self, watcher: usize, question: Question, hosts: &[usize]) {
-        let (call, batch) = (self.when(), self.watchers.next_batch);
+        let call = self.when();
+        let batch = self.watchers.next_batch;
         let rng = self.watchers.rng(watcher);
         match !self.lbs.is_empty() && rng.chance(400) {
             true => {
@@ -248,7 +249,8 @@ impl World {
         let value = Bytes::from(format!("alive at {}", self.now));
         let write = Write::Store { verb: StoreVerb::Set, value, expected: None, exptime: 1 };
         let actions = vec![(Action::Write { key: SIGN_OF_LIFE, write }, false)];
-        let (client, when) = (self.plan.work.clients + leader, self.when());
+        let client = self.plan.work.clients + leader;
+        let when = self.when();
         let (batch, requests) = self.clients.send(client, when, actions);
         self.send_batch(leader, batch, requests);
         self.watchers.sentinel_polls = 0;

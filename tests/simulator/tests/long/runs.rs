@@ -85,7 +85,8 @@ fn one_minute_of_churn_causes_no_violation() {
 fn same_seed_reproduces_the_same_run() {
     for seed in [3, 12] {
         let options = Options { trace: true, ..Options::of_seed(seed) };
-        let (one, other) = (on_a_runner(options), on_a_runner(options));
+        let one = on_a_runner(options);
+        let other = on_a_runner(options);
         assert!(!one.trace.is_empty());
         assert_eq!(one.trace, other.trace);
         assert_eq!(one.fingerprint, other.fingerprint);

@@ -302,7 +302,8 @@ impl Contender {
         self.lookout.seen = None;
         let found = item.cluster.gets(&keys).await?;
         let at = |key: &str| found.iter().find(|found| found.key == key.as_bytes());
-        let (held, queue) = (at(&item.key), at(self.queue.key()));
+        let held = at(&item.key);
+        let queue = at(self.queue.key());
         if let Some(token) = item.token(held) {
             return self.hold(token).await;
         }
@@ -314,7 +315,8 @@ impl Contender {
         self.is_early = !self.queue.is_my_turn(held.is_none(), queue);
         if !self.is_early || (!is_patient && held.is_none()) {
             let asked = Instant::now();
-            let (key, exptime) = (item.key.as_bytes(), item.exptime());
+            let key = item.key.as_bytes();
+            let exptime = item.exptime();
             self.added_at.get_or_insert(asked);
             if let Outcome::Stored =
                 item.cluster.store(StoreVerb::Add, key, 0, exptime, &item.value).await?

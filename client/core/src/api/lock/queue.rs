@@ -53,7 +53,8 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn new(cluster: Cluster, name: &str, id: u64) -> Self {
-        let (key, line) = (format!("{name}.queue"), format!("{id:016x}\n"));
+        let key = format!("{name}.queue");
+        let line = format!("{id:016x}\n");
         Queue { cluster, key, line, is_in: false, place: 0, free_since: None }
     }
 
@@ -97,7 +98,8 @@ impl Queue {
             return Ok(());
         }
         self.is_in = true;
-        let (key, line) = (self.key.as_bytes(), self.line.as_bytes());
+        let key = self.key.as_bytes();
+        let line = self.line.as_bytes();
         for verb in [StoreVerb::APPEND, StoreVerb::Add] {
             if self.cluster.store(verb, key, 0, TTL_S, line).await? == Outcome::Stored {
                 break;
@@ -124,7 +126,9 @@ impl Queue {
             left.drain(..place.filter(|_| with_those_in_front).unwrap_or(0));
             left.retain(|line| *line != self.line);
             let exptime = if left.is_empty() { -1 } else { TTL_S };
-            let (verb, key, text) = (StoreVerb::Cas(token), self.key.as_bytes(), left.concat());
+            let verb = StoreVerb::Cas(token);
+            let key = self.key.as_bytes();
+            let text = left.concat();
             if self.cluster.store(verb, key, 0, exptime, text.as_bytes()).await? != Outcome::Exists
             {
                 break;

@@ -35,7 +35,8 @@ async fn waiters_acquire_in_order_with_increasing_tokens() {
     let order = Arc::new(Mutex::new(vec![(0, first.token())]));
     let mut tasks = Vec::new();
     for number in 1..=4 {
-        let (cluster, order) = (cluster.clone(), order.clone());
+        let cluster = cluster.clone();
+        let order = order.clone();
         let task_cluster = cluster.clone();
         tasks.push(tokio::spawn(async move {
             let lock = Lock::acquire(&task_cluster, "job", named("other")).await.unwrap();

@@ -123,7 +123,8 @@ impl Op {
             Expiry::In(time) => format!("+{}", ms(time)),
             Expiry::At(at) => unix_ms(at),
         };
-        let (name, flags) = (item_type.name().as_bytes(), flags.to_string());
+        let name = item_type.name().as_bytes();
+        let flags = flags.to_string();
         Op::of(Form::Stored, &[b"item.put", key, name, value, flags.as_bytes(), expires.as_bytes()])
     }
 

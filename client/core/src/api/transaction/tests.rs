@@ -45,7 +45,8 @@ async fn operations_become_commands_and_have_typed_results() {
     let at = SystemTime::UNIX_EPOCH + Duration::from_millis(1500);
     let fields = Content::Hash(vec![(b"f".to_vec(), b"v".to_vec())]);
     let found = Found { content: fields, flags: 7, token: u64::MAX, expires: Some(at) };
-    let (one, soon) = (Raw::Integer(1), Expiry::In(Duration::from_micros(1)));
+    let one = Raw::Integer(1);
+    let soon = Expiry::In(Duration::from_micros(1));
     let stored = Output::Stored { token: 1 };
     let cases = [
         (Op::get("h"), "item.get h", hash, Output::Item(Some(found))),
@@ -138,7 +139,8 @@ async fn refusals_map_to_transaction_errors() {
 async fn transaction_over_a_limit_is_not_sent() {
     clock::start();
     let server = scripted([]);
-    let (new, long) = (Transaction::new, [b'k'; 65537]);
+    let new = Transaction::new;
+    let long = [b'k'; 65537];
     for (transaction, why) in [
         (new().then([Op::get(long)]), "a key has 65537 bytes"),
         (new().when([Condition::missing(long)]), "a key has 65537 bytes"),

@@ -86,7 +86,8 @@ impl Follower {
         let Some(mut listing) = self.listing.take() else { return self.follow().await };
         match self.list(&mut listing).await {
             Ok(current_at) => {
-                let (items, revision) = (Arc::new(listing.items), self.place.revision());
+                let items = Arc::new(listing.items);
+                let revision = self.place.revision();
                 Ok(vec![Update::Items(Snapshot { items, revision, current_at })])
             }
             Err(error) => {

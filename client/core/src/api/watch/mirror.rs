@@ -111,7 +111,8 @@ impl Mirror {
     /// # Errors
     /// Fails if the cluster cannot be queried or the copy cannot currently be brought up to date.
     pub async fn sync(&self) -> Result<Snapshot, WatchError> {
-        let (asked, mut states) = (Instant::now(), self.state.clone());
+        let asked = Instant::now();
+        let mut states = self.state.clone();
         let mut may_list = true;
         loop {
             let (place, cluster_id) = {

@@ -79,7 +79,8 @@ impl Watch {
             let (follower, present) = Follower::begin(source, Start::Now, wait).await?;
             Ok((follower, vec![Update::Bookmark(present)]))
         });
-        let (cluster_id, began_at) = (String::new(), EventId::end_of(0));
+        let cluster_id = String::new();
+        let began_at = EventId::end_of(0);
         Watch { ready: VecDeque::new(), step: Some(step), cluster_id, began_at }
     }
 

@@ -68,7 +68,9 @@ impl Certificates {
     pub(super) fn read(text: &str, folder: &Path) -> Result<Self, String> {
         let files = read_named(text, folder)?;
         let file = |word| files.get(word).ok_or_else(|| format!("a line `{word} FILE` is missing"));
-        let (ca, cert, key) = (file("ca")?, file("cert")?, file("key")?);
+        let ca = file("ca")?;
+        let cert = file("cert")?;
+        let key = file("key")?;
         let text = |error: FileError| error.to_string();
         let roots = ca.authorities().map_err(text)?;
         let weak = ca.weak_authorities(&roots);

@@ -85,7 +85,8 @@ impl ClusterKey {
     /// container secrets.
     pub fn exposure(path: &Path) -> Option<(u32, String)> {
         let file = fs::metadata(path).ok()?;
-        let (mode, is_roots) = (file.mode() & 0o777, file.uid() == 0);
+        let mode = file.mode() & 0o777;
+        let is_roots = file.uid() == 0;
         if mode & (if is_roots { 0o037 } else { 0o077 }) == 0 {
             return None;
         }

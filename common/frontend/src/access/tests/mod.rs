@@ -85,7 +85,8 @@ fn users_are_confined_to_their_permissions() {
 
 #[test]
 fn read_only_user_cannot_claim_a_stale_item() {
-    let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
+    let key = Bytes::from_static(b"shop/1");
+    let flags = Bytes::from_static(b" v");
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
         let mut passed = get.clone();

@@ -54,7 +54,8 @@ async fn waiting_request_is_dropped_if_settings_require_login() {
 
 #[tokio::test]
 async fn request_times_out_without_settings() {
-    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let access = Arc::<Access>::default();
+    let answer_within = Duration::from_millis(100);
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), config).await;
     let refusal = format!("{}\r\n", protocol::memcached::line_of(Refusal::NoLeader));
@@ -69,7 +70,8 @@ async fn request_times_out_without_settings() {
 /// Clients reconnect after a closed connection, but give up after `WRONGPASS`.
 #[tokio::test]
 async fn auth_closes_connection_instead_of_wrongpass_while_settings_are_unknown() {
-    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let access = Arc::<Access>::default();
+    let answer_within = Duration::from_millis(100);
     let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
     let running = start_with(Memory::default(), PortConfig { max_pause: None, ..config }).await;
     access.set_settings(&Arc::default(), false);

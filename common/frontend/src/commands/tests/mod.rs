@@ -32,7 +32,8 @@ impl Connection {
     }
 
     fn with_users() -> Self {
-        let (decoder, input) = (RedisDecoder::before_login(), BytesMut::new());
+        let decoder = RedisDecoder::before_login();
+        let input = BytesMut::new();
         Connection { decoder, input, reply: numbers(&[7, 1, 0]), has_users: true, is_closed: false }
     }
 

@@ -450,7 +450,8 @@ fn encode(
     let is_large = |it: &Message<'_>| it.payload.len() > MAX_ITEM_BYTES;
     let copied = run.iter().filter(|it| !is_large(it));
     let bytes = copied.map(|it| added + it.channel.len() + it.payload.len()).sum();
-    let (mut pieces, mut out) = (Vec::new(), BytesMut::with_capacity(bytes));
+    let mut pieces = Vec::new();
+    let mut out = BytesMut::with_capacity(bytes);
     for message in run {
         put_message_head(message, pattern, is_resp3, &mut out);
         match is_large(message) {

@@ -181,7 +181,9 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         }
         let Hunk { front, back, middle } = first;
         out.reserve(PUT_FIELDS_BYTES + key.len() + middle.len());
-        let (deadline_ms, token, further) = (self.deadline_of(item), *token, Hunks(&further));
+        let deadline_ms = self.deadline_of(item);
+        let token = *token;
+        let further = Hunks(&further);
         let put = Put { deadline_ms, item_type, flags, token, front, back, middle, further };
         Effect { db: *db, key, edit: Edit::Put(put) }.encode(out);
     }
@@ -235,7 +237,8 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
                 .collect(),
             Base::Own | Base::Held(_) => tree.splices().flat_map(split_splice).collect(),
         };
-        let (mut splices, mut encoded) = (splices.into_iter(), Vec::new());
+        let mut splices = splices.into_iter();
+        let mut encoded = Vec::new();
         loop {
             encoded.clear();
             for splice in splices.by_ref().take(CHANGE_SPLICES) {

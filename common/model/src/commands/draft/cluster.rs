@@ -64,7 +64,8 @@ impl<'a> Draft<'a> {
 
     /// Changes a setting, provided that the transaction takes effect. Requires format 4 or later.
     pub fn configure(&mut self, name: &str, value: &str) {
-        let (key, value) = (name.as_bytes(), value.as_bytes());
+        let key = name.as_bytes();
+        let value = value.as_bytes();
         Effect { db: CHANNELS_DB, key, edit: Edit::Configure(value) }.encode(&mut self.messages);
         let index = self.revision() + 1;
         let before = || Box::new(self.source.settings().cloned().unwrap_or_default());

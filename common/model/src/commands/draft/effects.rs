@@ -253,7 +253,8 @@ impl<'a> Effects<'a> {
             _ => return None,
         };
         let flushes = Flushes::take(&mut input)?;
-        let (reply, changes) = (take_bytes(&mut input)?, input);
+        let reply = take_bytes(&mut input)?;
+        let changes = input;
         while !input.is_empty() {
             Effect::take(&mut input)?;
         }

@@ -67,7 +67,8 @@ impl<'a> Iterator for Hunks<'a> {
     #[inline]
     fn next(&mut self) -> Option<Hunk<'a>> {
         let mut rest = self.0;
-        let (front, back) = (take_length(&mut rest)?, take_length(&mut rest)?);
+        let front = take_length(&mut rest)?;
+        let back = take_length(&mut rest)?;
         let middle = take_bytes(&mut rest)?;
         self.0 = rest;
         Some(Hunk { front, back, middle })
@@ -76,7 +77,8 @@ impl<'a> Iterator for Hunks<'a> {
 
 /// Applies `hunks` to `old`, and returns the new value.
 pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Vec<u8> {
-    let (mut new, mut rest) = (Vec::with_capacity(old.len() + SEARCHED_FROM), old);
+    let mut new = Vec::with_capacity(old.len() + SEARCHED_FROM);
+    let mut rest = old;
     for Hunk { front, back, middle } in hunks {
         new.extend_from_slice(&rest[..front.saturating_sub(new.len()).min(rest.len())]);
         new.extend_from_slice(middle);
@@ -109,7 +111,8 @@ fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], splits: u32, hunks: &mut Vec<
     };
     let before = equal_back(&replaced[..old_at], &middle[..new_at]);
     let after = equal_front(&replaced[old_at..], &middle[new_at..]);
-    let (old_start, new_end) = (old_at - before, new_at + after);
+    let old_start = old_at - before;
+    let new_end = new_at + after;
     let first =
         Hunk { front, back: back + replaced.len() - old_start, middle: &middle[..new_at - before] };
     split_into(first, &replaced[..old_start], splits - 1, hunks);

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn matches_btree_map_after_any_four_inserts() {
         for keys in 0..=u8::MAX {
-            let (mut small, mut twin) = (SmallMap::new(), BTreeMap::new());
+            let mut small = SmallMap::new();
+            let mut twin = BTreeMap::new();
             assert!(small.is_empty());
             for step in 0..4 {
                 let key = keys >> (2 * step) & 3;

@@ -29,7 +29,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const NO_BIT: Reply = Reply::fixed_error("ERR bit is not an integer or out of range");
-    let (key, at) = (&words[1], offset(&words[2], 1)?);
+    let key = &words[1];
+    let at = offset(&words[2], 1)?;
     let bit = integer(&words[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
     let old = string(draft.get(key))?;
     let old_byte = value_of(&old).at((at / 8) as usize);
@@ -63,7 +64,8 @@ fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
 fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
     let units = 8 * value.len() as u64 / unit;
     let place = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
-    let (first, last) = (place(first), place(last).min(units.checked_sub(1)?));
+    let first = place(first);
+    let last = place(last).min(units.checked_sub(1)?);
     (first <= last).then(|| first * unit..=last * unit + unit - 1)
 }
 
@@ -143,7 +145,8 @@ type Combine = fn(&mut [u8], &[u8]);
 fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const ONE_SOURCE: Reply =
         Reply::fixed_error("ERR BITOP NOT must be called with a single source key.");
-    let (target, keys) = (&words[2], &words[3..]);
+    let target = &words[2];
+    let keys = &words[3..];
     let (initial, combine): (u8, Combine) = match &words[1] {
         name if is(name, "and") => (0xff, |all, one| {
             all.iter_mut().zip(one).for_each(|(all, one)| *all &= one);
@@ -198,7 +201,8 @@ fn bit_at(value: &[u8], at: u64) -> bool {
 }
 
 fn set_bit(value: &mut [u8], at: u64, bit: bool) {
-    let (byte, mask) = (&mut value[(at / 8) as usize], 0x80 >> (at % 8));
+    let byte = &mut value[(at / 8) as usize];
+    let mask = 0x80 >> (at % 8);
     *byte = if bit { *byte | mask } else { *byte & !mask };
 }
 
@@ -317,7 +321,8 @@ impl Field {
 }
 
 fn parse(draft: &mut Draft<'_>, mut words: &[Bytes]) -> Result<Vec<(Field, Operation)>, Reply> {
-    let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
     loop {
         draft.step()?;
         words = match words {

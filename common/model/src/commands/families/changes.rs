@@ -69,7 +69,8 @@ fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 /// whereas the entries are limited to `prefix`.
 pub(super) fn describe(draft: &mut Draft<'_>, prefix: &[u8]) -> Answer {
     let prefix = draft.scope().narrow(prefix).ok_or(NO_PERMISSION)?;
-    let (db, summary) = (draft.client_db(), draft.history(prefix));
+    let db = draft.client_db();
+    let summary = draft.history(prefix);
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());
     let entry = |encoded: &[u8]| {
         let Some(event) = Events(encoded).find_map(|it| it.for_prefix(db, prefix)) else {

@@ -89,7 +89,8 @@ fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut found = Vec::new();
     for word in &words[2..] {
         glob::check(word)?;
-        let (pattern, mut work_bytes) = (word.to_ascii_lowercase(), word.len());
+        let pattern = word.to_ascii_lowercase();
+        let mut work_bytes = word.len();
         let is_wanted = |(name, _): &mut (&str, String)| {
             glob::matches_counting(&pattern, name.as_bytes(), &mut work_bytes)
         };
@@ -186,7 +187,8 @@ fn change(
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
-    let (mut value, old) = (value?, old.unwrap_or_default());
+    let mut value = value?;
+    let old = old.unwrap_or_default();
     if let Some(policy) = value.parse::<EvictionPolicy>().ok().filter(|_| setting == EVICT) {
         value = policy.in_format(draft.version()).to_string();
     }

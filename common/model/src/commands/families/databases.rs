@@ -19,7 +19,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, db) = (&words[1], draft.reach(database(&words[2])?)?);
+    let key = &words[1];
+    let db = draft.reach(database(&words[2])?)?;
     if db == draft.db() {
         return Err(SAME_OBJECT);
     }
@@ -74,7 +75,8 @@ fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 }
 
 fn nth_key(draft: &mut Draft<'_>, cursor: u64, chosen: u64) -> Reply {
-    let (mut found, mut passed) = (Reply::Nil, 0);
+    let mut found = Reply::Nil;
+    let mut passed = 0;
     draft.scan(cursor, &mut |key, _| {
         if passed == chosen {
             found = Reply::bulk(key);

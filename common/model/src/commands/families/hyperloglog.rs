@@ -182,7 +182,8 @@ fn group_at(register: usize) -> usize {
 
 /// Like [`Sketch::raise`], but operates on the register's three-byte group.
 fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
-    let (old, shift) = (u32::from_le_bytes([group[0], group[1], group[2], 0]), register % 4 * 6);
+    let old = u32::from_le_bytes([group[0], group[1], group[2], 0]);
+    let shift = register % 4 * 6;
     let was_lower = old >> shift & 0x3f < u32::from(rank);
     if was_lower {
         let new = old & !(0x3f << shift) | u32::from(rank) << shift;
@@ -200,7 +201,8 @@ fn is_dense(string: StringView<'_>) -> bool {
 /// Like [`Sketch::raise`], but edits a dense sketch without copying it. A change marks the cached
 /// count as stale.
 fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
-    let (mut group, mut last_of_count) = ([0; 3], [0]);
+    let mut group = [0; 3];
+    let mut last_of_count = [0];
     sketch.read(group_at(register), &mut group);
     let was_lower = raise_in_group(&mut group, register, rank);
     if was_lower {
@@ -293,7 +295,8 @@ impl Sketch {
                 .for_each(|(rank, own)| *rank = (*own).max(*rank));
             return Ok(());
         }
-        let (mut at, mut rest) = (HEADER_BYTES, &mut union[..]);
+        let mut at = HEADER_BYTES;
+        let mut rest = &mut union[..];
         while let Some((run, next)) = self.run_at(at) {
             let covered = rest.split_off_mut(..run.length).ok_or(CORRUPT)?;
             if run.rank > 0 {
@@ -343,7 +346,9 @@ impl Sketch {
         if rank > HIGHEST_SPARSE_RANK {
             return Ok(None);
         }
-        let (mut previous, mut at, mut before) = (HEADER_BYTES, HEADER_BYTES, register);
+        let mut previous = HEADER_BYTES;
+        let mut at = HEADER_BYTES;
+        let mut before = register;
         let (old, end) = loop {
             let (run, next) = self.run_at(at).ok_or(CORRUPT)?;
             if before < run.length {
@@ -453,7 +458,9 @@ fn sigma(share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut power, mut weight, mut sum) = (share, 1.0, share);
+    let mut power = share;
+    let mut weight = 1.0;
+    let mut sum = share;
     loop {
         power *= power;
         let next = sum + power * weight;
@@ -470,7 +477,9 @@ fn tau(share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut root, mut weight, mut sum) = (share, 0.5, 1.0 - share);
+    let mut root = share;
+    let mut weight = 0.5;
+    let mut sum = 1.0 - share;
     loop {
         root = root.sqrt();
         let next = sum - (1.0 - root) * (1.0 - root) * weight;

@@ -98,7 +98,9 @@ fn value_or_count(draft: &mut Draft<'_>, item: Item, most_bytes: usize) -> Answe
 }
 
 fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, type_name, value) = (&words[1], &words[2], words[3].clone());
+    let key = &words[1];
+    let type_name = &words[2];
+    let value = words[3].clone();
     let mut types = [ItemType::String, ItemType::Hash].into_iter();
     let item_type = types.find(|known| is(type_name, known.name()));
     let item_type = item_type.ok_or_else(|| quoting("ERR unknown type '", type_name, "'"))?;
@@ -133,7 +135,8 @@ fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
 }
 
 fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
-    let (mut seen, mut anew) = (BTreeSet::new(), Vec::with_capacity(packed.len()));
+    let mut seen = BTreeSet::new();
+    let mut anew = Vec::with_capacity(packed.len());
     for field in Entries(packed) {
         draft.step()?;
         draft.check_elements(&[field.key, field.value])?;

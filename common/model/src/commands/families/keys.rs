@@ -65,7 +65,8 @@ pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result
 }
 
 fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (from, to) = (&words[1], &words[2]);
+    let from = &words[1];
+    let to = &words[2];
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
         let item = draft.movable(from, item)?;
@@ -86,8 +87,11 @@ fn renamenx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (from, to, mut options) = (&words[1], &words[2], words[3..].iter());
-    let (mut db, mut replaces) = (draft.db(), false);
+    let from = &words[1];
+    let to = &words[2];
+    let mut options = words[3..].iter();
+    let mut db = draft.db();
+    let mut replaces = false;
     while let Some(option) = options.next() {
         if is(option, "replace") {
             replaces = true;

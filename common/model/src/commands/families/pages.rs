@@ -46,7 +46,9 @@ fn page(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         _ => return Err(SYNTAX_ERROR),
     };
     let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
-    let (item_type, flags, expires_ms) = (item.item_type, item.flags, item.expires_ms);
+    let item_type = item.item_type;
+    let flags = item.flags;
+    let expires_ms = item.expires_ms;
     let mut page = Page { draft, elements: Vec::new(), room };
     if item_type == ItemType::String {
         return Err(WRONG_TYPE);

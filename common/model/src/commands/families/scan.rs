@@ -48,7 +48,8 @@ impl<'a> Options<'a> {
     const DEFAULT: Self = Options { pattern: b"*", count: 10, type_name: None, has_values: true };
 
     pub(super) fn parse(words: &'a [Bytes], of: Scanned) -> Result<Self, Reply> {
-        let (mut options, mut words) = (Options::DEFAULT, words.iter());
+        let mut options = Options::DEFAULT;
+        let mut words = words.iter();
         while let Some(name) = words.next() {
             if (of == Scanned::Fields && is(name, "novalues"))
                 || (of == Scanned::ScoredMembers && is(name, "noscores"))
@@ -119,7 +120,8 @@ impl Found {
 }
 
 fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (mut cursor, options) = (cursor(&words[1])?, Options::parse(&words[2..], Scanned::Keys)?);
+    let mut cursor = cursor(&words[1])?;
+    let options = Options::parse(&words[2..], Scanned::Keys)?;
     let most_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
     let most_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
     let mut found = Found::default();
@@ -136,7 +138,8 @@ fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     glob::check(&words[1])?;
     let options = Options { pattern: &words[1], ..Options::DEFAULT };
-    let (mut cursor, mut found) = (0, Found::default());
+    let mut cursor = 0;
+    let mut found = Found::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
         if found.bytes > MAX_READ_REPLY_BYTES {

@@ -54,7 +54,8 @@ fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (mut values, mut bytes) = (Vec::with_capacity(words.len() - 1), 0);
+    let mut values = Vec::with_capacity(words.len() - 1);
+    let mut bytes = 0;
     for key in &words[1..] {
         let item = draft.read(key).filter(|it| it.item_type == ItemType::String);
         let value = value_or_nil(draft, item)?;
@@ -73,11 +74,13 @@ fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (first, last) = (number(&words[2])?, number(&words[3])?);
+    let first = number(&words[2])?;
+    let last = number(&words[3])?;
     let item = string(draft.read(&words[1]))?;
     let length = value_of(&item).len() as i64;
     let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
-    let (from, to) = (place(first), place(last).min(length - 1));
+    let from = place(first);
+    let to = place(last).min(length - 1);
     let is_empty = from > to || first < 0 && first > last;
     let Some(item) = item.filter(|_| !is_empty) else { return Ok(Reply::bulk("")) };
     draft.substring(&item, from as usize..to as usize + 1).map(Reply::Bulk)
@@ -110,7 +113,8 @@ impl<'a> Options<'a> {
     /// Parses the options. Options other than comparisons may be repeated, in which case the last
     /// one wins. `opposite` is the command's keyword for [`Lifetime::Opposite`].
     fn parse(words: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
-        let (mut options, mut words) = (Options::default(), words.iter());
+        let mut options = Options::default();
+        let mut words = words.iter();
         while let Some(word) = words.next() {
             let is_valid = if is(word, "nx") || is(word, "xx") {
                 let when = if is(word, "nx") { When::Missing } else { When::Exists };
@@ -138,7 +142,8 @@ impl<'a> Options<'a> {
 }
 
 fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, value) = (&words[1], &words[2]);
+    let key = &words[1];
+    let value = &words[2];
     let Options { when, returns_old, lifetime } = Options::parse(&words[3..], "keepttl")?;
     let expires_ms = match lifetime {
         Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "set")?),
@@ -220,7 +225,8 @@ fn delex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, options) = (&words[1], Options::parse(&words[2..], "persist")?);
+    let key = &words[1];
+    let options = Options::parse(&words[2..], "persist")?;
     let Options { when: None, returns_old: false, lifetime } = options else {
         return Err(SYNTAX_ERROR);
     };
@@ -281,14 +287,17 @@ fn msetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, more) = (&words[1], &words[2][..]);
+    let key = &words[1];
+    let more = &words[2][..];
     let old = string(draft.get(key))?;
     let end = value_of(&old).len();
     draft.edit_string("append", key, old, &[(end, more)]).map(Reply::count)
 }
 
 fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, offset, part) = (&words[1], number(&words[2])?, &words[3]);
+    let key = &words[1];
+    let offset = number(&words[2])?;
+    let part = &words[3];
     if offset < 0 {
         return Err(Reply::fixed_error("ERR offset is out of range"));
     }

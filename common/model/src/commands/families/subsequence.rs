@@ -34,7 +34,8 @@ struct Options {
 
 impl Options {
     fn parse(words: &[Bytes]) -> Result<Options, Reply> {
-        let (mut options, mut words) = (Options::default(), words.iter());
+        let mut options = Options::default();
+        let mut words = words.iter();
         while let Some(word) = words.next() {
             match word {
                 _ if is(word, "len") => options.wants_length = true,
@@ -76,7 +77,8 @@ fn lcs(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     );
     let first = string(draft.read(&words[1])).or(Err(NO_STRING))?;
     let second = string(draft.read(&words[2])).or(Err(NO_STRING))?;
-    let (first, second) = (value_of(&first), value_of(&second));
+    let first = value_of(&first);
+    let second = value_of(&second);
     let options = Options::parse(&words[3..])?;
     if (first.len() + 1).saturating_mul(second.len() + 1) > MOST_CELLS {
         return Err(TOO_LONG);
@@ -108,7 +110,8 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
     for (strip, columns) in second.chunks(64).enumerate() {
         let mut places = [0_u64; 256];
         columns.iter().enumerate().for_each(|(at, byte)| places[usize::from(*byte)] |= 1 << at);
-        let (mut flat, width) = (u64::MAX, columns.len().div_ceil(8));
+        let mut flat = u64::MAX;
+        let width = columns.len().div_ceil(8);
         for ((byte, carry), row) in first.iter().zip(&mut carries).zip(table.chunks_mut(row_bytes))
         {
             let equal = places[usize::from(*byte)];
@@ -124,7 +127,8 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
 /// subsequences, this picks the same one as Redis, by skipping a byte of `second` whenever that
 /// does not shorten the result.
 fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
-    let (table, row_bytes) = (table(first, second), second.len().div_ceil(8));
+    let table = table(first, second);
+    let row_bytes = second.len().div_ceil(8);
     let mut matches: Vec<Match> = Vec::new();
     let mut ends = [first.len(), second.len()];
     while let [Some(row), Some(column)] = ends.map(|end| end.checked_sub(1)) {

@@ -52,7 +52,8 @@ fn settle(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         (tags, []) => Ok(Vec::from_iter(tags.iter().copied().map(u64::from_be_bytes))),
         _ => Err(SYNTAX_ERROR),
     };
-    let (acked, requeued) = (tags(&words[1])?, tags(&words[2])?);
+    let acked = tags(&words[1])?;
+    let requeued = tags(&words[2])?;
     let unacked = open(draft)?;
     let early = requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
     withdrawn::note(draft, &Vec::from_iter(early))?;

@@ -181,7 +181,8 @@ impl ListItems {
         // Without values, pages are identical in formats 4 and 5.
         let format = if skips_values { EventFormat::V5 } else { format_of(words) };
         let mut words = words.skip(1);
-        let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
+        let prefix = words.next();
+        let after = words.next().map(Bytes::copy_from_slice);
         let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
         let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
         Some(prefix.map(|prefix| ListItems {

@@ -120,7 +120,8 @@ fn watch_requests_and_answers_round_trip() {
     }
     let mut encoded = Vec::new();
     Event::new(EventKind::Delete, 3, b"a/b").encode(&mut encoded);
-    let (encoded, through) = (Bytes::from(encoded), EventId { revision: 9, number: 1 });
+    let encoded = Bytes::from(encoded);
+    let through = EventId { revision: 9, number: 1 };
     let polled = EventsAnswer { encoded, through, is_current: true, ..EventsAnswer::default() };
     assert_eq!(
         EventsAnswer::of(&Answer::Events(polled.clone()).into_reply()).as_ref(),

@@ -114,7 +114,9 @@ fn naive_lcs(first: &[u8], second: &[u8]) -> Vec<u8> {
             table[i + 1][j + 1] = if a == b { table[i][j] + 1 } else { longer };
         }
     }
-    let (mut i, mut j, mut found) = (first.len(), second.len(), Vec::new());
+    let mut i = first.len();
+    let mut j = second.len();
+    let mut found = Vec::new();
     while i > 0 && j > 0 {
         if first[i - 1] == second[j - 1] {
             found.insert(0, first[i - 1]);
@@ -134,7 +136,8 @@ fn lcs_agrees_with_the_textbook() {
     for round in 0..150 {
         let letter = |_| (store.random() % (2 + round % 30)) as u8;
         let text = || (0..store.random() % 200).map(letter).collect::<Vec<_>>();
-        let (first, second) = (text(), text());
+        let first = text();
+        let second = text();
         store.reply(&[&b"mset"[..], b"a", &first, b"b", &second]);
         assert_eq!(store.reply(&["lcs", "a", "b"]), Reply::bulk(naive_lcs(&first, &second)));
     }

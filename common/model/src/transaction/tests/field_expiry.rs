@@ -89,7 +89,8 @@ fn field_expiry_matches_reference_model() {
         store.now_ms += store.random() % 3;
         let now_ms = store.now_ms;
         twin.retain(|_, (_, last_ms)| last_ms.is_none_or(|last_ms| last_ms >= now_ms));
-        let (field, number) = ((store.random() % 6).to_string(), 1 + store.random() % 30);
+        let field = (store.random() % 6).to_string();
+        let number = 1 + store.random() % 30;
         let line = match store.random() % 9 {
             0 => {
                 twin.insert(field.clone(), (number, None));
@@ -117,7 +118,8 @@ fn field_expiry_matches_reference_model() {
         let found = twin.get(&field);
         let value = found.map_or("nil".to_owned(), |(value, _)| value.to_string());
         let last_ms = found.map_or(-2, |(_, last_ms)| last_ms.map_or(-1, u64::cast_signed));
-        let (len, exists) = (twin.len(), u8::from(!twin.is_empty()));
+        let len = twin.len();
+        let exists = u8::from(!twin.is_empty());
         store.play(&format!(
             "hlen h; exists h; hget h {field}; hpexpiretime h fields 1 {field} -> \
              [{len}, {exists}, {value}, [{last_ms}]]"

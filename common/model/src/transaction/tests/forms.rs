@@ -50,11 +50,13 @@ proptest! {
         (key, middle, guard) in (bytes(), bytes(), any::<Option<u64>>()),
         (deadline_ms, flags, token, front, back) in (any::<u64>(), any::<u32>(), 1_u32.., 0_usize.., 0_usize..),
     ) {
-        let (item_type, middle) = (ItemType::Hash, &middle[..]);
+        let item_type = ItemType::Hash;
+        let middle = &middle[..];
         let put = Put { deadline_ms, item_type, flags, token, front, back, middle, further: crate::transaction::Hunks::NONE };
         let edits = [Edit::Remove, Edit::Deadline(deadline_ms), Edit::Put(put)];
         let all = edits.map(|edit| Effect { db: 255, key: &key, edit });
-        let (mut changes, mut encoded) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut encoded = Vec::new();
         all.iter().for_each(|effect| effect.encode(&mut changes));
         let flushes = OwnedFlushes::from_iter([1, 16]);
         let effects = Effects { guard, flushes: flushes.view(), reply: &key, changes: &changes };

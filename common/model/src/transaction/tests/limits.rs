@@ -120,12 +120,14 @@ fn scan_stops_after_enough_keys_or_enough_work() {
 
 #[test]
 fn pattern_matching_work_is_bounded() {
-    let (text, mut work_bytes) = ("a".repeat(4096), 0);
+    let text = "a".repeat(4096);
+    let mut work_bytes = 0;
     let stars = "*a".repeat(500) + "b";
     assert!(!glob::matches_counting(stars.as_bytes(), text.as_bytes(), &mut work_bytes));
     assert!(work_bytes < BUDGET.work_bytes / 1000, "{work_bytes}");
 
-    let (mut store, worst) = (Store::new(), format!("*[{}]b", "a".repeat(1000)));
+    let mut store = Store::new();
+    let worst = format!("*[{}]b", "a".repeat(1000));
     store.ask(&repeated("mset", 20, |n| format!("{n:02}{} v", &text[2..])));
     store.play(&format!(
         "keys {worst} -> {TOO_MUCH_WORK}...

@@ -84,7 +84,8 @@ impl Store {
 
     fn run(&mut self, transaction: &Transaction) -> Done {
         let done = transaction.run(self, &mut Lines, BUDGET);
-        let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
+        let effects = done.effects(None, &[]);
+        let last_token = self.cas_counter;
         let holds = effects.iter().filter(|effect| effect.edit == Edit::Hold);
         let swap = effects.swap().unwrap_or(Swap::NONE);
         let held: Vec<_> =

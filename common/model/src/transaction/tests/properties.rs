@@ -148,7 +148,8 @@ fn every_command_behaves_as_its_spec_declares() {
             never_succeeded.insert(spec.name);
         }
         for _ in 0..600 {
-            let (mut store, words) = (filled.clone(), varied_words(spec, long_key, &mut rng));
+            let mut store = filled.clone();
+            let words = varied_words(spec, long_key, &mut rng);
             let mut transaction = store.transaction(Shape::Single, &[&words]);
             let needs = transaction.needs();
             // Force a log entry, because otherwise changes made by a supposedly read-only command

@@ -34,7 +34,8 @@ fn scripts_stay_until_they_are_flushed() {
 #[test]
 fn scripts_cached_by_eval_do_not_limit_script_load() {
     let mut store = Store::new();
-    let (filler, most) = ("-".repeat(1_000_000), MAX_SCRIPTS_BYTES / 1_000_000);
+    let filler = "-".repeat(1_000_000);
+    let most = MAX_SCRIPTS_BYTES / 1_000_000;
     for number in 0..=most / 2 {
         assert_eq!(store.eval("eval", &format!("echo {number}\n{filler}")), format!("[{number}]"));
     }
@@ -48,7 +49,8 @@ fn scripts_cached_by_eval_do_not_limit_script_load() {
 
 #[test]
 fn restricted_users_get_lower_script_limits() {
-    let (mut store, filler) = (Store::new(), "-".repeat(1_000_000));
+    let mut store = Store::new();
+    let filler = "-".repeat(1_000_000);
     for (is_read_only, prefix, most) in [(true, "", 2), (false, "my/", 12), (false, "", 16)] {
         (store.scope.is_read_only, store.scope.prefix) = (is_read_only, prefix.into());
         let mut load = |number| store.reply(&["script", "load", &format!("{number}{filler}")]);

@@ -52,15 +52,20 @@ impl Header {
         let whole = input.split_to(end).freeze();
         match &self.command {
             Announced::Store { verb, key, flags, exptime, noreply } => {
-                let (verb, flags, exptime) = (*verb, *flags, *exptime);
-                let (key, value) = (whole.slice(key.clone()), keep(whole, value));
+                let verb = *verb;
+                let flags = *flags;
+                let exptime = *exptime;
+                let key = whole.slice(key.clone());
+                let value = keep(whole, value);
                 let operation = Operation::Store(Store { verb, key, flags, exptime, value });
                 Request::Write { operation, confirm: Confirm::unless(*noreply) }
             }
             Announced::Meta(set) => set.take(whole, value),
             Announced::Transaction(line) => line.take(keep(whole, value)),
             Announced::Login => {
-                let (verb, key, value) = (StoreVerb::Set, Bytes::new(), keep(whole, value));
+                let verb = StoreVerb::Set;
+                let key = Bytes::new();
+                let value = keep(whole, value);
                 let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
                 Request::Write { operation, confirm: Confirm::Outcome }
             }

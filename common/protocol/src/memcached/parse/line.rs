@@ -37,7 +37,8 @@ pub(super) fn parse_line(
 
     let line = &input[..line_bytes - 1];
     let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let (end, command) = (line.len(), Words::new(line, 0).next().unwrap_or(0..0));
+    let end = line.len();
+    let command = Words::new(line, 0).next().unwrap_or(0..0);
     let mut rest = Rest { at: command.end, end, line_bytes, input, ids };
     let storage = match &rest.input[command] {
         b"get" => return Line::Request(rest.get(Form::Lines)),
@@ -303,12 +304,14 @@ impl Rest<'_> {
         let line = self.line();
         let arguments: Arguments<5> = self.arguments();
         let wanted = if matches!(storage, Storage::Cas) { 5 } else { 4 };
-        let (key, noreply) = (arguments.word(0), arguments.noreply);
+        let key = arguments.word(0);
+        let noreply = arguments.noreply;
         let word = |index| &line[arguments.word(index)];
         let Some(length) = signed(word(3)).filter(|length| LENGTHS.contains(length)) else {
             return Line::Request(self.refuse(BAD_FORMAT, false));
         };
-        let (value_bytes, block_bytes) = (length as usize, length as u64 + 2);
+        let value_bytes = length as usize;
+        let block_bytes = length as u64 + 2;
         let read = || {
             let verb = match storage {
                 Storage::Plain(verb) => verb,
@@ -351,7 +354,8 @@ impl Rest<'_> {
             return Line::Request(self.refuse(UNAUTHENTICATED, false));
         };
         if length <= MAX_LOGIN_BYTES as u64 {
-            let (line_bytes, value_bytes) = (self.line_bytes, length as usize);
+            let line_bytes = self.line_bytes;
+            let value_bytes = length as usize;
             return Line::Block(Header { command: Announced::Login, line_bytes, value_bytes });
         }
         let request = self.refuse(LOGIN_TOO_LONG, false);

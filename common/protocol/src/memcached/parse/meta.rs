@@ -60,7 +60,8 @@ impl Rest<'_> {
         let (at, end) = self.meta_key()?;
         let line = self.line();
         let flags = Flags::read(line, end)?;
-        let (key, words) = (Key::read(line, at, &flags)?, end..line.len());
+        let key = Key::read(line, at, &flags)?;
+        let words = end..line.len();
         let whole = self.input.split_to(self.line_bytes).freeze();
         let words = whole.slice(words);
         Ok((key.take(whole), words, flags))
@@ -141,8 +142,11 @@ impl Rest<'_> {
     /// Parses `ml <prefix> <flags>*`. Here `C` is the cursor and `N` is the page size.
     pub(super) fn meta_list(&mut self) -> Request {
         let read = self.meta_key().and_then(|(at, end)| {
-            let (line, mut flags, mut seen) = (self.line(), Flags::default(), 0_u128);
-            let (mut after, mut count) = (Bytes::new(), u32::MAX);
+            let line = self.line();
+            let mut flags = Flags::default();
+            let mut seen = 0_u128;
+            let mut after = Bytes::new();
+            let mut count = u32::MAX;
             for word in Words::new(line, end) {
                 let [letter, value @ ..] = &line[word] else { continue };
                 if *letter >= 127 || seen & 1 << letter != 0 {
@@ -190,9 +194,11 @@ impl Rest<'_> {
                 return Request::answered(BAD_META_MODE, false);
             }
         };
-        let (number, compare) = (flags.initial, flags.compare.filter(|token| *token != 0));
+        let number = flags.initial;
+        let compare = flags.compare.filter(|token| *token != 0);
         let initial = flags.made_exptime().map(|exptime| Initial { number, exptime });
-        let (cas, exptime) = (flags.cas, flags.exptime);
+        let cas = flags.cas;
+        let exptime = flags.exptime;
         let terms = Terms { compare, cas, exptime, ..Terms::default() };
         *self.ids = flags.ids;
         let operation = Plain::Arithmetic(Arithmetic { key, delta, initial }).on(terms);
@@ -220,7 +226,8 @@ impl Rest<'_> {
                 };
             }
         };
-        let (block_bytes, words) = (value_bytes as u64 + 2, end..line.len());
+        let block_bytes = value_bytes as u64 + 2;
+        let words = end..line.len();
         let set = Flags::read(line, end).and_then(|flags| {
             let set = MetaSet::new(Key::read(line, at, &flags)?, words, &flags)?;
             Ok((set, flags.ids))

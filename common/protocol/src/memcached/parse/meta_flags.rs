@@ -55,7 +55,9 @@ pub(super) struct Flags {
 impl Flags {
     /// Parses the flags in `line`, starting at offset `at`. As in memcached, the last error wins.
     pub(super) fn read(line: &[u8], at: usize) -> Result<Self, &'static str> {
-        let (mut flags, mut seen, mut errors) = (Flags::default(), 0_u128, Errors::default());
+        let mut flags = Flags::default();
+        let mut seen = 0_u128;
+        let mut errors = Errors::default();
         for word in Words::new(line, at) {
             let [letter, value @ ..] = &line[word] else { continue };
             if *letter >= 127 || seen & 1 << letter != 0 {
@@ -184,7 +186,8 @@ impl MetaSet {
             stale: flags.invalidates && matches!(verb, Cas(1..)),
             empty: false,
         };
-        let (client_flags, exptime) = (flags.client_flags, flags.exptime.unwrap_or(0));
+        let client_flags = flags.client_flags;
+        let exptime = flags.exptime.unwrap_or(0);
         Ok(MetaSet { key, words, verb, client_flags, exptime, terms })
     }
 

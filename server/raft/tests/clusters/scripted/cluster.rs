@@ -203,7 +203,8 @@ impl Cluster {
         let offset = if index == meta.index { offset } else { 0 };
         let begin = (offset as usize).min(bytes.len());
         let end = (begin + CHUNK_BYTES).min(bytes.len());
-        let (data, done) = (bytes[begin..end].to_vec(), end == bytes.len());
+        let data = bytes[begin..end].to_vec();
+        let done = end == bytes.len();
         machine.core().snapshot_chunk(now, peer, meta, offset, data, done);
     }
 
@@ -223,7 +224,8 @@ impl Cluster {
         }
         assert_eq!(held, offset, "chunks come in order");
         machine.side_file.extend_from_slice(data);
-        let (index, next) = (meta.index, offset + data.len() as u64);
+        let index = meta.index;
+        let next = offset + data.len() as u64;
         if !done {
             machine.core().snapshot_written(now, index, next, None);
             return;
@@ -255,7 +257,8 @@ impl Cluster {
     }
 
     pub(crate) fn deliver(&mut self, envelope: Envelope<Cmd>) {
-        let (from, to) = (envelope.from.0, envelope.to.0);
+        let from = envelope.from.0;
+        let to = envelope.to.0;
         let up = self.machines.get(&to).is_some_and(|machine| machine.node.is_some());
         if up && !self.cut.contains(&(from, to)) {
             self.say(Detail::Everything, print::message(&envelope));

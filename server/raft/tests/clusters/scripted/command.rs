@@ -102,7 +102,8 @@ impl Cluster {
             _ => (Detail::Everything, &words[..]),
         };
         self.detail = detail;
-        let (verb, rest) = (words[0], &words[1..]);
+        let verb = words[0];
+        let rest = &words[1..];
         let known = self.run_command(verb, rest)
             || self.ask_command(verb, rest)
             || self.wire_command(verb, rest)
@@ -122,7 +123,8 @@ impl Cluster {
             }
             "campaign" => self.with(number(words, 0), |core, now| core.campaign(now)),
             "gone" => {
-                let (node, leader) = (number(words, 0), NodeId(number(words, 1)));
+                let node = number(words, 0);
+                let leader = NodeId(number(words, 1));
                 let term = words.get(2).map(|word| {
                     word.strip_prefix('t').and_then(|term| term.parse().ok()).expect("a term")
                 });
@@ -224,7 +226,8 @@ impl Cluster {
                 self.turn(node);
             }
             "transfer" => {
-                let (node, to) = (number(words, 0), optional(words, 1).map(NodeId));
+                let node = number(words, 0);
+                let to = optional(words, 1).map(NodeId);
                 let machine = self.machine(node);
                 let now = machine.now;
                 if let Err(why) = machine.core().transfer(now, to) {
@@ -357,7 +360,8 @@ impl Cluster {
                 ("peers", Some(status)) => print::peers(&status),
                 ("members", Some(status)) => {
                     let members = print::members(&status.membership);
-                    let (at, next) = (status.membership_index, status.membership.next_id);
+                    let at = status.membership_index;
+                    let next = status.membership.next_id;
                     vec![format!("{node} members {members} at {at}, next id {next}")]
                 }
                 _ => return false,

@@ -112,13 +112,15 @@ fn lie(dice: &mut Dice, to: u64, term: u64, last: u64) -> Envelope<Cmd> {
                 entry
             });
             let entries = entries.collect();
-            let (prev_term, commit) = (dice.number(term), dice.number(last));
+            let prev_term = dice.number(term);
+            let commit = dice.number(last);
             let read_round = dice.number(1);
             Message::Append { prev_index: index, prev_term, commit, read_round, entries }
         }
         6 => Message::AppendReply { match_index: index, read_round: dice.number(1) },
         7 => {
-            let (hint_index, hint_term) = (dice.number(last), dice.number(term));
+            let hint_index = dice.number(last);
+            let hint_term = dice.number(term);
             Message::AppendReject { prev_index: index, hint_index, hint_term }
         }
         8 => Message::Heartbeat { commit: index, read_round: dice.number(1), lease: dice.flag() },
@@ -128,7 +130,8 @@ fn lie(dice: &mut Dice, to: u64, term: u64, last: u64) -> Envelope<Cmd> {
         12 => Message::TimeoutNow,
         13 => chunk(index, dice.number(term), members(&[1, 2, 3]), 0),
         _ => {
-            let (next_offset, installed) = (dice.number(8), dice.flag());
+            let next_offset = dice.number(8);
+            let installed = dice.flag();
             Message::SnapshotReply { index, next_offset, installed }
         }
     };
@@ -171,7 +174,8 @@ fn cluster() -> Cluster {
 #[test]
 fn malformed_messages_are_rejected_and_counted_without_effect() {
     for seed in 0..200 {
-        let (mut dice, mut cluster) = (Dice::new(seed), cluster());
+        let mut dice = Dice::new(seed);
+        let mut cluster = cluster();
         for number in 0..60 {
             act(&mut cluster, &mut dice, number);
             for to in 1..=4 {
@@ -201,7 +205,8 @@ fn malformed_messages_are_rejected_and_counted_without_effect() {
 fn replica_keeps_local_invariants_when_peers_lie() {
     let mut refused = 0;
     for seed in 0..500 {
-        let (mut dice, mut cluster) = (Dice::new(seed), cluster());
+        let mut dice = Dice::new(seed);
+        let mut cluster = cluster();
         cluster.has_liars = true;
         for number in 0..80 {
             act(&mut cluster, &mut dice, number);

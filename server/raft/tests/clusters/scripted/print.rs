@@ -191,7 +191,9 @@ pub(crate) fn peers(status: &Status) -> Vec<String> {
             PeerState::Replicate => "replicate".to_owned(),
             PeerState::Snapshot { index, offset } => format!("snapshot {index} from {offset}"),
         };
-        let (id, matched, next) = (peer.id.0, peer.matched, peer.next);
+        let id = peer.id.0;
+        let matched = peer.matched;
+        let next = peer.next;
         let bytes = peer.inflight_bytes;
         format!("{id} {state} matched {matched} next {next} on the way {bytes}")
     });

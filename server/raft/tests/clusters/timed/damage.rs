@@ -187,7 +187,10 @@ fn pending_batch_does_not_record_a_later_commit_index() {
     let mut out = output(&mut node);
     assert!(out.persist.as_ref().is_some_and(|batch| batch.entries.is_empty()));
     let entries = vec![command(2, 2, 7), command(3, 2, 8)];
-    let (prev_index, prev_term, commit, read_round) = (1, 1, 3, 0);
+    let prev_index = 1;
+    let prev_term = 1;
+    let commit = 3;
+    let read_round = 0;
     let replaces = Message::Append { prev_index, prev_term, commit, read_round, entries };
     node.step(0, message(2, 2, replaces));
     node.take_output(0, &mut out);

@@ -42,7 +42,8 @@ impl Busy {
     fn write(&mut self, count: u64) -> Vec<Time> {
         self.appends.borrow_mut().fill(0);
         let write = |number| {
-            let (began, index) = (self.world.now, self.world.propose(1, number).unwrap());
+            let began = self.world.now;
+            let index = self.world.propose(1, number).unwrap();
             assert!(self.world.run_until(HEARTBEAT_US, |world| world.node(1).commit() >= index));
             self.world.now - began
         };

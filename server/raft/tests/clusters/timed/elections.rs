@@ -136,7 +136,8 @@ fn follower_with_a_live_leader_rejects_candidates() {
 #[test]
 fn follower_with_a_live_leader_ignores_a_candidates_term() {
     let mut world = led();
-    let (term, last) = (world.node(1).term(), world.node(1).status().last_index);
+    let term = world.node(1).term();
+    let last = world.node(1).status().last_index;
     let vote = Message::Vote { last_index: last + 5, last_term: term, transfer: false };
     let from_removed = raft::Envelope { from: id(9), to: id(2), term: term + 7, message: vote };
     world.with(2, |node, now| node.step(now, from_removed));

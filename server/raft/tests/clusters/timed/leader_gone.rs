@@ -19,7 +19,8 @@ fn led(seed: u64, voters: u64) -> World {
 
 /// The time until another replica leads. The first election must succeed.
 fn gap_us(world: &mut World) -> u64 {
-    let (from, term) = (world.now, world.node(2).term());
+    let from = world.now;
+    let term = world.node(2).term();
     assert!(world.run_until(TIMEOUT_MAX_US, |world| world.leader().is_some()));
     assert_eq!(world.node(world.leader().unwrap()).term(), term + 1);
     world.now - from
@@ -67,7 +68,8 @@ fn election_is_quick_when_the_first_candidate_is_also_down() {
     for node in 3..=5 {
         assert!(world.sees_end_of(node, 1));
     }
-    let (from, term) = (world.now, world.node(3).term());
+    let from = world.now;
+    let term = world.node(3).term();
     assert!(world.run_until(TIMEOUT_MAX_US, |world| world.leader().is_some()));
     let gap = world.now - from;
     assert!(gap < HEARTBEAT_US / 2, "{gap} us");

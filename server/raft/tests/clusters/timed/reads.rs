@@ -35,7 +35,8 @@ fn a_round_does_not_rely_on_a_follower_that_has_entries_to_sync() {
     world.read(1);
     world.run_for(1_000);
     let messages_of_a_read = |world: &mut World| {
-        let (before, read) = (world.messages, world.read(1));
+        let before = world.messages;
+        let read = world.read(1);
         world.run_for(1_000);
         assert!(world.is_answered(read));
         world.messages - before

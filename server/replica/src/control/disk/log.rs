@@ -79,7 +79,8 @@ impl Log {
     /// are covered by a checkpoint. Checkpoints leave `tail_bytes` of the log in place.
     pub(crate) fn new(entries: RangeInclusive<Index>, found: &Found, tail_bytes: u64) -> Self {
         let (unsynced, is_placing, average, latency, noted_commit) = Default::default();
-        let (last, grown_bytes) = (*entries.end(), found.replayed_bytes);
+        let last = *entries.end();
+        let grown_bytes = found.replayed_bytes;
         let tail = Tail::new(entries, found.log_bytes, tail_bytes);
         Log {
             unsynced,

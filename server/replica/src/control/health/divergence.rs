@@ -76,7 +76,8 @@ impl Divergence {
                  from them"
         );
         tracing::error!("{why}");
-        let (since, is_noted) = (now.mono_us, false);
+        let since = now.mono_us;
+        let is_noted = false;
         self.differ.get_or_insert(Differ { since, why: why.clone(), is_noted });
         reporter.note(now, Condition::DataDiffer, driver, devices);
         shutdown.refuse(why);

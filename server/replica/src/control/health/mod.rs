@@ -292,7 +292,8 @@ impl Health {
             if driver.local.shares_colocation(better) {
                 tell_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
             }
-            let (trouble, to) = (trouble.name(), better.0);
+            let trouble = trouble.name();
+            let to = better.0;
             tracing::warn!(trouble, to, "leadership is handed over: this server is slow");
         }
     }
@@ -314,7 +315,8 @@ impl Health {
     }
 
     fn measure_network(&mut self, now: Time, driver: &Driver, devices: &impl Links) {
-        let (me, membership) = (driver.node().id(), driver.node().membership());
+        let me = driver.node().id();
+        let membership = driver.node().membership();
         for voter in membership.voters().filter(|voter| *voter != me) {
             self.network.measure(now, voter, devices.path(voter));
         }

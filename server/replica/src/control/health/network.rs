@@ -70,7 +70,8 @@ impl Link {
     /// Returns the delay caused by the loss of packets that this server sent.
     fn own_lossy_us(&self) -> u64 {
         let Some((_, before)) = self.losses.front() else { return 0 };
-        let (sent, lost) = (self.packets.0 - before.0, self.packets.1.saturating_sub(before.1));
+        let sent = self.packets.0 - before.0;
+        let lost = self.packets.1.saturating_sub(before.1);
         let is_lossy = self.losses.len() >= FEWEST_LOSSES && lost * 1000 >= sent * LOST_PERMILLE;
         if is_lossy { LOSSY_US } else { 0 }
     }
@@ -118,7 +119,8 @@ impl Network {
         me: NodeId,
         voters: impl Iterator<Item = NodeId>,
     ) -> u64 {
-        let (mut count, mut delays) = (0, Vec::new());
+        let mut count = 0;
+        let mut delays = Vec::new();
         for voter in voters {
             count += 1;
             match self.links.get(&voter) {

@@ -104,7 +104,9 @@ fn cpu_starved_leader_rejects_cpu_starved_successor() {
 
 #[test]
 fn idle_server_detects_cpu_contention() {
-    let (mut health, mut used, mut now) = (health(), ProcessorUse::default(), START);
+    let mut health = health();
+    let mut used = ProcessorUse::default();
+    let mut now = START;
     let mut pass = |seconds: u32, each_us: Time| {
         for _ in 0..seconds * 20 {
             now += 50 * MS;
@@ -157,7 +159,8 @@ fn hanging_write_marks_disk_slow_before_it_completes() {
 #[test]
 fn a_pause_of_the_process_does_not_count_against_the_disk() {
     let mut health = health();
-    let (due, now) = (START + 50 * MS, START + 800 * MS);
+    let due = START + 50 * MS;
+    let now = START + 800 * MS;
     health.syncs_since(Some(START));
     // The end of the write may be reported either before or after the timer fires.
     assert_eq!(health.pause_in_write(now, due).as_millis(), 750);
@@ -200,7 +203,8 @@ fn only_healthy_peer_is_eligible_to_take_over() {
 
 #[test]
 fn slow_network_causes_transfer_only_to_faster_peer() {
-    let (mut health, now) = (health(), Now { mono_us: START, wall_ms: 0 });
+    let mut health = health();
+    let now = Now { mono_us: START, wall_ms: 0 };
     health.note_majority(START, 19 * MS);
     assert_eq!(health.too_slow(START), None);
     health.note_majority(START, 40 * MS);
@@ -227,7 +231,8 @@ fn slow_network_causes_transfer_only_to_faster_peer() {
 
 #[test]
 fn peer_with_slow_links_is_ineligible_despite_fast_pings() {
-    let (mut health, at) = (health(), START + 200 * MS);
+    let mut health = health();
+    let at = START + 200 * MS;
     health.pings.compare(START, NodeId(2), 80 * MS, 15 * MS);
     health.pings.compare(at, NodeId(2), 80 * MS, 15 * MS);
     for (majority_us, is_well) in [(MS, true), (30 * MS, false)] {

@@ -358,7 +358,8 @@ mod tests {
     #[test]
     fn a_second_process_waits_for_the_end_of_the_first() {
         let mut gate = gate(&[record(2, None)]);
-        let (first, second) = (process(2, &[(5, 1)], EMPTY), process(2, &[(5, 1), (6, 2)], EMPTY));
+        let first = process(2, &[(5, 1)], EMPTY);
+        let second = process(2, &[(5, 1), (6, 2)], EMPTY);
         gate.enters(NodeId(2), &first);
         let elsewhere = || Some(address(3).to_string());
         assert_eq!(

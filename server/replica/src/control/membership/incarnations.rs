@@ -56,7 +56,8 @@ impl Members {
     /// that acknowledged it nor a successor. The check does not apply to a process that kept
     /// running, since it started before the acknowledgement.
     pub fn acknowledged(&self, driver: &Driver, peer: NodeId) -> Option<Reached> {
-        let (node, known) = (driver.node(), &self.incarnations.acknowledged);
+        let node = driver.node();
+        let known = &self.incarnations.acknowledged;
         let now = acknowledged(node, &node.status(), known).into_iter().find(|(id, _)| *id == peer);
         now.map(|(_, reached)| reached).max(known.get(&peer).copied())
     }
@@ -71,7 +72,8 @@ fn acknowledged(
 ) -> Vec<(NodeId, Reached)> {
     let heard = status.peers.iter().filter(|peer| peer.matched > 0);
     let reached = |peer: &PeerStatus| {
-        let (term, index) = (status.term, peer.matched);
+        let term = status.term;
+        let index = peer.matched;
         // If the entry was compacted from this log, its term is at least that of earlier
         // acknowledged entries. Without such entries, the bound is 0 and refuses nobody.
         let before = known.get(&peer.id).filter(|known| known.term == term);
@@ -150,7 +152,8 @@ pub fn reached(driver: &Driver) -> Reached {
 /// or an older state of one that has since run under its ID. `incarnations` are those of its
 /// directory. Only committed entries count, because others may be rolled back.
 pub fn stale_here(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
-    let (id, own) = (ServerId(driver.node().id().0), &driver.process().info);
+    let id = ServerId(driver.node().id().0);
+    let own = &driver.process().info;
     let members = driver.roster().committed();
     let member = members.iter().find(|member| member.id == id)?;
     let noted = Some(&member.info).filter(|noted| noted.folder == own.folder)?;

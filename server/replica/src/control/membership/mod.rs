@@ -236,7 +236,9 @@ fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: 
     let info = MemberInfo { incarnation, standby, ..info.clone() };
     let change = driver.roster().update_of(member.id, &info);
     if driver.node_mut().change(now.mono_us, change).is_ok() {
-        let (server, name, peer) = (member.id.0, &info.name, info.peer);
+        let server = member.id.0;
+        let name = &info.name;
+        let peer = info.peer;
         tracing::info!(server, name, %peer, client = %info.client, "has other addresses now");
     }
 }

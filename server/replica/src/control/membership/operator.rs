@@ -57,7 +57,8 @@ impl Members {
             Err(outcome) if server.starts_with('#') => return outcome,
             Err(outcome) => return or_removed(driver, server, outcome),
         };
-        let (id, name) = (NodeId(record.id.0), record.info.name.clone());
+        let id = NodeId(record.id.0);
+        let name = record.info.name.clone();
         if id == driver.node().id() {
             return OrderOutcome::Refused(format!(
                 "{name} leads: hand over first with `store transfer`, then remove it"
@@ -237,7 +238,8 @@ fn ambiguous(driver: &Driver, now: Now, server: &str, several: &[MemberRecord]) 
         false => format!("#{} (silent)", member.id.0),
     });
     let each: Vec<_> = each.collect();
-    let (count, each) = (several.len(), each.join(" and "));
+    let count = several.len();
+    let each = each.join(" and ");
     OrderOutcome::Refused(format!(
         "{count} members are called {server}: {each}; name one by its id, in quotes because of the #"
     ))
@@ -269,7 +271,8 @@ pub(super) fn few_voters(
     let count = |is: fn(Now, &PeerStatus, Duration) -> bool| {
         1 + peers.iter().filter(stays).filter(|peer| is(now, peer, HEARD_LATELY)).count()
     };
-    let (there, perhaps) = (count(is_there), count(is_heard));
+    let there = count(is_there);
+    let perhaps = count(is_heard);
     if there > voters / 2 {
         None
     } else if perhaps > voters / 2 {

@@ -94,7 +94,8 @@ impl LagMeter {
     /// back before the start of this process.
     fn lag_behind(&self, last: Index) -> Option<StandbyLag> {
         let covered = self.marks.partition_point(|mark| mark.last <= last);
-        let (then, now) = (self.marks.get(covered.saturating_sub(1))?, self.marks.last()?);
+        let then = self.marks.get(covered.saturating_sub(1))?;
+        let now = self.marks.last()?;
         Some(StandbyLag {
             ms: (now.at - then.at) / 1000,
             bytes: now.written_bytes - then.written_bytes,

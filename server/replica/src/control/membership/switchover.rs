@@ -218,7 +218,8 @@ fn assign(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -
     if driver.node_mut().change(now.mono_us, change).is_err() {
         return COMMITTING.to_owned();
     }
-    let (name, role) = (&member.info.name, if standby { "standby" } else { "voter" });
+    let name = &member.info.name;
+    let role = if standby { "standby" } else { "voter" };
     tracing::info!(server = member.id.0, name, "becomes a {role} at an operator's request");
     format!("{name} becomes a {role}")
 }

@@ -227,8 +227,10 @@ fn decode_message(kind: u8, input: &mut Input<'_>, frame: &Bytes) -> Result<Mess
         },
         4 => Message::VoteReply { granted: input.bool()?, lease_us: input.u64()? },
         5 => {
-            let (prev_index, prev_term) = (input.u64()?, input.u64()?);
-            let (commit, read_round) = (input.u64()?, input.u64()?);
+            let prev_index = input.u64()?;
+            let prev_term = input.u64()?;
+            let commit = input.u64()?;
+            let read_round = input.u64()?;
             let entries = decode_entries(prev_index, input, frame)?;
             Message::Append { prev_index, prev_term, commit, read_round, entries }
         }
@@ -246,13 +248,16 @@ fn decode_message(kind: u8, input: &mut Input<'_>, frame: &Bytes) -> Result<Mess
         9 => Message::HeartbeatReply { read_round: input.u64()?, last_index: input.u64()? },
         10 => Message::ReadIndex { request: input.u64()? },
         11 => {
-            let (request, some, index) = (input.u64()?, input.bool()?, input.u64()?);
+            let request = input.u64()?;
+            let some = input.bool()?;
+            let index = input.u64()?;
             Message::ReadIndexReply { request, index: some.then_some(index) }
         }
         12 => Message::TimeoutNow,
         13 => {
             let meta = decode_meta(input)?;
-            let (offset, done) = (input.u64()?, input.bool()?);
+            let offset = input.u64()?;
+            let done = input.bool()?;
             let length = input.u32()? as usize;
             Message::SnapshotChunk { meta, offset, data: input.take(length)?.to_vec(), done }
         }
@@ -315,7 +320,9 @@ fn decode_entries(
     let mut entries = Vec::with_capacity(count);
     for position in 0..count {
         let mut fields = input.take(ENTRY_FIELDS_BYTES)?;
-        let (term, body, length) = (fields.get_u64_le(), fields.get_u8(), fields.get_u32_le());
+        let term = fields.get_u64_le();
+        let body = fields.get_u8();
+        let length = fields.get_u32_le();
         let length = length as usize;
         let start = region.len() - input.0.len();
         let bytes = input.take(length)?;
@@ -338,7 +345,8 @@ fn encode_meta(meta: &SnapshotMeta, out: &mut impl BufMut) {
 }
 
 fn decode_meta(input: &mut Input<'_>) -> Result<SnapshotMeta> {
-    let (index, term) = (input.u64()?, input.u64()?);
+    let index = input.u64()?;
+    let term = input.u64()?;
     Ok(SnapshotMeta { index, term, membership: decode_membership(input)? })
 }
 

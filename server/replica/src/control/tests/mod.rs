@@ -248,9 +248,12 @@ impl Alone {
     /// Delivers a single-chunk snapshot from a new leader. Returns the input that reports that the
     /// snapshot was loaded.
     fn receive_snapshot(&mut self, index: Index) -> Input {
-        let (from, to, term) = (NodeId(2), NodeId(1), 99);
+        let from = NodeId(2);
+        let to = NodeId(1);
+        let term = 99;
         let meta = self.snapshot_at(index);
-        let (data, done) = (vec![1], true);
+        let data = vec![1];
+        let done = true;
         let message = Message::SnapshotChunk { meta: meta.clone(), offset: 0, data, done };
         let mut frame = BytesMut::new();
         wire::encode(&Envelope { from, to, term, message }, &mut frame);

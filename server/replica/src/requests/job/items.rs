@@ -105,7 +105,9 @@ fn answer_keys<'k>(
     limit: usize,
     to: &mut Responder<'_>,
 ) -> Lookups {
-    let (before, mut lookups, mut is_whole) = (to.mark(), Lookups::default(), true);
+    let before = to.mark();
+    let mut lookups = Lookups::default();
+    let mut is_whole = true;
     for key in keys {
         match &lookups.note(items.look(key, true)) {
             _ if !is_whole => {}

@@ -545,7 +545,8 @@ fn split_point(
         prefetcher.step(items);
         answer_bytes(items, key)
     };
-    let (mut bytes, mut looked) = (0, 0);
+    let mut bytes = 0;
+    let mut looked = 0;
     for (position, request) in requests.iter().enumerate() {
         let left = requests.len() - position;
         match request {

@@ -52,7 +52,8 @@ pub(crate) fn of_bundle(keystore: &Keystore, bundle: &[Command<'_>]) -> [u64; PR
 
 /// Prefetches up to [`PREFETCH_KEYS`] items that the first of these batches read. Returns how many.
 pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
-    let (mut hashes, mut count) = ([0; PREFETCH_KEYS], 0);
+    let mut hashes = [0; PREFETCH_KEYS];
+    let mut count = 0;
     let jobs = jobs.iter().take(PREFETCH_KEYS);
     for (hash, key) in hashes.iter_mut().zip(jobs.flat_map(|job| job.keys_to_read())) {
         *hash = keystore.hash(key);

@@ -33,7 +33,8 @@ pub(crate) struct Backlog {
 pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64) -> Report {
     let process = &local.process;
     let Telemetry { counts, published, succession, .. } = &local.telemetry;
-    let (status, counters) = (local.node.status(), &process.counters);
+    let status = local.node.status();
+    let counters = &process.counters;
     let limits = local.keystore.limits();
     Report {
         info: process.info.clone(),

@@ -197,7 +197,8 @@ impl Recent {
 
     /// Records that a write was refused for lack of memory.
     pub(crate) fn refused(&mut self, at_us: Time, keystore: &Keystore) {
-        let (items_bytes, limit_bytes) = (keystore.memory_bytes(), keystore.limits().memory_bytes);
+        let items_bytes = keystore.memory_bytes();
+        let limit_bytes = keystore.limits().memory_bytes;
         self.refusal = Some(Rejection { at_us, items_bytes, limit_bytes });
     }
 
@@ -220,7 +221,8 @@ mod tests {
 
     #[test]
     fn the_earlier_commit_index_is_five_to_ten_seconds_old() {
-        let (mut recent, keystore) = (Recent::default(), Keystore::new(Default::default()));
+        let mut recent = Recent::default();
+        let keystore = Keystore::new(Default::default());
         for second in 1..=60 {
             recent.tick(second * 1_000_000, second, &keystore);
             let age = second - recent.earlier_commit();
@@ -244,7 +246,8 @@ mod tests {
     fn a_refusal_is_forgotten_once_the_limit_changes() {
         let limits =
             |bytes| KeystoreLimits { memory_bytes: Some(bytes), ..KeystoreLimits::default() };
-        let (mut recent, mut keystore) = (Recent::default(), Keystore::new(limits(10)));
+        let mut recent = Recent::default();
+        let mut keystore = Keystore::new(limits(10));
         recent.refused(1_000_000, &keystore);
         recent.tick(4_000_000, 0, &keystore);
         assert_eq!(recent.refused_ago_secs(), Some(3));

@@ -154,7 +154,8 @@ impl Clock {
         if self.term != context.node.term() || self.leading.poll.is_outdated(now.mono_us) {
             self.count(now, context);
         }
-        let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
+        let wall_ms = context.shifted(now.wall_ms);
+        let steady_ms = self.steady_ms(now, context);
         let supported = self.leading.poll.supported(now.mono_us, vote(wall_ms, steady_ms));
         let (low_ms, high_ms) = supported.filter(|_| self.leading.is_decided)?;
         // Prefer one of the leader's own clocks, which run smoothly, whereas the bounds shift with
@@ -173,7 +174,8 @@ impl Clock {
     /// Returns this server's best estimate of the cluster time.
     pub(crate) fn estimate_ms(&mut self, now: Now, context: Context<'_>) -> u64 {
         self.time_ms(now, context).unwrap_or_else(|| {
-            let (wall_ms, steady_ms) = (context.shifted(now.wall_ms), self.steady_ms(now, context));
+            let wall_ms = context.shifted(now.wall_ms);
+            let steady_ms = self.steady_ms(now, context);
             let is_off = self.told_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
             if is_off { steady_ms } else { vote(wall_ms, steady_ms) }
         })
@@ -264,7 +266,8 @@ impl Clock {
                     (self.anchor, self.told_at) = ((time_ms, now.mono_us), Some(now.mono_us));
                     self.told_ms = self.told_ms.max(time_ms);
                 }
-                let (steady_ms, told_ms) = (self.steady_ms(now, context), self.told_ms);
+                let steady_ms = self.steady_ms(now, context);
+                let told_ms = self.told_ms;
                 Some(ToPeer::Time { term, sent_us, wall_ms: now.wall_ms, steady_ms, told_ms })
             }
             ToPeer::Time { term, sent_us, wall_ms, steady_ms, told_ms }
@@ -272,7 +275,8 @@ impl Clock {
             {
                 self.told_ms = self.told_ms.max(told_ms);
                 let vote_ms = vote(context.shifted(wall_ms), steady_ms);
-                let (asked_at, answered_at) = (sent_us, now.mono_us);
+                let asked_at = sent_us;
+                let answered_at = now.mono_us;
                 let reading = Reading { asked_at, answered_at, vote_ms, wall_ms, told_ms };
                 self.leading.poll.note(from, reading);
                 self.count(now, context);
@@ -483,7 +487,8 @@ impl Poll {
     /// responded. `own_ms` is the leader's vote.
     #[inline]
     fn supported(&self, now: Time, own_ms: u64) -> Option<(u64, u64)> {
-        let (rank, own) = (self.majority(), distance(own_ms, now));
+        let rank = self.majority();
+        let own = distance(own_ms, now);
         let low = self.ranked(rank, own, &self.lows)?;
         Some((time_at(low, now), time_at(self.ranked(rank, own, &self.highs)?, now)))
     }
@@ -491,7 +496,8 @@ impl Poll {
     /// Returns whether the clocks of the silent voters could not make the supported time much
     /// later.
     fn is_decided(&self, now: Time, own_ms: u64) -> bool {
-        let (rank, own) = (self.majority(), distance(own_ms, now));
+        let rank = self.majority();
+        let own = distance(own_ms, now);
         let silent = self.voters.asked.len() - self.counted.len();
         let Some(high) = self.ranked(rank, own, &self.highs) else { return false };
         self.ranked(rank - silent, own, &self.lows).is_some_and(|low| low - AGREE_MS <= high)

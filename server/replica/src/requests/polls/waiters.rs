@@ -480,7 +480,9 @@ impl Queues {
             self.claim_deadlines.remove(&(claim.until, ticket));
             claim.until = now + CLAIM_US;
             self.claim_deadlines.insert((claim.until, ticket));
-            let (db, key, want) = (claim.db, claim.key.clone(), claim.want.clone());
+            let db = claim.db;
+            let key = claim.key.clone();
+            let want = claim.want.clone();
             self.call_roll(now, (db, &key, &want));
         }
     }

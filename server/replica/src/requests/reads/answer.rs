@@ -24,7 +24,8 @@ pub(crate) fn claim_stale(local: &LocalState, job: &mut Job) -> bool {
         let marks = local.keystore.get(key).map(|item| item.marks);
         marks == Some(Marks { stale: true, claimed: false })
     };
-    let (mut claims, mut invalidated) = (false, BTreeSet::new());
+    let mut claims = false;
+    let mut invalidated = BTreeSet::new();
     for request in &mut job.batch.requests[job.cursor..] {
         if let Request::Write { operation: Operation::Meta(meta), .. } = request {
             if meta.terms.stale {

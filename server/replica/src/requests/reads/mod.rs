@@ -124,7 +124,8 @@ impl Reads {
     pub(super) fn ask(&mut self, now: Now, node: &mut Node) {
         if !self.arrived.is_empty() {
             self.last_request += 1;
-            let (request, jobs) = (self.last_request, std::mem::take(&mut self.arrived));
+            let request = self.last_request;
+            let jobs = std::mem::take(&mut self.arrived);
             self.groups.push_back(Group {
                 request,
                 asked_at: now.mono(),

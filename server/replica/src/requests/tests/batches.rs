@@ -114,7 +114,8 @@ fn stamps_do_not_follow_a_clock_that_goes_back() {
 fn a_leader_answers_half_of_its_clients_before_it_reads_again() {
     let mut cluster = Cluster::led(1);
     let answers: Vec<_> = (0..40).map(|_| cluster.ask(1, &set("k", "v"))).collect();
-    let (now, mut actions) = (cluster.now(), crate::requests::Actions::default());
+    let now = cluster.now();
+    let mut actions = crate::requests::Actions::default();
     let driver = cluster.driver(1);
     driver.poll_actions(now, &mut actions, |_, _| {});
     driver.handle_synced(now, actions.persist.take().unwrap().mark);

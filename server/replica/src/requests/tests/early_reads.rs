@@ -68,7 +68,8 @@ fn large_replies_stay_out_of_the_log() {
 
 #[test]
 fn large_read_between_writes_survives_failover() {
-    let (mut cluster, large) = (counting(), "x".repeat(100_000));
+    let mut cluster = counting();
+    let large = "x".repeat(100_000);
     cluster.command(1, &format!("set k {large}")).is("+OK");
     cluster.hold(Kind::Reply);
     let answer = cluster.command(3, "incr n, get k, del k, incr n");
@@ -88,7 +89,8 @@ fn a_write_keeps_its_id_although_the_read_before_it_has_become_large() {
 
 #[test]
 fn a_read_between_writes_may_need_more_than_a_turn() {
-    let (mut cluster, large) = (counting(), "x".repeat(1_000_000));
+    let mut cluster = counting();
+    let large = "x".repeat(1_000_000);
     cluster.command(1, &format!("set k {large}")).is("+OK");
     let answer = cluster.command(3, "incr n, mget k k k k k, del k");
     assert!(cluster.complete(3, answer) == format!(":1\r\n*5\r\n{}:1\r\n", bulk(&large).repeat(5)));

@@ -129,7 +129,9 @@ fn sweep_rate_scales_with_write_rate() {
         cluster.advance_ms(10);
         before - cluster.driver(1).local.keystore.unswept()
     };
-    let (at_rest, busy, very_busy) = (freed_after(0), freed_after(100), freed_after(500));
+    let at_rest = freed_after(0);
+    let busy = freed_after(100);
+    let very_busy = freed_after(500);
     assert!((50..500).contains(&at_rest), "{at_rest}");
     assert!(busy > 2 * at_rest && busy > 100, "{busy} after 100 writes, {at_rest} after none");
     assert!(very_busy < 1_200, "a step is always short: {very_busy}");

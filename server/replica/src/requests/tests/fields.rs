@@ -13,7 +13,8 @@ impl Cluster {
         self.command(1, &format!("hset {key} stays 1")).is(":1");
         for first in (0..count).step_by(100) {
             let fields: Vec<_> = (first..first + 100).map(|number| number.to_string()).collect();
-            let (pairs, names) = (fields.join(" 1 "), fields.join(" "));
+            let pairs = fields.join(" 1 ");
+            let names = fields.join(" ");
             self.command(1, &format!("hset {key} {pairs} 1; hexpire {key} 1 fields 100 {names}"));
             // Let the pacing debt be paid off, so that the next transaction does not have to wait.
             self.pass_ms(2);
@@ -64,7 +65,8 @@ fn the_leader_removes_expired_fields_in_steps_and_then_rests() {
     cluster.fill_timed("h", 1000);
     cluster.command(1, "copy h other db 7; copy h flushed db 8").is("*2 :1 :1");
     cluster.command(1, "select 8; flushdb").is("*2 +OK +OK");
-    let (before, place) = (cluster.last_index(1), cluster.place());
+    let before = cluster.last_index(1);
+    let place = cluster.place();
     let poll = cluster.poll(2, &["h"], place);
     cluster.advance_ms(1_100);
     assert_eq!(poll.polled().events().next().map(|event| event.kind.name()), Some("set"));

@@ -33,7 +33,8 @@ impl Answer {
 fn follow_up_write_is_pipelined_and_follow_up_read_is_returned() {
     let mut cluster = Cluster::led(3);
     let first = cluster.submit(1, "incr n");
-    let (place, before) = (cluster.log_place(), cluster.last_index(1));
+    let place = cluster.log_place();
+    let before = cluster.last_index(1);
     let second = cluster.follow_up(place, "incr n");
     assert_eq!(cluster.last_index(1), before + 1);
     cluster.follow_up(place, "get n").is_given_back();
@@ -52,7 +53,8 @@ fn follow_ups_of_outdated_batch_are_returned() {
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
     // The leader does not predict that the forwarder's session will evict the client's session.
-    let (now, from) = (cluster.now(), ForwardId { from: Forwarder::LoadBalancer(1), number: 1 });
+    let now = cluster.now();
+    let from = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
     let open = Batch::unheard(vec![open_session(0xb)]);
     cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
     cluster.ask(1, "incr n 100 @a.1.1\r\n");

@@ -40,7 +40,8 @@ fn rot(cluster: &mut Cluster, id: u64, key: &str) {
 #[test]
 fn matching_replicas_pass_and_idle_cluster_runs_no_checks() {
     let mut cluster = agreed(3);
-    let (first, last) = (agreed_index(&mut cluster, 1), cluster.last_index(1));
+    let first = agreed_index(&mut cluster, 1);
+    let last = cluster.last_index(1);
     cluster.advance_ms(5 * INTERVAL_MS);
     assert_eq!(cluster.last_index(1), last, "an idle cluster writes nothing");
     cluster.play(1, &set("d", "1")).expect("STORED\r\n");
@@ -161,9 +162,13 @@ fn leader_contradicting_committed_entry_is_reported() {
     let driver = cluster.driver(2);
     let mut append = |term: u64, index: u64| {
         let entries = vec![raft::Entry { index, term, body: raft::Body::Noop }];
-        let (prev_index, prev_term, commit, read_round) = (index - 1, 0, 0, 0);
+        let prev_index = index - 1;
+        let prev_term = 0;
+        let commit = 0;
+        let read_round = 0;
         let message = raft::Message::Append { prev_index, prev_term, commit, read_round, entries };
-        let (from, to) = (NodeId(3), NodeId(2));
+        let from = NodeId(3);
+        let to = NodeId(2);
         driver.handle_message(now, raft::Envelope { from, to, term: 90, message });
         let mut actions = Actions::default();
         driver.poll_actions(now, &mut actions, |_, _| {});

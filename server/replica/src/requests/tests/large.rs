@@ -10,7 +10,9 @@ const LARGE: usize = DEFAULT_MAX_VALUE_BYTES;
 /// Sends `text` as a connection does, resending whatever is left unanswered. Returns the replies
 /// and the length of each part.
 fn send_until_answered(cluster: &mut Cluster, id: u64, text: &str) -> (String, Vec<usize>) {
-    let (mut replies, mut left, mut parts) = (BytesMut::new(), requests(text), Vec::new());
+    let mut replies = BytesMut::new();
+    let mut left = requests(text);
+    let mut parts = Vec::new();
     while !left.is_empty() {
         let answer = cluster.play_requests(id, left);
         let Finished { out, rest, complete, .. } = answer.0.lock().unwrap().remove(0);

@@ -227,7 +227,8 @@ fn a_new_leader_knows_why_it_was_elected() {
     let mut cluster = Cluster::led(3);
     let elected = |cluster: &mut Cluster, id| cluster.driver(id).report(0).elected;
     assert_eq!(elected(&mut cluster, 1), None, "nobody has led before");
-    let (now, term) = (cluster.now(), cluster.driver(1).node().term());
+    let now = cluster.now();
+    let term = cluster.driver(1).node().term();
     cluster.driver(1).local.transfer(now, Some(NodeId(2)), HandOver::Operator).unwrap();
     cluster.run();
     assert_eq!(elected(&mut cluster, 2), Some(Cause::HandOver(ServerId(1))));
@@ -252,7 +253,8 @@ fn a_new_leader_knows_why_it_was_elected() {
 #[test]
 fn new_leader_never_stamps_earlier_than_unapplied_entries() {
     let mut cluster = Cluster::led(3);
-    let (late, early) = (cluster.now().wall_ms + 3_600_000, cluster.now().wall_ms);
+    let late = cluster.now().wall_ms + 3_600_000;
+    let early = cluster.now().wall_ms;
     cluster.set_wall_clock(late);
     // The followers' clocks support the later time, but they are not told that it became the
     // cluster time.
@@ -282,8 +284,10 @@ fn new_leader_never_stamps_earlier_than_unapplied_entries() {
 
 #[test]
 fn leaderless_role_changes_are_logged_at_limited_rate() {
-    let (mut log, mut now) = (RoleLog::default(), Cluster::new(1).now());
-    let (leader, candidate) = (raft::RoleKind::Leader, raft::RoleKind::Candidate);
+    let mut log = RoleLog::default();
+    let mut now = Cluster::new(1).now();
+    let leader = raft::RoleKind::Leader;
+    let candidate = raft::RoleKind::Candidate;
     assert!(log.note(now, leader, 3, Some(raft::NodeId(1))));
     let mut lines = 0;
     for _ in 0..1_000 {

@@ -27,7 +27,9 @@ fn page(cluster: &mut Cluster, request: &str) -> (String, usize) {
 
 /// Lists and verifies all keys. Returns the number of work slices and keys for each page.
 fn all_pages(cluster: &mut Cluster, flags: &str, keys: usize) -> Vec<(usize, usize)> {
-    let (mut pages, mut cursor, mut listed) = (Vec::new(), String::new(), 0);
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
+    let mut listed = 0;
     loop {
         let (text, pieces) = page(cluster, &format!("ml user/ {flags}{cursor}\r\n"));
         let mut lines: Vec<_> = text.lines().collect();
@@ -52,10 +54,11 @@ fn wait_until_freed(cluster: &mut Cluster) {
 #[test]
 fn ten_times_the_keys_take_at_most_twelve_times_the_work() {
     let work = |pages: &[(usize, usize)]| pages.iter().map(|(pieces, _)| pieces).sum::<usize>();
-    let (mut small, mut large) = (with_keys(5_000), with_keys(50_000));
+    let mut small = with_keys(5_000);
+    let mut large = with_keys(50_000);
     for flags in ["N250", "N250 e"] {
-        let (few, many) =
-            (all_pages(&mut small, flags, 5_000), all_pages(&mut large, flags, 50_000));
+        let few = all_pages(&mut small, flags, 5_000);
+        let many = all_pages(&mut large, flags, 50_000);
         assert!(work(&many) <= 12 * work(&few), "{flags}: {few:?} {many:?}");
         assert!(many[5..].iter().all(|(pieces, _)| *pieces <= 2), "a page costs no scan: {many:?}");
         // Only a client that opted in gets an empty page, and it then never waits long for a page.

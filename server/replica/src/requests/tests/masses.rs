@@ -72,7 +72,8 @@ fn writes_go_on_while_a_lowered_limit_is_reached() {
 
 #[test]
 fn writes_cannot_outrun_the_eviction() {
-    let (mut cluster, value) = (Cluster::led(1), "x".repeat(50_000));
+    let mut cluster = Cluster::led(1);
+    let value = "x".repeat(50_000);
     cluster.fill("old/", 100, (0, &value));
     cluster.driver(1).keystore_mut().limit_work(4);
     let limit = cluster.make_full(EvictionPolicy::Lru, 1);

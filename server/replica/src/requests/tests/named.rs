@@ -127,7 +127,8 @@ fn only_first_attempt_is_reported_as_not_executed() {
     cluster.isolate(2);
     cluster.isolate(3);
     cluster.advance_ms(3_000);
-    let (first, again) = (cluster.play(3, &incr(1)), cluster.play(3, &incr_again(1)));
+    let first = cluster.play(3, &incr(1));
+    let again = cluster.play(3, &incr_again(1));
     cluster.advance_ms(PAST_THE_DEADLINE_MS);
     first.expect(NO_LEADER);
     again.expect(UNKNOWN);

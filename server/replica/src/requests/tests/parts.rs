@@ -25,7 +25,8 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     let mut cluster = Cluster::led(1);
     let now = cluster.now();
     let node = &mut cluster.driver(1).local.node;
-    let (first, term) = (node.status().last_index + 1, node.term());
+    let first = node.status().last_index + 1;
+    let term = node.term();
     let mut proposals = Proposals::default();
     for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
         let cost = Cost { growth: 10, opens: 1 };

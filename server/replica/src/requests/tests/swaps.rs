@@ -36,7 +36,8 @@ impl Model {
     /// Runs a random command on the model of `db`, assuming that database 0 holds a lock. Returns
     /// the command and its expected reply.
     fn step(&mut self, db: usize, random: &mut StdRng) -> (String, String) {
-        let (key, other) = (random.random_range(0..3), (db + random.random_range(1..3)) % 3);
+        let key = random.random_range(0..3);
+        let other = (db + random.random_range(1..3)) % 3;
         let [(strings, filling), (others, _)] = self.0.get_disjoint_mut([db, other]).unwrap();
         let has_lock = usize::from(db == 0);
         let (command, number) = match random.random_range(0..60) {
@@ -76,7 +77,8 @@ impl Model {
 #[test]
 fn commands_see_the_swaps_of_their_own_transaction_and_of_unapplied_ones() {
     for seed in 0..20 {
-        let (mut cluster, random) = (filled(&[0, 1, 2]), &mut StdRng::seed_from_u64(seed));
+        let mut cluster = filled(&[0, 1, 2]);
+        let random = &mut StdRng::seed_from_u64(seed);
         let mut model = Model(std::array::from_fn(|_| (BTreeMap::new(), FILLING)));
         cluster.take_lock();
         let lock = cluster.play(1, "gets k.lock\r\n").text();
@@ -85,8 +87,8 @@ fn commands_see_the_swaps_of_their_own_transaction_and_of_unapplied_ones() {
             for _ in 0..2 {
                 // Start with a write, because a read-only transaction may overtake another client's
                 // transaction.
-                let (mut commands, mut replies) =
-                    (vec!["del none".to_owned()], vec![":0".to_owned()]);
+                let mut commands = vec!["del none".to_owned()];
+                let mut replies = vec![":0".to_owned()];
                 for _ in 0..random.random_range(1..6) {
                     let db = random.random_range(0..3);
                     let (command, reply) = model.step(db, random);

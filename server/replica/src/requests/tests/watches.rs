@@ -114,7 +114,8 @@ fn quiet_watch_gets_new_cursor_before_old_one_expires() {
     let mut cluster = Cluster::led(3);
     (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(4096));
     let first = cluster.place();
-    let (mut place, mut answer) = (first, cluster.poll(1, &["quiet/"], first));
+    let mut place = first;
+    let mut answer = cluster.poll(1, &["quiet/"], first);
     for _ in 0..200 {
         cluster.play(1, &set("other", "1"));
         assert!(cluster.driver(2).local.keystore.history().oldest() <= place);
@@ -147,7 +148,8 @@ fn a_server_that_loses_its_leader_keeps_no_poll() {
 fn a_server_that_stops_gives_its_polls_back() {
     let mut cluster = Cluster::led(3);
     let place = cluster.place();
-    let (answer, now) = (cluster.poll(2, &[""], place), cluster.now());
+    let answer = cluster.poll(2, &[""], place);
+    let now = cluster.now();
     cluster.driver(2).handle_stop(now);
     answer.expect(SHUTTING_DOWN);
 }

@@ -112,7 +112,9 @@ fn settle_overdue(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Set
     };
     overdue.sort_unstable_by_key(|pop| std::cmp::Reverse(pop.revision));
     let mut settlements = Settlements::default();
-    let (mut returned_bytes, mut kept_pops, mut kept_bytes) = (0, 0, 0);
+    let mut returned_bytes = 0;
+    let mut kept_pops = 0;
+    let mut kept_bytes = 0;
     for pop in &overdue {
         if settlements.len() == MOST_POPS || returned_bytes > MOST_BYTES {
             break;

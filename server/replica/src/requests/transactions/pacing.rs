@@ -41,7 +41,8 @@ impl Pacing {
     /// Returns whether a transaction may run now. If not, schedules a turn for when it may.
     pub(crate) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
-        let (at, next) = (self.due_at(has_script), &mut self.next[usize::from(has_script)]);
+        let at = self.due_at(has_script);
+        let next = &mut self.next[usize::from(has_script)];
         if at > now {
             *next = Some(at);
         }

@@ -100,7 +100,8 @@ impl Admission {
         job: &Job,
         admitted: &mut Admitted,
     ) -> Vec<usize> {
-        let (mut refused, mut may_free) = (Vec::new(), false);
+        let mut refused = Vec::new();
+        let mut may_free = false;
         let mut previous = None;
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
         for (position, write) in job.writes() {
@@ -192,7 +193,8 @@ fn refuse_sessions(
         let look = || sessions.room(clock_ms, &is_spared);
         count <= sessions.free() || count <= *room.get_or_insert_with(look)
     };
-    let (mut opens, mut refused) = (0, Vec::new());
+    let mut opens = 0;
+    let mut refused = Vec::new();
     for (position, write) in job.writes() {
         match opened_by(write) {
             Some(session) if !sessions.is_open(session, clock_ms) => {
@@ -486,7 +488,9 @@ mod tests {
     fn stores_get_small_credit_while_prefix_delete_is_swept() {
         let mut keystore = Keystore::new(KeystoreLimits::default());
         for number in 0..200 {
-            let (verb, key, value) = (StoreVerb::Set, format!("kept/{number}"), b"x".as_slice());
+            let verb = StoreVerb::Set;
+            let key = format!("kept/{number}");
+            let value = b"x".as_slice();
             let store = Store { verb, key: key.as_bytes(), flags: 0, exptime: 0, value };
             apply(&mut keystore, Operation::Store(store));
         }

@@ -176,7 +176,8 @@ fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, 
     {
         return job.answer_encoded(*reply);
     }
-    let (reply, room) = (local.keystore.reply_to(command, effects, outcome), job.reply_room());
+    let reply = local.keystore.reply_to(command, effects, outcome);
+    let room = job.reply_room();
     job.batch.responder(job.cursor).send(match &reply {
         Some(reply) if reply.is_error() || reply.bytes() <= room => Response::Replied(reply),
         Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),

@@ -289,7 +289,8 @@ impl Proposer<'_> {
         proposed: &mut Proposed,
     ) -> Result<(), Stop> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
-        let (id, effects) = (job.id_of(position), done.effects(None, &[]));
+        let id = job.id_of(position);
+        let effects = done.effects(None, &[]);
         let is_alone = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
             || stamp.version < BUNDLES
             || effects.change_databases()

@@ -42,7 +42,8 @@ impl Known {
             Outcome::Member(started) => *started,
             other => return Err(format!("{other:?}")),
         };
-        let (last, begun) = (started.last(), started.checkpoint.0);
+        let last = started.last();
+        let begun = started.checkpoint.0;
         let Started { mut keystore, entries, commit, hard_state, floor, log, .. } = started;
         log.settle();
         for entry in entries.iter().take_while(|entry| entry.index <= commit) {
@@ -87,7 +88,8 @@ fn compare(files: &Files, options: LogOptions, dir: &Path) -> Result<Index, Stri
 
 #[test]
 fn the_state_is_the_same_after_any_workload() {
-    let (scratch, mut ahead) = (scratch(), 0);
+    let scratch = scratch();
+    let mut ahead = 0;
     for seed in 0..40 {
         let dir = crash::scratch();
         workload::run(dir.path(), seed, 40);
@@ -99,7 +101,8 @@ fn the_state_is_the_same_after_any_workload() {
 
 #[test]
 fn the_state_is_the_same_whichever_bit_of_the_log_is_flipped() {
-    let (scratch, mut ahead) = (scratch(), 0);
+    let scratch = scratch();
+    let mut ahead = 0;
     for stopped in [false, true] {
         let truth = bits::write(stopped);
         for name in truth.names(|name| name.ends_with(".segment")) {
@@ -116,7 +119,8 @@ fn the_state_is_the_same_whichever_bit_of_the_log_is_flipped() {
 
 #[test]
 fn the_state_is_the_same_whichever_file_is_lost() {
-    let (scratch, moments) = (scratch(), moments());
+    let scratch = scratch();
+    let moments = moments();
     for (at, moment) in moments.iter().enumerate() {
         for (name, loss) in losses(&moments, at) {
             let mut files = moment.files.clone();
@@ -211,11 +215,14 @@ fn a_log_that_begins_after_the_checkpoint_gets_a_new_one() {
 /// The checkpoint was replaced with that of another server, or with an old copy.
 #[test]
 fn nothing_is_applied_to_a_state_of_another_history() {
-    let (scratch, moments) = (scratch(), moments());
+    let scratch = scratch();
+    let moments = moments();
     let moment = moments.iter().find(|moment| moment.name == "a checkpoint was written").unwrap();
-    let (mut files, entry) = (moment.files.clone(), moment.entries.last().unwrap());
+    let mut files = moment.files.clone();
+    let entry = moment.entries.last().unwrap();
     let path = scratch.path().join("keystore-file");
-    let (index, term) = (entry.index - 1, entry.term - 1);
+    let index = entry.index - 1;
+    let term = entry.term - 1;
     let meta = CheckpointMeta { index, term, membership: Membership::default() };
     let state = replay(moment.entries[..index as usize].iter());
     keystore_file::write(&path, &state.freeze(), &meta).unwrap();

@@ -81,7 +81,8 @@ struct Tally {
 
 fn entry(index: Index) -> Entry<Payload> {
     let term = 1 + index / 4;
-    let (key, value) = (key(index as u32 % 3), format!("value {index}"));
+    let key = key(index as u32 % 3);
+    let value = format!("value {index}");
     let operation = Operation::Store(Store {
         verb: StoreVerb::Set,
         key: key.as_bytes(),
@@ -174,7 +175,8 @@ impl Truth {
             let outcome = self.flip(&dir, name, bit);
             let twice = bit % TWICE == 0;
             if let Err(what) = self.judge(&dir, name, outcome, twice, tally) {
-                let (byte, bit) = (bit / 8, bit % 8);
+                let byte = bit / 8;
+                let bit = bit % 8;
                 panic!("bit {bit} of byte {byte} of {} flipped: {what}", name.display());
             }
         }

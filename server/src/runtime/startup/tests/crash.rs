@@ -140,7 +140,8 @@ fn check(history: &History, promise: &Promise, image: &Image, dir: &Path) -> Res
     let next = raft::Entry { index: last + 1, term, body: raft::Body::Noop };
     first.log.append(None, std::slice::from_ref(&next), 0).map_err(|error| error.to_string())?;
     first.log.sync().map_err(|error| error.to_string())?;
-    let (hard_state, checkpoint) = (first.hard_state, first.checkpoint);
+    let hard_state = first.hard_state;
+    let checkpoint = first.checkpoint;
     let expected: Vec<_> = first.entries.iter().cloned().chain([next]).collect();
     drop(first);
     let second = match start(dir, OPTIONS) {

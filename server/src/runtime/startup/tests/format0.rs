@@ -76,7 +76,9 @@ fn is_well(dir: &Path) -> bool {
 }
 
 fn next_entry() -> Entry<Payload> {
-    let (verb, key, value) = (StoreVerb::Set, &b"new"[..], &b"format"[..]);
+    let verb = StoreVerb::Set;
+    let key = &b"new"[..];
+    let value = &b"format"[..];
     let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
     let mut bytes = Vec::new();
     Command::write(1, None, operation).encode(&mut bytes);
@@ -129,11 +131,14 @@ impl Whole {
 
 #[test]
 fn a_crash_at_any_step_of_the_conversion_loses_nothing() {
-    let (dir, whole) = (folder_with(&original()), Whole::new());
+    let dir = folder_with(&original());
+    let whole = Whole::new();
     let faults = Faults::watch(dir.path());
     faults.record();
     convert(dir.path(), || faults.note(0)).unwrap();
-    let (mut disk, mut seen, mut is_written) = (Disk::default(), HashSet::new(), false);
+    let mut disk = Disk::default();
+    let mut seen = HashSet::new();
+    let mut is_written = false;
     for op in faults.journal() {
         disk.apply(&op);
         is_written |= matches!(op, Op::Note(_));
@@ -158,7 +163,8 @@ fn a_full_disk_at_any_step_of_the_conversion_loses_nothing() {
     let whole = Whole::new();
     for kind in [Kind::Write, Kind::Name] {
         for skip in 0.. {
-            let (dir, mut is_written) = (folder_with(&original()), false);
+            let dir = folder_with(&original());
+            let mut is_written = false;
             let faults = Faults::watch(dir.path());
             faults.fail(kind, skip, u64::MAX, Errno::NoSpace);
             let is_done = convert(dir.path(), || is_written = true).is_some();
@@ -174,7 +180,8 @@ fn a_full_disk_at_any_step_of_the_conversion_loses_nothing() {
 
 #[test]
 fn reading_changes_nothing_and_a_start_keeps_the_originals() {
-    let (before, dir) = (original(), folder_with(&original()));
+    let before = original();
+    let dir = folder_with(&original());
     assert!(is_well(dir.path()));
     assert_eq!(state(dir.path()).meta.index, COMMIT);
     assert!(files_in(dir.path()) == before);
@@ -205,7 +212,8 @@ fn end_of(bytes: &[u8]) -> usize {
 
 #[test]
 fn a_changed_bit_is_damage_and_never_gives_other_data() {
-    let (whole, files) = (Whole::new(), original());
+    let whole = Whole::new();
+    let files = original();
     for name in ["keystore-file", "log-file/0000000004.segment", LAST_SEGMENT] {
         // Cover the header, which identifies the format, and a sample of the rest.
         let places = (0..end_of(&files[Path::new(name)])).filter(|at| at % 97 == 0 || *at < 180);
@@ -274,12 +282,15 @@ fn an_embedded_replica_is_converted_whatever_call_fails() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let files = files_in(&root.join("../tests/released/b67f1a9/embedded/1"));
     let members = [1, 2, 3].map(|id: u64| {
-        let (peer, client) = (crate::NO_CLIENTS, crate::NO_CLIENTS);
-        let (folder, name) = (FolderId(id.into()), id.to_string());
+        let peer = crate::NO_CLIENTS;
+        let client = crate::NO_CLIENTS;
+        let folder = FolderId(id.into());
+        let name = id.to_string();
         let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
         MemberRecord { id: ServerId(id), voter: true, info }
     });
-    let (members, named) = (members.into(), Vec::new());
+    let members = members.into();
+    let named = Vec::new();
     let cluster = FixedCluster { cluster: ClusterId(7), id: ServerId(1), members, named };
     let convert = |dir: &Path| embedded_format0::convert(&config(dir), &cluster);
     let converted = |dir: &Path| {

@@ -197,8 +197,11 @@ impl Life {
 }
 
 fn entry(index: Index, term: Term) -> Entry<Payload> {
-    let (key, value) = (key(index as u32 % 5), format!("{index:0400}"));
-    let (verb, key, value) = (StoreVerb::Set, key.as_bytes(), value.as_bytes());
+    let key = key(index as u32 % 5);
+    let value = format!("{index:0400}");
+    let verb = StoreVerb::Set;
+    let key = key.as_bytes();
+    let value = value.as_bytes();
     let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
     let mut bytes = Vec::new();
     Command::write(index, None, operation).encode(&mut bytes);

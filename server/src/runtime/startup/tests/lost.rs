@@ -59,7 +59,8 @@ struct Tally {
 impl Loss {
     pub(super) fn apply(self, bytes: &[u8], earlier: &[Moment], name: &Path) -> Option<Vec<u8>> {
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        let (half, third) = (used / 2, used / 3);
+        let half = used / 2;
+        let third = used / 3;
         match self {
             Loss::Removed => None,
             Loss::Emptied => Some(Vec::new()),

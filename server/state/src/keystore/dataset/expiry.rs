@@ -63,7 +63,8 @@ impl Dataset {
     /// in slots.
     #[cold]
     pub(crate) fn advance_frontier(&mut self, frontier: Due) -> usize {
-        let (keyspace, mut cost) = (&mut self.keyspace, 1);
+        let keyspace = &mut self.keyspace;
+        let mut cost = 1;
         let mut dues = self.indexes.deadlines.starting_at(frontier);
         for due in dues.by_ref().take(SUMMED_AT_A_TIME) {
             let item = due.item_in(&keyspace.table);
@@ -134,7 +135,8 @@ impl Dataset {
     pub(crate) fn delete_prefix(&mut self, prefix: &[u8]) {
         self.feeds.history.removed(EventKind::DeletePrefix, 0, prefix);
         self.keep_locks(prefix);
-        let (index, swept) = (self.keyspace.position.applied, self.sweeper.swept);
+        let index = self.keyspace.position.applied;
+        let swept = self.sweeper.swept;
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
         // Each prefix delete sweeps one shard. A tombstone is removed after at most two rounds of
@@ -152,7 +154,8 @@ impl Dataset {
         }
         for lock in self.locks_with_prefix(prefix) {
             let lock = lock.borrowed();
-            let (hash, key) = (self.keyspace.table.hash_of(lock), lock.key());
+            let hash = self.keyspace.table.hash_of(lock);
+            let key = lock.key();
             let lock = ItemView { key, ..lock.view().without_bytes() };
             self.store(Some(EventKind::Set), hash, lock, NewValue::Appended(b""));
             let stored = self.keyspace.find_item(hash, key);

@@ -127,7 +127,8 @@ impl Items for Dataset {
 #[inline]
 pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_> {
     let (was_read, idle_s) = item.usage.use_at(present.clock_ms, reads);
-    let (mut item, mut ttl_s) = (item.view(), None);
+    let mut item = item.view();
+    let mut ttl_s = None;
     if item.deadline_ms != 0 {
         // Round the TTL up to whole seconds, after subtracting what was added to the deadline by
         // rounding.

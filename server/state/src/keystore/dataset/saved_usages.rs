@@ -47,7 +47,8 @@ impl SavedUsages {
     /// Decodes saved usages. Returns `None` if the bytes are invalid or belong to a table with a
     /// different hash seed.
     pub(crate) fn decode(mut bytes: Bytes, keyspace: &Keyspace) -> Option<Self> {
-        let (seed, applied) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+        let seed = bytes.try_get_u64_le().ok()?;
+        let applied = bytes.try_get_u64_le().ok()?;
         let fits =
             seed == keyspace.table.hasher().seed() && bytes.len().is_multiple_of(RECORD_BYTES);
         fits.then_some(SavedUsages { applied, records: bytes })
@@ -62,7 +63,8 @@ impl SavedUsages {
     /// Returns the cost in slots.
     pub(crate) fn restore_some(&mut self, keyspace: &Keyspace) -> usize {
         for _ in 0..RESTORED_AT_A_TIME.min(self.records.len() / RECORD_BYTES) {
-            let (hash, usage) = (self.records.get_u64_le(), Usage(self.records.get_u32_le()));
+            let hash = self.records.get_u64_le();
+            let usage = Usage(self.records.get_u32_le());
             if let Some(item) = keyspace.table.get_by_hash(hash)
                 && item.index() <= self.applied
             {

@@ -69,7 +69,8 @@ impl Applying {
         let collected = std::mem::take(&mut self.collected);
         let first = effects_in(&collected).iter().next();
         if let Some(Effect { key, edit: Edit::Publish(audience, payload), .. }) = first {
-            let (channel, at) = (key.to_vec(), collected.len() - payload.len());
+            let channel = key.to_vec();
+            let at = collected.len() - payload.len();
             return data.feeds.ring.add_in_place(
                 &data.keyspace,
                 audience,

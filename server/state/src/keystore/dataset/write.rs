@@ -108,8 +108,8 @@ impl WriteTarget for Dataset {
         let head = Head { item, database, index: self.keyspace.position.applied };
         let place = self.keyspace.table.place_of(hash, key);
         let old = place.map(|place| self.before_replacing(place, deadline_ms)).unwrap_or_default();
-        let (stamp, usage) =
-            (self.keyspace.position.stamp(), old.usage.after_use(self.keyspace.now_ms(), false));
+        let stamp = self.keyspace.position.stamp();
+        let usage = old.usage.after_use(self.keyspace.now_ms(), false);
         let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;
         let table = &mut keyspace.table;
         let is_whole = matches!(value, NewValue::Whole(_) | NewValue::Number(_));
@@ -175,8 +175,10 @@ impl Dataset {
     /// deadline `deadline_ms`.
     #[inline(always)]
     fn before_replacing(&mut self, place: Place, deadline_ms: u64) -> Previous {
-        let (item, alive) = (self.keyspace.table.at(place), &self.keyspace.position.alive);
-        let (sum, was_alive) = (Sum::of(item), alive.holds(item));
+        let item = self.keyspace.table.at(place);
+        let alive = &self.keyspace.position.alive;
+        let sum = Sum::of(item);
+        let was_alive = alive.holds(item);
         if let Some(digest) = &mut self.sweeper.digest {
             digest.leaves(item, sum);
         }

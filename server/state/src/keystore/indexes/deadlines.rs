@@ -193,7 +193,8 @@ mod tests {
     proptest! {
         #[test]
         fn deadlines_behave_like_an_ordered_set(changes in vec((0..3_u64, 0..12_u64, 0..6_u64), 0..400)) {
-            let (mut halves, mut twin) = (<[Deadlines; 2]>::default(), BTreeSet::new());
+            let mut halves = <[Deadlines; 2]>::default();
+            let mut twin = BTreeSet::new();
             for (era, ms, key) in changes {
                 // Generate times on both sides of era boundaries.
                 let due = Due { ms: ((era + 1) << 32) + ms - 6, hash: key << 61 | key };

@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn the_last_reason_is_known_until_another_key_takes_the_place() {
         let mut reasons = MissReasons::default();
-        let (key, other) = (0x1234_5678_9abc_def0, 0xffff_5678_9abc_def0);
+        let key = 0x1234_5678_9abc_def0;
+        let other = 0xffff_5678_9abc_def0;
         reasons.note(key, Missing::Absent);
         assert_eq!(reasons.why(key), Missing::Absent);
         for why in [Missing::Expired, Missing::Flushed, Missing::Absent, Missing::Expired] {

@@ -129,7 +129,8 @@ pub(super) struct Header {
 
 impl Header {
     pub(super) fn of(Head { item, database, index, .. }: &Head<'_>) -> Self {
-        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
+        let bytes = [0; Layout::MAX_HEADER_BYTES];
+        let length = Layout::INDEX_AT;
         let mut header = Header { deadline: 0, bytes, length };
         let index_bytes = header.number(*index);
         let cas_bytes = header.number(item.cas);

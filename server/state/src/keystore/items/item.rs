@@ -87,7 +87,8 @@ impl Item {
     /// tree.
     #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>, usage: Usage) -> bool {
-        let (header, item) = (Header::of(new), &new.item);
+        let header = Header::of(new);
+        let item = &new.item;
         if self.0.slice.len() != header.length + item.key.len() + item.value.len()
             || self.tree().is_some()
         {
@@ -185,7 +186,8 @@ impl Scratch {
 
     /// Creates an item whose value is that of `head`, followed by `more`.
     pub(crate) fn write(&mut self, head: &Head<'_>, more: &[u8], usage: Usage) -> NewItem<'_> {
-        let (header, item) = (Header::of(head), &head.item);
+        let header = Header::of(head);
+        let item = &head.item;
         let length = header.length + item.key.len() + item.value.len() + more.len();
         let mut large = Vec::new();
         let bytes = if length > SCRATCH_BYTES { &mut large } else { &mut self.bytes };
@@ -196,7 +198,8 @@ impl Scratch {
         bytes.extend_from_slice(item.value);
         bytes.extend_from_slice(more);
         self.usage.set(usage);
-        let (deadline, usage) = (header.deadline, &self.usage);
+        let deadline = header.deadline;
+        let usage = &self.usage;
         if length > SCRATCH_BYTES {
             let new = ItemRef { deadline, bytes: &large, usage, owner: None };
             return NewItem::Boxed(Item::copy_of(new, item.tree));

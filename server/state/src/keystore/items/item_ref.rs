@@ -33,7 +33,8 @@ impl<'a> ItemRef<'a> {
     pub(crate) fn decode(bytes: &'a [u8], usage: &'a UsageCell) -> Option<Self> {
         let (deadline, bytes) = bytes.split_first_chunk()?;
         let deadline = u32::from_le_bytes(*deadline);
-        let (layout, key) = (Layout(*bytes.first()?, deadline), usize::from(*bytes.get(1)?));
+        let layout = Layout(*bytes.first()?, deadline);
+        let key = usize::from(*bytes.get(1)?);
         let whole = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = long_key_bytes(&[*db, *code, *low, *high]);

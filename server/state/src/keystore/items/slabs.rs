@@ -301,7 +301,8 @@ impl Slab {
     /// Returns the page that holds the slot at `position`, and the slot's offset in that page.
     #[inline(always)]
     fn locate(&self, position: usize) -> (usize, usize) {
-        let (position, per_page) = (position as u32, self.slots_per_page);
+        let position = position as u32;
+        let per_page = self.slots_per_page;
         ((position / per_page) as usize, (position % per_page * self.slot_bytes) as usize)
     }
 
@@ -324,7 +325,8 @@ impl Slab {
 
     #[inline]
     fn write(&mut self, position: usize, item: ItemRef<'_>) {
-        let ((page, at), slot_bytes) = (self.locate(position), self.slot_bytes());
+        let (page, at) = self.locate(position);
+        let slot_bytes = self.slot_bytes();
         let slot = &mut self.pages.get_mut(page).unwrap_or(&mut self.tail)[at..at + slot_bytes];
         let end = needed_bytes(item);
         slot[0] = ((slot_bytes - end) as u8) << 1 | u8::from(item.deadline != 0);
@@ -352,7 +354,8 @@ impl Slab {
     }
 
     fn swap_remove(&mut self, position: usize) {
-        let ((page, at), slot_bytes) = (self.locate(position), self.slot_bytes());
+        let (page, at) = self.locate(position);
+        let slot_bytes = self.slot_bytes();
         let last_at = self.tail.len() - slot_bytes;
         match self.pages.get_mut(page) {
             Some(page) => page[at..at + slot_bytes].copy_from_slice(&self.tail[last_at..]),

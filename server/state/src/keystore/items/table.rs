@@ -280,7 +280,8 @@ impl Table {
     /// Finishes a step of the sweep by recording which databases still have items in the swept
     /// shard.
     pub(crate) fn swept(&mut self, Swept { last, gone, .. }: &Swept) {
-        let (number, shard) = (last / SHARDS_PER_GROUP, last % SHARDS_PER_GROUP);
+        let number = last / SHARDS_PER_GROUP;
+        let shard = last % SHARDS_PER_GROUP;
         let group = &mut self.groups[number];
         if !gone.is_empty() {
             self.scanned.values_mut().for_each(|shards| shards.remove(*last));

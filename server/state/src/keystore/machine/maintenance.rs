@@ -227,7 +227,8 @@ impl Keystore {
     }
 
     fn sweep_and_move(&mut self) -> usize {
-        let (moves, first) = (self.is_defragmenting(), self.data.sweeper.swept);
+        let moves = self.is_defragmenting();
+        let first = self.data.sweeper.swept;
         let cost = self.data.sweep_shard();
         let passed = (first..self.data.sweeper.swept).take_while(|_| moves);
         let defragment = |shard| {

@@ -256,7 +256,8 @@ impl Scan {
     /// Examines the next shard.
     fn look(&mut self, query: &Query, out: &impl Page) -> usize {
         let List { prefix, after, .. } = &query.list;
-        let (mut cost, mut fitting) = (1, Vec::new());
+        let mut cost = 1;
+        let mut fitting = Vec::new();
         for item in query.frozen.shard(self.looked) {
             cost += 1;
             let key = item.key();
@@ -337,7 +338,8 @@ impl ItemListing {
             let omits_value = has_chunks && value.as_ref().is_some_and(|value| value.is_empty());
             let value = value.as_deref().unwrap_or_default();
             let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
-            let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
+            let id = EventId::end_of(self.revision);
+            let kind = EventKind::Set;
             let event =
                 Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value, omits_value };
             if event.in_format(self.list.format).kind != kind {

@@ -80,7 +80,8 @@ impl View<'_> {
     pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
         let flushed = effects.flushed().filter(|db| *db < DATABASES);
         let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
-        let (mut new, swap) = (0, effects.swap().unwrap_or(Swap::NONE));
+        let mut new = 0;
+        let swap = effects.swap().unwrap_or(Swap::NONE);
         for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db < DATABASES) {
             let origin = swap.origin(db);
             let item = || self.item(origin, key).filter(|_| !effects.flushes.contains(origin));
@@ -115,8 +116,10 @@ impl View<'_> {
     /// Splits `effects` into pieces of about `part_bytes` bytes, each of which is quick to apply.
     pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
         let mut parts = Vec::new();
-        let (mut last, swap) = (*effects, effects.swap().unwrap_or(Swap::NONE));
-        let (mut bytes, mut work_bytes) = (0, 0);
+        let mut last = *effects;
+        let swap = effects.swap().unwrap_or(Swap::NONE);
+        let mut bytes = 0;
+        let mut work_bytes = 0;
         for (effect, length) in effects.sized() {
             let is_large =
                 length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
@@ -198,7 +201,8 @@ impl View<'_> {
     fn stored(&self, db: Db, item: ItemRef<'_>) -> Stored {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
         let tree = tree.map(|tree| Box::new(tree.clone()));
-        let (value, revision) = (item.share_value(), self.keyspace().table.changed_at(db, item));
+        let value = item.share_value();
+        let revision = self.keyspace().table.changed_at(db, item);
         Stored { item_type, value, tree, flags, deadline_ms, cas, revision }
     }
 
@@ -310,7 +314,8 @@ impl Source for View<'_> {
         let table = &self.keyspace().table;
         let database = table.databases.id(db);
         let (passed, items) = table.next_items_of(database, at);
-        let (is_last, mut examined) = (at + passed == SHARDS, 0);
+        let is_last = at + passed == SHARDS;
+        let mut examined = 0;
         for item in items.inspect(|_| examined += 1).filter(|item| item.database() == database) {
             let item = match self.lookahead {
                 Some(_) => self.item(db, item.key()),

@@ -118,7 +118,9 @@ impl ReferringReply {
     /// contains it. If the item's database is given as `db`, the reference also names the item's
     /// key.
     pub(crate) fn encode(reply: &Reply, item: ItemRef<'_>, db: Option<u8>, out: &mut Vec<u8>) {
-        let (start, string, mut offset) = (out.len(), item.view().string(), None);
+        let start = out.len();
+        let string = item.view().string();
+        let mut offset = None;
         reply.encode_with(out, &mut |value, out| match offset.is_none()
             && value.len() >= Self::LEAST_BYTES
             && string.equals(value)

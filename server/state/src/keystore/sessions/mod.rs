@@ -107,7 +107,8 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        let (replies, reply_bytes) = (MAX_ALL_REPLIES, MAX_REPLY_BYTES);
+        let replies = MAX_ALL_REPLIES;
+        let reply_bytes = MAX_REPLY_BYTES;
         Limits { sessions: MAX_SESSIONS, replies, reply_bytes, spared_us: SPARED_US }
     }
 }
@@ -264,7 +265,8 @@ impl Sessions {
         if session.is_used_later(clock_ms) {
             session.used_ms = clock_ms;
         }
-        let (before, bytes_before) = (session.replies.len(), session.body_bytes);
+        let before = session.replies.len();
+        let bytes_before = session.body_bytes;
         session.insert(id.sequence, outcome, body);
         // Always keep the write's own outcome, because it may be needed again.
         session.forget_below(id.done_below.min(id.sequence));

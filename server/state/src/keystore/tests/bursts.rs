@@ -102,7 +102,8 @@ fn excerpt_skips_a_long_unrelated_transaction_in_steps() {
 
 #[test]
 fn a_shrunk_history_is_freed_in_steps() {
-    let (mut keystore, value) = (Keystore::new(KeystoreLimits::default()), vec![0; 32 * 1024]);
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    let value = vec![0; 32 * 1024];
     let store = Store { verb: StoreVerb::Set, key: &b"a"[..], flags: 0, exptime: 0, value: &value };
     for index in 1..=300 {
         keystore.apply(index, &Command::write(NOW, None, Operation::Store(store)));

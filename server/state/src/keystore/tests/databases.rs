@@ -62,7 +62,8 @@ fn view(keystore: &Keystore) -> View<'_> {
 
 #[test]
 fn each_database_has_its_own_keys_of_any_length() {
-    let (mut keystore, long) = (keystore(), vec![0; MAX_LONG_KEY_BYTES]);
+    let mut keystore = keystore();
+    let long = vec![0; MAX_LONG_KEY_BYTES];
     let keys = [&b""[..], b"k", &long[..250], &long[..251], &long];
     let all = || (0..=SCRIPTS_DB).flat_map(|db| keys.map(|key| (db, key)));
     all().for_each(|(db, key)| {
@@ -105,7 +106,8 @@ fn memcached_treats_a_hash_as_absent() {
 
 #[test]
 fn eviction_takes_items_of_all_databases_but_no_scripts() {
-    let (mut keystore, long) = (keystore(), [7; 300]);
+    let mut keystore = keystore();
+    let long = [7; 300];
     let items = [(0, &b"plain"[..]), (0, &long), (255, b""), (SCRIPTS_DB, b"script")];
     change(&mut keystore, &[], &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
     keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
@@ -221,7 +223,8 @@ fn cursor_from_another_server_restarts_the_scan() {
         });
         keystore
     });
-    let (mut cursor, mut seen) = (0, std::collections::BTreeSet::new());
+    let mut cursor = 0;
+    let mut seen = std::collections::BTreeSet::new();
     for server in std::iter::repeat_n(&one, 100).chain(std::iter::repeat(&other)) {
         cursor = view(server).scan(1, cursor, &mut |key, _| drop(seen.replace(key.to_vec()))).0;
         assert!(cursor < 1 << 53);
@@ -239,7 +242,8 @@ fn retry_gets_the_original_reply_within_the_reply_budget() {
     let run = |keystore: &mut Keystore, session, text: &[u8]| {
         let open = Operation::OpenSession(OpenSession { session });
         act(keystore, None, Action::Write(open));
-        let (mut reply, mut changes) = (Vec::new(), Vec::new());
+        let mut reply = Vec::new();
+        let mut changes = Vec::new();
         Reply::bulk(text).encode(&mut reply);
         Effect { db: 0, key: b"k", edit: Edit::Put(put(text)) }.encode(&mut changes);
         let effects =

@@ -15,7 +15,8 @@ fn full(items: u64) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..items {
         keystore.see_time(1_700_000_000_000 + number * 1000);
-        let (key, value) = (number.to_string(), b"value");
+        let key = number.to_string();
+        let value = b"value";
         let store = Store {
             verb: StoreVerb::Set,
             key: key.as_bytes(),

@@ -12,7 +12,9 @@ fn postponed_items_expire_at_their_new_deadline() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let key = |name: &'static str| name.as_bytes();
     for (name, exptime) in [("ever", 0), ("short", 10), ("long", 100)] {
-        let (verb, key, value) = (StoreVerb::Set, key(name), b"v".as_slice());
+        let verb = StoreVerb::Set;
+        let key = key(name);
+        let value = b"v".as_slice();
         let store = Operation::Store(Store { verb, key, flags: 7, exptime, value });
         let index = keystore.applied() + 1;
         keystore.apply(index, &Command::write(1_800_000_000_000, None, store));

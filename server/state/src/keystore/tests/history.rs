@@ -33,7 +33,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<(Step, u8)>> {
-    let (plain, exptime) = (|| select(&KEYS[..5]), || select(&[0, 1, 2, -1][..]));
+    let plain = || select(&KEYS[..5]);
+    let exptime = || select(&[0, 1, 2, -1][..]);
     let life = || select(&[None, Some(0), Some(300), Some(301), Some(1500)][..]);
     let change = prop_oneof![
         4 => (select(&[ItemType::String, ItemType::Hash][..]), life())
@@ -59,7 +60,8 @@ fn steps() -> impl Strategy<Value = Vec<(Step, u8)>> {
 
 /// Applies `step` as the next entry.
 fn play(keystore: &mut Keystore, step: &Step) {
-    let (mut clock_ms, mut packed) = (keystore.clock_ms().max(NOW.clock_ms), Vec::new());
+    let mut clock_ms = keystore.clock_ms().max(NOW.clock_ms);
+    let mut packed = Vec::new();
     let action = match *step {
         Step::Transaction(ref flushes, ref changes) => {
             let at = |life: Option<u64>| life.map_or(0, |ms| clock_ms + ms);
@@ -81,7 +83,8 @@ fn play(keystore: &mut Keystore, step: &Step) {
             })
         }
         Step::Store(verb, key, exptime) => {
-            let (key, value) = (key.as_bytes(), HOLDER.as_bytes());
+            let key = key.as_bytes();
+            let value = HOLDER.as_bytes();
             Action::Write(Operation::Store(Store { verb, key, flags: 0, exptime, value }))
         }
         Step::Touch(key, exptime) => {
@@ -163,7 +166,9 @@ proptest! {
     /// The second replica has a different hash seed, and is also swept, frozen and restarted.
     #[test]
     fn replicas_emit_identical_events_that_reproduce_the_items(steps in steps()) {
-        let (mut one, mut other, mut copy) = (keystore(1), keystore(2), Items::new());
+        let mut one = keystore(1);
+        let mut other = keystore(2);
+        let mut copy = Items::new();
         let mut frozen = None;
         for (step, upset) in &steps {
             let before = one.history_end();
@@ -190,12 +195,14 @@ proptest! {
 
     #[test]
     fn small_history_is_complete_after_its_oldest_position(steps in steps(), limit in 0..2000u64) {
-        let (mut whole, mut small) = (keystore(1), keystore(1));
+        let mut whole = keystore(1);
+        let mut small = keystore(1);
         small.limit_history(limit);
         for (step, _) in &steps {
             play(&mut whole, step);
             play(&mut small, step);
-            let (history, oldest) = (small.history(), small.history().oldest());
+            let history = small.history();
+            let oldest = small.history().oldest();
             prop_assert_eq!(events(&small, oldest), events(&whole, oldest));
             prop_assert!(history.bytes() <= limit + limit / 16 + 2048 && history.at_risk_before() >= oldest);
             for event in events(&whole, EventId::default()).iter().filter(|it| it.id < oldest) {
@@ -209,7 +216,8 @@ proptest! {
         let mut keystore = keystore(1);
         steps.iter().for_each(|(step, _)| play(&mut keystore, step));
         let poll = EventsPoll { prefixes: vec!["a/".into(), "b".into()], count, ..EventsPoll::default() };
-        let (mut place, mut read) = (EventId::default(), Vec::new());
+        let mut place = EventId::default();
+        let mut read = Vec::new();
         let mut wanted = events(&keystore, place);
         wanted.retain(|event| poll.matches(*event));
         while place < keystore.history_end() {
@@ -273,9 +281,11 @@ fn excerpt_from_a_future_position_is_empty() {
 
 #[test]
 fn a_large_prefix_is_listed_in_pages() {
-    let (mut keystore, value) = (keystore(1), vec![0; 5 << 20]);
+    let mut keystore = keystore(1);
+    let value = vec![0; 5 << 20];
     for (index, key) in (1..).zip(["a/3", "a/1", "b", "a/2"]) {
-        let (verb, key) = (StoreVerb::Set, key.as_bytes());
+        let verb = StoreVerb::Set;
+        let key = key.as_bytes();
         let store = Store { verb, key, flags: 0, exptime: 0, value: &value[..] };
         keystore.apply(index, &Command::write(NOW, None, Operation::Store(store)));
     }

@@ -25,7 +25,8 @@ const DEADLINES: [u64; 11] = [
 
 #[test]
 fn all_item_fields_round_trip() {
-    let (mut scratch, mut other) = (Scratch::default(), None::<(Item, u64)>);
+    let mut scratch = Scratch::default();
+    let mut other = None::<(Item, u64)>;
     let long = [b'k'; 250];
     for (at, index) in numbers().enumerate() {
         for (cas, deadline_ms) in numbers().flat_map(|cas| DEADLINES.map(|time| (cas, time))) {
@@ -49,7 +50,8 @@ fn all_item_fields_round_trip() {
             assert_eq!((built.view(), built.index(), built.key()), (whole, index, key));
             assert_eq!(built.deadline_ms(), deadline_ms);
 
-            let (mut encoded, usage) = (Vec::new(), UsageCell::default());
+            let mut encoded = Vec::new();
+            let usage = UsageCell::default();
             built.encode(&mut encoded);
             assert_eq!(encoded.len(), built.encoded_bytes());
             let decoded = ItemRef::decode(&encoded, &usage).unwrap();

@@ -20,10 +20,11 @@ fn pages(
     count: u32,
     mut between: impl FnMut(&mut Keystore),
 ) -> Vec<Vec<String>> {
-    let (mut pages, mut after) = (Vec::new(), Bytes::new());
+    let mut pages = Vec::new();
+    let mut after = Bytes::new();
     loop {
-        let (mut listing, mut page) =
-            (Listing::new(keystore, list(prefix, after, count)), Keys::default());
+        let mut listing = Listing::new(keystore, list(prefix, after, count));
+        let mut page = Keys::default();
         while !listing.go_on(keystore, 1000, &mut page) {
             between(keystore);
         }
@@ -213,7 +214,9 @@ proptest! {
         for step in steps {
             match step {
                 Step::Set(first, expires) => keys(first).for_each(|key| {
-                    let (verb, exptime, key) = (StoreVerb::Set, -i64::from(expires), &key[..]);
+                    let verb = StoreVerb::Set;
+                    let exptime = -i64::from(expires);
+                    let key = &key[..];
                     let store = Operation::Store(Store { verb, key, flags: 0, exptime, value: key });
                     keystore.apply(keystore.applied() + 1, &Command::write(5, None, store));
                 }),

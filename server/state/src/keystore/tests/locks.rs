@@ -26,7 +26,8 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     use proptest::sample::select;
-    let (key, exptime) = (|| select(&KEYS[..]), || select(&[0, 1, 3, 60, 60, -1][..]));
+    let key = || select(&KEYS[..]);
+    let exptime = || select(&[0, 1, 3, 60, 60, -1][..]);
     let verbs = vec![StoreVerb::Set, StoreVerb::Add, StoreVerb::APPEND, StoreVerb::PREPEND];
     let step = prop_oneof![
         10 => (select(verbs), key(), exptime(), select(&VALUES[..]))
@@ -46,7 +47,8 @@ fn play(keystore: &mut Keystore, stamp: Stamp, step: &Step) {
     let mut packed = Vec::new();
     let operation = match *step {
         Step::Store(verb, key, exptime, value) => {
-            let (key, value) = (key.as_bytes(), value.as_bytes());
+            let key = key.as_bytes();
+            let value = value.as_bytes();
             Some(Operation::Store(Store { verb, key, flags: 0, exptime, value }))
         }
         Step::Touch(key, exptime) => {
@@ -142,7 +144,8 @@ proptest! {
     #[test]
     fn only_locks_survive_flushes_and_only_from_format_2(steps in steps(), upgrade_at in 0..20usize) {
         let [mut lazy, mut busy] = [(); 2].map(|()| Keystore::new(KeystoreLimits::default()));
-        let (mut plain, mut clock_ms) = (Plain::default(), START_MS);
+        let mut plain = Plain::default();
+        let mut clock_ms = START_MS;
         for (number, step) in steps.iter().enumerate() {
             clock_ms += if let Step::Wait(ms) = step { *ms } else { 0 };
             let stamp = Stamp { version: 1 + u32::from(number >= upgrade_at), ..clock_ms.into() };
@@ -175,8 +178,8 @@ proptest! {
 #[test]
 fn hide_until_spares_locks_from_a_due_flush() {
     for version in [1, 2] {
-        let (mut keystore, stamp) =
-            (Keystore::new(KeystoreLimits::default()), Stamp { version, ..START_MS.into() });
+        let mut keystore = Keystore::new(KeystoreLimits::default());
+        let stamp = Stamp { version, ..START_MS.into() };
         for key in ["b.lock", "a/plain"] {
             play(&mut keystore, stamp, &Step::Store(StoreVerb::Add, key, 60, HOLDER));
         }

@@ -37,8 +37,8 @@ impl World {
             keystore.limit_sessions(sessions::Limits { sessions: 2, ..Default::default() });
             keystore
         });
-        let (random, (lookahead, unapplied, outdated)) =
-            (StdRng::seed_from_u64(seed), Default::default());
+        let random = StdRng::seed_from_u64(seed);
+        let (lookahead, unapplied, outdated) = Default::default();
         World { random, now: NOW, eager, lagging, lookahead, unapplied, outdated }
     }
 
@@ -51,10 +51,11 @@ impl World {
     }
 
     fn effect(&mut self, db: Db, key: &[u8], changes: &mut Vec<u8>) {
-        let (value, deadline_ms) =
-            (self.value(), (self.now.clock_ms + self.below(3000)) * self.below(2));
+        let value = self.value();
+        let deadline_ms = (self.now.clock_ms + self.below(3000)) * self.below(2);
         let item_type = [ItemType::String, ItemType::Hash][self.below(4) as usize / 3];
-        let (front, back) = (self.below(4) as usize / 3, self.below(4) as usize / 3);
+        let front = self.below(4) as usize / 3;
+        let back = self.below(4) as usize / 3;
         let token = 1 + self.below(3) as u32;
         let new = Edit::Put(Put { deadline_ms, item_type, token, front, back, ..put(&value) });
         let edit = [Edit::Remove, Edit::Deadline(deadline_ms), new, new][self.below(4) as usize];
@@ -63,9 +64,12 @@ impl World {
 
     /// Generates a random entry, using the lookahead's guard.
     fn entry(&mut self) -> Vec<u8> {
-        let (key, value) = (KEYS[self.below(4) as usize], self.value());
-        let (exptime, session) = (self.below(3).cast_signed(), 1 + self.below(3));
-        let (mut keys, mut changes) = (Vec::new(), Vec::new());
+        let key = KEYS[self.below(4) as usize];
+        let value = self.value();
+        let exptime = self.below(3).cast_signed();
+        let session = 1 + self.below(3);
+        let mut keys = Vec::new();
+        let mut changes = Vec::new();
         let verb = [StoreVerb::Set, StoreVerb::Add, StoreVerb::APPEND, StoreVerb::PREPEND];
         let verb = verb[self.below(4) as usize];
         let flushes: OwnedFlushes;
@@ -103,7 +107,8 @@ impl World {
             }
             _ => {
                 for _ in 0..=self.below(3) {
-                    let (db, key) = (self.below(2) as Db, KEYS[self.below(5) as usize]);
+                    let db = self.below(2) as Db;
+                    let key = KEYS[self.below(5) as usize];
                     self.effect(db, key, &mut changes);
                 }
                 let bits = self.below(40).saturating_sub(36);
@@ -154,7 +159,8 @@ impl World {
     /// Swaps the two databases. The lookahead resumes once the swap has been applied.
     fn swap(&mut self) {
         let swap = Swap::NONE.then([0, 1]);
-        let (mut changes, edit) = (Vec::new(), Edit::Swap(swap.view()));
+        let mut changes = Vec::new();
+        let edit = Edit::Swap(swap.view());
         Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
         let effects = Effects { changes: &changes, ..Effects::default() };
         for entry in self.unapplied.drain(..) {
@@ -167,7 +173,8 @@ impl World {
     }
 
     fn compare(&self) {
-        let (now, facts) = (self.now, &Facts::default);
+        let now = self.now;
+        let facts = &Facts::default;
         let real = View { keystore: &self.eager, lookahead: None, now, facts };
         let ahead = View { keystore: &self.lagging, lookahead: Some(&self.lookahead), now, facts };
         assert_eq!(ahead.cas_counter(), real.cas_counter());
@@ -188,7 +195,8 @@ impl World {
 /// Scans all keys in `db`. Also checks that each key appears in the step that covers its cursor,
 /// whether or not its entry has been applied.
 fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
-    let (mut keys, mut cursor) = (BTreeSet::new(), None);
+    let mut keys = BTreeSet::new();
+    let mut cursor = None;
     while cursor != Some(0) {
         let start = view.start_of(cursor.unwrap_or(0));
         let mut part = Vec::new();

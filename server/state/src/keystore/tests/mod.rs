@@ -379,8 +379,9 @@ fn defragmenting_moves_items_but_changes_none() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     (0..500).for_each(|key| _ = set(&mut keystore, format!("{key}").as_bytes(), b"value"));
     let place = |it: &Keystore| it.data.keyspace.get(0, b"7").unwrap().key().as_ptr();
-    let (digest, before, items) =
-        (keystore.digest(), place(&keystore), contents(&keystore.freeze()));
+    let digest = keystore.digest();
+    let before = place(&keystore);
+    let items = contents(&keystore.freeze());
     for frozen in [Some(keystore.freeze()), None] {
         keystore.defragment();
         while keystore.is_to_be_swept() {
@@ -402,7 +403,8 @@ fn append_and_prepend_respect_the_limit_in_their_entry() {
         (StoreVerb::Append(100), Applied::Done(Outcome::NotStored)),
         (StoreVerb::Prepend(100), Applied::Done(Outcome::NotStored)),
     ] {
-        let (key, value) = (b"k".as_slice(), b"y".as_slice());
+        let key = b"k".as_slice();
+        let value = b"y".as_slice();
         let operation = Operation::Store(Store { verb, key, flags: 9, exptime: 0, value });
         let index = keystore.applied() + 1;
         assert_eq!(keystore.apply(index, &Command::write(0, None, operation)), expected);

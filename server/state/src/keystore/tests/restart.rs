@@ -5,7 +5,8 @@ use super::*;
 /// Returns the keystore that a server would have after restarting from `frozen`.
 pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let frozen = frozen.clone().settled();
-    let (hasher, mut position) = (frozen.hasher(), frozen.position().clone());
+    let hasher = frozen.hasher();
+    let mut position = frozen.position().clone();
     (position.alive.hidden, position.alive.flushed) = Default::default();
     let mut sessions = Vec::new();
     frozen.sections.sessions.encode(&mut sessions);

@@ -37,7 +37,8 @@ fn a_later_flush_with_a_lock_lets_the_items_of_other_databases_expire() {
     for second in 1..20_000 {
         run(&mut keystore, &format!("SELECT 5; SET {second} v EX {second}"));
     }
-    let (key, value) = (&b"a.lock"[..], &b"web-1 (pid 7) #0123456789abcdef"[..]);
+    let key = &b"a.lock"[..];
+    let value = &b"web-1 (pid 7) #0123456789abcdef"[..];
     let lock = Store { verb: StoreVerb::Add, key, flags: 0, exptime: 20_002, value };
     for operation in [Operation::Store(lock), Operation::Flush(Flush { exptime: 20_001 })] {
         keystore.apply(keystore.applied() + 1, &Command::write(keystore.stamp(), None, operation));

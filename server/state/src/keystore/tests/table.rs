@@ -48,7 +48,8 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn put(table: &mut Table, key: &[u8], value: &[u8]) {
     let item = ItemView { key, value, ..ItemView::default() };
-    let (head, hash) = (Head { item, database: DatabaseId(0), index: 1 }, table.hash(key));
+    let head = Head { item, database: DatabaseId(0), index: 1 };
+    let hash = table.hash(key);
     let mut scratch = Scratch::default();
     let new = scratch.write(&head, b"", Usage(value[0].into()));
     table.put((hash, table.place_of(hash, key)), new, &mut Garbage::default());
@@ -75,7 +76,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     #[test]
     fn a_table_and_its_frozen_copies_are_plain_maps(steps in prop::collection::vec(step(), 0..300)) {
-        let (mut table, mut twin, mut garbage) = (Table::new(HASHER), Twin::new(), Garbage::default());
+        let mut table = Table::new(HASHER);
+        let mut twin = Twin::new();
+        let mut garbage = Garbage::default();
         let mut frozen = Vec::new();
         for step in steps {
             match step {
@@ -108,7 +111,8 @@ proptest! {
 
 #[test]
 fn a_flushed_item_that_is_overwritten_in_its_place_is_scanned_again() {
-    let (mut table, key) = (Table::new(HASHER), &KEYS[0]);
+    let mut table = Table::new(HASHER);
+    let key = &KEYS[0];
     put(&mut table, key, &[1; 5000]);
     table.skip_in_scans(DatabaseId(0));
     assert!(!table.is_scanned(0, key));

@@ -69,7 +69,8 @@ pub(super) fn random_line(number: u64) -> String {
     let draw = |salt: u64, bound: u64| {
         crate::keystore::items::hash::chained(&number.to_le_bytes(), salt) % bound
     };
-    let (key, element) = (draw(1, 2), format!("{:0>90}", draw(2, 80)));
+    let key = draw(1, 2);
+    let element = format!("{:0>90}", draw(2, 80));
     match draw(3, 40) {
         0 => format!("rename h{key} t; rename h{} h{key}; rename t h{}", 1 - key, 1 - key),
         1 if draw(4, 8) == 0 => format!("del h{key} l{key}"),
@@ -86,7 +87,8 @@ pub(super) fn random_line(number: u64) -> String {
 }
 
 pub(super) fn events(keystore: &Keystore, poll: &EventsPoll) -> Vec<u8> {
-    let (mut place, mut encoded) = (poll.after, Vec::new());
+    let mut place = poll.after;
+    let mut encoded = Vec::new();
     loop {
         let excerpt = keystore.excerpt(poll, place).unwrap();
         encoded.extend(excerpt.encoded);
@@ -103,8 +105,11 @@ pub(super) fn watching(prefix: &'static str) -> EventsPoll {
 
 #[test]
 fn replicas_and_the_lookahead_agree_through_restarts() {
-    let (mut leader, mut twin, mut lookahead) = (keystore(), keystore(), Lookahead::default());
-    let (mut proposed, mut frozen) = (VecDeque::new(), Vec::new());
+    let mut leader = keystore();
+    let mut twin = keystore();
+    let mut lookahead = Lookahead::default();
+    let mut proposed = VecDeque::new();
+    let mut frozen = Vec::new();
     for number in 0..1500 {
         lookahead.follow(&leader, u64::MAX);
         let done = run(&view(&leader, Some(&lookahead)), &random_line(number));
@@ -224,7 +229,8 @@ fn other_collections_have_no_value_and_are_deleted_for_watchers_of_format_3() {
         Vec::from_iter(Events(&encoded).map(told))
     };
     let set = |item_type, bytes| (EventKind::Set, item_type, bytes);
-    let (small, deleted) = (set(ItemType::Hash, 4), (EventKind::Delete, ItemType::String, 0));
+    let small = set(ItemType::Hash, 4);
+    let deleted = (EventKind::Delete, ItemType::String, 0);
     assert_eq!(seen(EventFormat::V4), [set(ItemType::List, 0), set(ItemType::Hash, 0), small]);
     assert_eq!(seen(EventFormat::V3), [deleted, deleted, small]);
 }
@@ -269,7 +275,8 @@ fn the_sweep_counts_the_versions_that_it_keeps() {
 
 #[test]
 fn the_lookahead_of_a_busy_key_does_not_become_a_second_copy() {
-    let (mut keystore, mut lookahead) = (keystore(), Lookahead::default());
+    let mut keystore = keystore();
+    let mut lookahead = Lookahead::default();
     apply(&mut keystore, &repeated("rpush l", 20_000, |n| format!("{n:0>1000}")));
     let mut proposed = VecDeque::new();
     for number in 0..10_000 {

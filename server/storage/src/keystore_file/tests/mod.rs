@@ -66,11 +66,13 @@ fn history_round_trips_except_in_backups_and_old_formats() {
         keystore.limit_history(100_000);
         let stamp = Stamp { version, ..keystore.stamp() };
         keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, Action::Clock));
-        let (frozen, meta) = (keystore.freeze(), meta(&keystore));
+        let frozen = keystore.freeze();
+        let meta = meta(&keystore);
         let (read, _) = if is_backup {
             let about = backup_file::BackupMeta::new(&frozen, &meta, 0);
             let dir = tempfile::tempdir().unwrap();
-            let (path, bytes) = (dir.path().join("backup"), Vec::new());
+            let path = dir.path().join("backup");
+            let bytes = Vec::new();
             fs::write(&path, backup_file::write_to(bytes, &frozen, &meta, &about).unwrap())
                 .unwrap();
             (backup_file::read(&path).unwrap().keystore, meta)
@@ -91,7 +93,8 @@ fn restored_sessions_deduplicate_retries() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = keystore(10, 10);
-    let (session, clock_ms) = (42, 1_000);
+    let session = 42;
+    let clock_ms = 1_000;
     let mut apply = |index, sequence: Option<u64>, operation| {
         let id = sequence.map(|sequence| RequestId { session, sequence, done_below: 1 });
         keystore.apply(index, &Command::write(clock_ms, id, operation))
@@ -101,7 +104,9 @@ fn restored_sessions_deduplicate_retries() {
         delta: Delta::Incr(5),
         initial: None,
     });
-    let (verb, key, value) = (StoreVerb::Set, b"n".as_slice(), b"1".as_slice());
+    let verb = StoreVerb::Set;
+    let key = b"n".as_slice();
+    let value = b"1".as_slice();
     let set = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
     let open = Operation::OpenSession(OpenSession { session });
     assert_eq!(apply(12, None, open), Applied::Done(Outcome::Opened));
@@ -239,7 +244,8 @@ fn a_full_disk_is_an_error_and_leaves_nothing_behind() {
 /// Returns the offset and kind of each block in a checkpoint.
 fn blocks_of(bytes: &[u8]) -> Vec<(usize, u32)> {
     let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
-    let (mut at, mut blocks) = (HEADER_BYTES, Vec::new());
+    let mut at = HEADER_BYTES;
+    let mut blocks = Vec::new();
     while at < bytes.len() {
         blocks.push((at, number(at + 4)));
         at += BLOCK_HEADER_BYTES + number(at + 8) as usize;
@@ -294,7 +300,8 @@ fn missing_or_reordered_blocks_are_detected() {
     let (whole, _) = large();
     let blocks = blocks_of(&whole);
     let block = |number: usize| &whole[blocks[number].0..blocks[number + 1].0];
-    let (front, back) = (&whole[..blocks[5].0], &whole[blocks[7].0..]);
+    let front = &whole[..blocks[5].0];
+    let back = &whole[blocks[7].0..];
     for middle in
         [[block(6), block(5)].concat(), block(5).to_vec(), [block(5), block(6), block(6)].concat()]
     {
@@ -337,7 +344,8 @@ fn a_block_of_an_unknown_kind_is_damage() {
 }
 
 fn with_swap_and_message() -> Keystore {
-    let (mut keystore, mut changes) = (keystore(300, 100), Vec::new());
+    let mut keystore = keystore(300, 100);
+    let mut changes = Vec::new();
     for edit in
         [Edit::Swap(Swap::NONE.then([0, 7]).view()), Edit::Publish(Audience::Channel, b"hello")]
     {
@@ -395,7 +403,8 @@ fn write_paced_reports_progress_and_can_be_aborted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = keystore(20_000, 500);
-    let (mut asked, mut last) = (0, 0);
+    let mut asked = 0;
+    let mut last = 0;
     let frozen = keystore.freeze();
     let meta = meta(&keystore);
     let written = write_paced(&path, frozen, &meta, &mut |progress| {

@@ -33,7 +33,8 @@ impl Program for Text {
 }
 
 fn say(keystore: &mut Keystore, sequence: u64, value: &[u8]) {
-    let (verb, key) = (StoreVerb::Set, b"command".as_slice());
+    let verb = StoreVerb::Set;
+    let key = b"command".as_slice();
     let set = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
     let id = RequestId { session: 42, sequence, done_below: 1 };
     keystore.apply(keystore.applied() + 1, &Command::write(1_000, Some(id), set));

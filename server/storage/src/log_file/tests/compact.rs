@@ -145,7 +145,8 @@ fn a_torn_write_on_a_recycled_segment_is_cut() {
         log.compact(last).unwrap();
         log.sync().unwrap();
     }
-    let (last, end) = (log.last_index(), log.end);
+    let last = log.last_index();
+    let end = log.end;
     let batch = [timed(last + 1, 3), timed(last + 2, 3)];
     log.append(None, &batch, 0).unwrap();
     let file = OpenOptions::new().write(true).open(&log.active.path).unwrap();

@@ -110,7 +110,8 @@ fn rename(names: &mut BTreeMap<PathBuf, FileId>, op: &Op) {
 /// directory and the last note before the crash.
 fn crash_everywhere(ops: &[Op], seed: u64, mut check: impl FnMut(&TempDir, u64)) {
     let mut random = SmallRng::seed_from_u64(seed);
-    let (mut disk, mut note) = (Disk::default(), 0);
+    let mut disk = Disk::default();
+    let mut note = 0;
     for op in ops {
         disk.play(op);
         if let Op::Note(what) = op {

@@ -117,7 +117,9 @@ pub(super) fn check(written: &Written, restored: &Restored<Payload>) {
 #[test]
 fn every_flipped_bit_is_repaired_or_known_to_be_beyond_repair() {
     let written = written();
-    let (mut amnesia, mut repaired, mut irrelevant) = (0, 0, 0);
+    let mut amnesia = 0;
+    let mut repaired = 0;
+    let mut irrelevant = 0;
     for (path, bytes) in &written.files {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         for bit in 0..bytes.len() * 8 {
@@ -334,7 +336,8 @@ fn one_flipped_bit_in_the_very_last_record_is_no_torn_write() {
     let entry = command(15, 4, b"nothing is behind this");
     log.append(None, std::slice::from_ref(&entry), 0).unwrap();
     log.sync().unwrap();
-    let (path, end) = (log.active.path.to_path_buf(), log.end);
+    let path = log.active.path.to_path_buf();
+    let end = log.end;
     drop(log);
     written.model.append(None, std::slice::from_ref(&entry), 0);
     let bytes = fs::read(&path).unwrap();
@@ -476,7 +479,8 @@ fn few_entries_stay_in_memory_while_the_log_is_read() {
     log.finish().unwrap();
     drop(log);
     let read = || {
-        let (mut taken, mut most) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut most = 0;
         let mut take = |entries: &mut Vec<Entry<Payload>>, commit| {
             most = most.max(entries.len());
             let due = entries.partition_point(|entry| entry.index <= commit);

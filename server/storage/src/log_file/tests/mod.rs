@@ -130,7 +130,8 @@ fn appended_entries_survive_restarts() {
     for seed in 0..12 {
         let mut random = SmallRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().unwrap();
-        let (mut model, mut term) = (Model::default(), 1);
+        let mut model = Model::default();
+        let mut term = 1;
         for _ in 0..6 {
             let after = random.random_range(0..=model.commit);
             let (mut log, recovered) = open(&dir, after);
@@ -308,7 +309,8 @@ fn after_a_failed_sync_nothing_is_accepted() {
 #[test]
 fn append_fails_without_a_new_segment_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
-    let (home, away) = (dir.path().join("log"), dir.path().join("away"));
+    let home = dir.path().join("log");
+    let away = dir.path().join("away");
     let (mut log, _) = LogFile::open(&home, SMALL, 0).unwrap();
     let mut model = Model::default();
     let mut append = |log: &mut LogFile| {

@@ -76,7 +76,8 @@ fn random_operations_match_the_model() {
         let mut random = SmallRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().unwrap();
         let options = LogOptions { segment_bytes: 2048, keep: seed % 3 == 0 };
-        let (mut state, mut term) = (Compacted::default(), 1);
+        let mut state = Compacted::default();
+        let mut term = 1;
         for _ in 0..6 {
             let after = random.random_range(state.checkpoint..=state.model.commit);
             let (mut log, recovered) = LogFile::open(dir.path(), options, after).unwrap();

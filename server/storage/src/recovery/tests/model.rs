@@ -141,7 +141,8 @@ proptest! {
         let term = true_term(index).unwrap_or(0);
         let checkpoint = if whole { checkpoint(index, term) } else { lost_checkpoint() };
         let scan = read(&history, &damaged, if whole { index } else { 0 });
-        let (certain, end) = (scan.hard_state_certain, scan.end);
+        let certain = scan.hard_state_certain;
+        let end = scan.end;
         let recovery = match decide(found(checkpoint, scan)) {
             Decision::Start(recovery) => *recovery,
             Decision::Amnesia(_) => {

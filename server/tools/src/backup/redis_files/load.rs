@@ -265,7 +265,10 @@ impl Loader {
         let script_scope = User::open().scope(b"default", &renames);
         let mut is_truncated = false;
         let read = || {
-            let (mut content, mut whole, mut bytes, mut is_last) = (Vec::new(), 0, 0, false);
+            let mut content = Vec::new();
+            let mut whole = 0;
+            let mut bytes = 0;
+            let mut is_last = false;
             while !is_last && (bytes < PART_BYTES || translator.is_in_multi) {
                 match aof::next_command(input) {
                     Ok(Some(mut words)) => {

@@ -231,7 +231,8 @@ impl Files for Bucket {
             }
             Err(error) => return Err(error),
         };
-        let (size, at) = (version.size, read.len() as u64);
+        let size = version.size;
+        let at = read.len() as u64;
         Ok((Box::new(Object { bucket: self.clone(), key, version, at, read }), size))
     }
 
@@ -391,7 +392,8 @@ fn error_in_listing(xml: &str) -> Option<String> {
 
 /// Removes the elements called `name` whose contents are not `wanted`.
 fn retain(mut xml: &str, name: &str, wanted: impl Fn(&str) -> bool) -> String {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let open = format!("<{name}>");
+    let close = format!("</{name}>");
     let mut kept = String::with_capacity(xml.len());
     while let Some((before, rest)) = xml.split_once(&open)
         && let Some((inner, rest)) = rest.split_once(&close)

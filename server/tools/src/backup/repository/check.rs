@@ -110,7 +110,8 @@ impl Repository {
 
 /// Describes the entries in `excerpts`, for example `the log has entries 1 to 10, then 21 to 30`.
 fn ranges(excerpts: &[&Excerpt]) -> String {
-    let (mut what, mut last) = ("the log has entries".to_owned(), None::<Index>);
+    let mut what = "the log has entries".to_owned();
+    let mut last = None::<Index>;
     for excerpt in excerpts {
         match last {
             Some(last) if excerpt.first <= last.saturating_add(1) => {}

@@ -120,7 +120,8 @@ fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
 /// Splits the files of a cluster into generations, oldest first. The result is never empty.
 fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Vec<Generation> {
     let empty = || Generation { cluster, number: None, backups: Vec::new(), excerpts: Vec::new() };
-    let (mut all, mut current) = (Vec::new(), empty());
+    let mut all = Vec::new();
+    let mut current = empty();
     for listed in backups {
         let mut earlier = current.backups.iter().filter_map(|one| one.about.as_ref().ok());
         if listed.about.as_ref().is_ok_and(|later| earlier.any(|one| contradicts(later, one))) {

@@ -44,7 +44,8 @@ impl Excerpt {
     fn of(name: &str) -> Option<Excerpt> {
         let (written_ms, cluster, rest) = begin_of(name)?;
         let (first, last) = rest.strip_prefix('-')?.strip_suffix(SUFFIX)?.split_once('-')?;
-        let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+        let first = first.parse().ok()?;
+        let last = last.parse().ok()?;
         let excerpt = Excerpt { first, last, written_ms, cluster };
         (0 < first && first <= last && last < Index::MAX && excerpt.name() == name)
             .then_some(excerpt)
@@ -230,8 +231,10 @@ impl KeptLog<'_> {
     /// excerpt is skipped if others contain its entries. An error is a [`KeystoreFileError`], and
     /// ends the iteration.
     pub fn entries(&self, to: Index) -> impl Iterator<Item = anyhow::Result<Entry<Payload>>> + '_ {
-        let (mut next, to) = (self.behind + 1, to.min(self.last));
-        let (mut excerpts, mut read) = (self.excerpts.iter(), Entries::new().into_iter());
+        let mut next = self.behind + 1;
+        let to = to.min(self.last);
+        let mut excerpts = self.excerpts.iter();
+        let mut read = Entries::new().into_iter();
         std::iter::from_fn(move || {
             let mut failed = None;
             while next <= to {

@@ -33,7 +33,8 @@ fn add(dir: &Path, index: Index, taken_ms: u64) -> anyhow::Result<Kept> {
 
 fn add_with_clock(dir: &Path, index: Index, clock_ms: u64, taken_ms: u64) -> anyhow::Result<Kept> {
     let mut keystore = Keystore::new(KeystoreLimits::default());
-    let (key, value) = (b"a".as_slice(), b"1".as_slice());
+    let key = b"a".as_slice();
+    let value = b"1".as_slice();
     let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime: 0, value };
     keystore.apply(index, &Command::write(clock_ms, None, Operation::Store(store)));
     let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
@@ -58,7 +59,8 @@ fn the_newest_backups_are_kept_and_those_of_others_left_alone() {
     let first = add_at(&dir, 1).unwrap();
     assert_eq!(first.name(), format!("20260301T120001Z-{CLUSTER}.backup"));
     let other = name(0, ClusterId(7));
-    let (dead, alive) = (name(1, CLUSTER) + UNFINISHED, name(9, CLUSTER) + UNFINISHED);
+    let dead = name(1, CLUSTER) + UNFINISHED;
+    let alive = name(9, CLUSTER) + UNFINISHED;
     for file in [&other, &dead, &alive] {
         fs::write(dir.join(file), "x").unwrap();
     }
@@ -138,8 +140,10 @@ fn a_wiped_cluster_with_the_same_id_removes_only_its_own_backups() {
 #[test]
 fn the_logs_of_two_generations_are_not_joined() {
     let dir = tempfile::tempdir().unwrap();
-    let (place, scratch) = (dir.path().join("place"), dir.path());
-    let (repository, log) = (open(&place), log(&dir.path().join("log"), 0));
+    let place = dir.path().join("place");
+    let scratch = dir.path();
+    let repository = open(&place);
+    let log = log(&dir.path().join("log"), 0);
     add_with_clock(&place, 3, NOON_MS, NOON_MS).unwrap();
     repository.ship(scratch, CLUSTER, &log.reader(), None, 5, NOON_MS + 1000).unwrap();
     add_with_clock(&place, 1, NOON_MS + 2000, NOON_MS + 2000).unwrap();
@@ -152,8 +156,10 @@ fn the_logs_of_two_generations_are_not_joined() {
 #[test]
 fn another_excerpt_stands_in_for_a_damaged_one() {
     let dir = tempfile::tempdir().unwrap();
-    let (place, scratch) = (dir.path().join("place"), dir.path());
-    let (repository, log) = (open(&place), log(&dir.path().join("log"), 0));
+    let place = dir.path().join("place");
+    let scratch = dir.path();
+    let repository = open(&place);
+    let log = log(&dir.path().join("log"), 0);
     for (shipped, commit) in [(0, 4), (4, 7), (4, 8), (8, 10)] {
         repository.ship(scratch, CLUSTER, &log.reader(), Some(shipped), commit, NOON_MS).unwrap();
     }
@@ -233,7 +239,8 @@ fn a_backup_is_not_continued_by_the_log_of_another_cluster() {
 #[test]
 fn the_log_beside_the_backups_has_each_committed_entry() {
     let dir = tempfile::tempdir().unwrap();
-    let (place, scratch) = (dir.path().join("place"), dir.path());
+    let place = dir.path().join("place");
+    let scratch = dir.path();
     let repository = open(&place);
     let ship = |log: &LogFile, shipped, commit| {
         repository.ship(scratch, CLUSTER, &log.reader(), shipped, commit, NOON_MS).unwrap()

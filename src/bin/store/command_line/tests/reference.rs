@@ -150,7 +150,8 @@ fn rows(program: &Command) -> Vec<Row<'_>> {
 }
 
 fn sections(program: &Command) -> String {
-    let (name, rows) = (program.get_name(), rows(program));
+    let name = program.get_name();
+    let rows = rows(program);
     let mut page = format!("\n## {name}\n");
     let global: Vec<_> =
         visible(program).map(|argument| Row { argument, commands: vec![] }).collect();
@@ -171,7 +172,9 @@ fn sections(program: &Command) -> String {
     let title = |commands: &[&str]| if commands.contains(&"addlb") { "nodes" } else { "servers" };
     for group in &groups {
         assert!(group.contains(&"addsrv"), "the options of {group:?} need a title");
-        let (title, commands, table) = (title(group), listed(group), table(of(group), false));
+        let title = title(group);
+        let commands = listed(group);
+        let table = table(of(group), false);
         page += &format!("\n### Options of {title}\n\nFor {commands}.\n{table}");
     }
     if !others.is_empty() {
@@ -186,7 +189,8 @@ fn sections(program: &Command) -> String {
         let links = groups.map(|it| format!("the [options of {0}](#options-of-{0})", title(it)));
         let also = shared.chain(links).collect::<Vec<_>>().join(", ").replace(", the", ",\nthe");
         let also = if also.is_empty() { also } else { format!("\nAlso takes {also}.") };
-        let (usage, table) = (usage(command), table(of(&[own]), false));
+        let usage = usage(command);
+        let table = table(of(&[own]), false);
         let usage = if usage == own { String::new() } else { format!("`{usage}`: ") };
         page += &format!("\n### {name} {own}\n\n{usage}{about}.{also}\n{table}");
     }

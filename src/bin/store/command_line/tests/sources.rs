@@ -101,7 +101,8 @@ fn file_edits_change_only_addresses_not_given_as_flags() {
 
 #[test]
 fn every_option_of_a_node_has_a_variable_and_a_key() {
-    let (host, definition) = (Host::with(""), Cli::command());
+    let host = Host::with("");
+    let definition = Cli::command();
     for (command, table) in [("addsrv", "server"), ("addlb", "lb")] {
         let options = definition.find_subcommand(command).unwrap().get_arguments();
         let options: Vec<_> = options
@@ -200,7 +201,8 @@ fn config_file_errors_name_the_line() {
 fn up_gives_the_ports_in_the_file_to_the_load_balancer() {
     let host =
         Host::with("http = 9\nlog-slow = '1s'\n[lb]\npolicy = 'round-robin'\n[server]\nkeep = 1");
-    let (typed, none) = (host.typed("up --config FILE"), Record::default());
+    let typed = host.typed("up --config FILE");
+    let none = Record::default();
     let (lb, _) =
         recorded(&typed.for_node(NodeKind::LoadBalancer, true), &none, NodeKind::LoadBalancer);
     assert_eq!(values(&lb.config().unwrap()), "http=9 log_slow=1s policy=round-robin");

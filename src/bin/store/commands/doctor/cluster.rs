@@ -152,7 +152,8 @@ impl Clock {
         let cluster_ahead_ms = number("clock_behind_ms").map(|it| it.saturating_sub(own_ahead_ms));
         let ahead_ms = number("time").map_or(0, |time_s| {
             let from = time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
-            let (late, early) = (from - answered_ms.cast_signed(), from - sent_ms.cast_signed());
+            let late = from - answered_ms.cast_signed();
+            let early = from - sent_ms.cast_signed();
             late.max(0) + early.saturating_add(999).min(0)
         });
         Clock { ahead_ms }

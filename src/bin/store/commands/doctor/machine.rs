@@ -55,7 +55,8 @@ pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
     if nodes.is_empty() {
         return vec![default_ports()];
     }
-    let (mut free, mut findings) = (Vec::new(), Vec::new());
+    let mut free = Vec::new();
+    let mut findings = Vec::new();
     for known in nodes.iter().filter(|known| known.pid.is_none()) {
         let (Some(settings), name) = (&known.settings, known.node.name.as_str()) else { continue };
         let place = ListenAddresses::at(settings.client(), settings.peer());

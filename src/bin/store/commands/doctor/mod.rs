@@ -71,7 +71,8 @@ impl From<health::Finding> for Finding {
 
 impl Finding {
     fn ok(about: &str, what: impl Into<String>) -> Finding {
-        let (about, what) = (about.to_owned(), what.into());
+        let about = about.to_owned();
+        let what = what.into();
         Finding { about, state: Grade::Ok, what, advice: None, id: None }
     }
 
@@ -141,7 +142,8 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
 
 /// Returns the nodes in the data directory, and a problem for each node whose settings are damaged.
 fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
-    let (mut nodes, mut findings) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut findings = Vec::new();
     for node in data_dir.nodes()? {
         let settings = node.settings().unwrap_or_else(|failure| {
             findings.push(Finding::failed(&node.name, failure.message));

@@ -172,12 +172,14 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
     for known in nodes {
         match &known.settings {
             Some(Settings::LoadBalancer(lb)) => {
-                let (name, client) = (known.node.name.clone(), Some(lb.client));
+                let name = known.node.name.clone();
+                let client = Some(lb.client);
                 targets.insert(lb.server, Target { name, is_lb: true, client });
             }
             Some(Settings::Server(server)) => {
                 for lb in &server.lbs {
-                    let (name, peer) = (lb.to_string(), lb.clone().looked_up().address());
+                    let name = lb.to_string();
+                    let peer = lb.clone().looked_up().address();
                     targets.entry(peer).or_insert(Target { name, is_lb: true, client: None });
                 }
             }
@@ -186,11 +188,13 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
     }
     let Some(status) = status else { return targets };
     if let Some(lb) = &status.lb {
-        let (name, client) = (lb.name.clone(), Some(lb.client));
+        let name = lb.name.clone();
+        let client = Some(lb.client);
         targets.insert(lb.peer, Target { name, is_lb: true, client });
     }
     for (name, server) in status.servers.iter().filter(|(_, server)| server.state.is_live()) {
-        let (name, client) = (name.clone(), Some(server.client));
+        let name = name.clone();
+        let client = Some(server.client);
         targets.insert(server.peer, Target { name, is_lb: false, client });
     }
     targets
@@ -236,7 +240,8 @@ async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
     let node = client::Cluster::with_servers(vec![client], options);
     // Leave the first request out of the measurement, because it includes connecting.
     node.stats("").await?;
-    let (sent_ms, began) = (unix_ms(), Instant::now());
+    let sent_ms = unix_ms();
+    let began = Instant::now();
     let stats = node.stats("").await?;
     let took = began.elapsed();
     Ok((took, Clock::of(&stats, sent_ms, unix_ms())))

@@ -177,7 +177,8 @@ fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
 
 /// Returns a callback that adds a number of finished items to the total shown by `progress`.
 fn counter(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<> {
-    let (progress, done) = (progress.clone(), Arc::new(AtomicU64::new(0)));
+    let progress = progress.clone();
+    let done = Arc::new(AtomicU64::new(0));
     move |more| {
         let done = done.fetch_add(more, Ordering::Relaxed) + more;
         progress.show(done, done);

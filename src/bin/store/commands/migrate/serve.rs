@@ -37,7 +37,8 @@ pub(super) fn run(
     open_files::raise_limit().map_err(Failure::usage)?;
     let lb = lbs[0];
     wait_for(async {
-        let (from, is_by_tls) = (from.addresses.clone(), source.is_by_tls());
+        let from = from.addresses.clone();
+        let is_by_tls = source.is_by_tls();
         let migration = Migration::with_source_access(from, source, lbs, access::access()).await;
         let migration = Arc::new(migration.map_err(Failure::refused)?);
         let listener = TcpListener::bind(at).await;
@@ -87,7 +88,8 @@ async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> Command
 
 /// Keeps copying until the operator has switched the clients.
 async fn until_switched(migration: &Migration) -> CommandResult {
-    let (mut enter, mut known) = (listen_for_enter(), BTreeSet::new());
+    let mut enter = listen_for_enter();
+    let mut known = BTreeSet::new();
     let mut knows_of_evictions = false;
     loop {
         match timeout(COPY_EVERY, enter.recv()).await {

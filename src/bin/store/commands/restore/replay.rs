@@ -64,7 +64,8 @@ impl Outcome {
                 _ => format!("there is no log after entry {index}, so later writes are unknown"),
             });
         }
-        let (lacks, at) = (self.lacks.join("; "), time::shown(state.keystore.stamp().unix_ms()));
+        let lacks = self.lacks.join("; ");
+        let at = time::shown(state.keystore.stamp().unix_ms());
         if args.allow_older {
             complain!("store: this is older than {wanted}, as --allow-older permits: {lacks}");
             return Ok(());

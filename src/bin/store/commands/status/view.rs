@@ -279,7 +279,8 @@ pub(super) mod tests {
 
     #[test]
     fn json_has_rates() {
-        let (before, now) = (view(&[report(2, 5)]), view(&[report(2, 25)]));
+        let before = view(&[report(2, 5)]);
+        let now = view(&[report(2, 25)]);
         let now = View { at: before.at + Duration::from_secs(2), ..now };
         let json = now.to_json(Some(&before));
         let server = &json["servers"]["srv-2"];

@@ -131,7 +131,8 @@ impl Terminal {
             format!("{style}{line}{style:#}{}", Clear(ClearType::UntilNewLine))
         };
         let rows: Vec<_> = screen.lines(width.into(), height.into()).iter().map(draw).collect();
-        let (top, rest) = (MoveTo(0, 0), Clear(ClearType::FromCursorDown));
+        let top = MoveTo(0, 0);
+        let rest = Clear(ClearType::FromCursorDown);
         execute!(io::stdout(), Print(format!("{top}{}{rest}", rows.join("\r\n"))))
     }
 }

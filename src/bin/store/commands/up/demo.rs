@@ -109,7 +109,8 @@ async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     times.sort_unstable();
-    let (requests, median) = (times.len(), times[times.len() / 2]);
+    let requests = times.len();
+    let median = times[times.len() / 2];
     Ok(ClientRecord { requests, median, longest: times[requests - 1] })
 }
 

@@ -174,7 +174,8 @@ fn check_address_unchanged(
     settings: &LbSettings,
 ) -> CommandResult {
     let port = |asked: Option<u16>| asked.filter(|port| *port != 0).map(|port| port.to_string());
-    let (client, server) = (settings.client, settings.server);
+    let client = settings.client;
+    let server = settings.server;
     for (asked, is, option) in [
         (options.given(IP).map(|ip| ip.to_string()), client.ip().to_string(), "--ip"),
         (port(options.given(CPORT)), client.port().to_string(), "--cport"),

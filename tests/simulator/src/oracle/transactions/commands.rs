@@ -124,7 +124,8 @@ impl Store {
             }
             Command::Delete(key) => Value::Integer(self.items.remove(key).is_some().into()),
             Command::Expire(key, ms) => {
-                let (deadline_ms, index) = (Some(self.deadline_in(*ms)), self.revision + 1);
+                let deadline_ms = Some(self.deadline_in(*ms));
+                let index = self.revision + 1;
                 let item = self.items.get_mut(key);
                 let found = item.map(|item| (item.deadline_ms, item.index) = (deadline_ms, index));
                 Value::Integer(found.is_some().into())
@@ -188,7 +189,8 @@ impl Store {
     }
 
     fn collection(&mut self, key: Key, verb: &Verb) -> Reply {
-        let (item_type, second) = (verb.item_type(), verb.second_key());
+        let item_type = verb.item_type();
+        let second = verb.second_key();
         if self.is_older && item_type != ItemType::Hash {
             return Err(LIMIT);
         }
@@ -334,7 +336,8 @@ impl Store {
     }
 
     fn put(&mut self, key: Key, item: Item) {
-        let (index, marks) = (self.revision + 1, Marks::default());
+        let index = self.revision + 1;
+        let marks = Marks::default();
         self.items.insert(key, Item { cas: NEW, stored: None, index, marks, ..item });
         self.stored.insert(key);
     }

@@ -136,13 +136,16 @@ impl Entry {
         model: &Model,
         clock_ms: u64,
     ) -> Option<Self> {
-        let (index, mut items) = (model.applied, model.items.clone());
+        let index = model.applied;
+        let mut items = model.items.clone();
         let flushed: BTreeSet<Db> = effects.flushed().collect();
         items.retain(|key, item| !flushed.contains(&db_of(*key)) || item.is_lock(*key));
         if let Some(swap) = effects.swap() {
             items = swapped(items, swap);
         }
-        let (mut changed, mut tokens, mut held) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut changed = BTreeSet::new();
+        let mut tokens = Vec::new();
+        let mut held = Vec::new();
         for effect in effects.iter() {
             // The model has no messages, and no counts of subscribers. Those use up tokens, though.
             if effect.db == CHANNELS_DB {
@@ -154,7 +157,8 @@ impl Entry {
                 continue;
             }
             let key = key_of_effect(&effect)?;
-            let (old, deadline) = (items.remove(&key), |ms: u64| (ms > 0).then_some(ms));
+            let old = items.remove(&key);
+            let deadline = |ms: u64| (ms > 0).then_some(ms);
             let mut stamped = |item: Item, token: u32, ms: u64| {
                 let cas = model.cas + u64::from(token);
                 tokens.extend(is_final(&effect).then_some(cas));
@@ -217,7 +221,8 @@ impl Entry {
         };
         let mut keys = store.items.keys().chain(self.items.keys());
         if let Some(key) = keys.find(|key| logged(key).as_ref() != store.items.get(key)) {
-            let (logged, meant) = (logged(key), store.items.get(key));
+            let logged = logged(key);
+            let meant = store.items.get(key);
             return fail(WHOLE, format!(" leaves {logged:?} under k{key}, not {meant:?}"));
         }
         if store.is_older && self.items.values().any(Item::is_tree) {

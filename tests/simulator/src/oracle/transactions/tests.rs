@@ -26,7 +26,8 @@ struct Story {
 impl Story {
     /// Adds a transaction with its reply. One with changes gets an entry; `None` removes a key.
     fn add(&mut self, transaction: Transaction, reply: &Reply, changes: &[(Key, Option<&str>)]) {
-        let (number, mut encoded) = (self.history.ops.len() as u64, Vec::new());
+        let number = self.history.ops.len() as u64;
+        let mut encoded = Vec::new();
         reply.encode(&mut encoded);
         if !changes.is_empty() {
             let body = Body::Command(self.payload(&encoded, changes));
@@ -47,10 +48,12 @@ impl Story {
     }
 
     fn payload(&self, reply: &[u8], changes: &[(Key, Option<&str>)]) -> Payload {
-        let (mut packed, mut bytes) = (Vec::new(), BytesMut::new());
+        let mut packed = Vec::new();
+        let mut bytes = BytesMut::new();
         for (token, (key, value)) in (1..).zip(changes) {
             let edit = value.map_or(Edit::Remove, |value| {
-                let (item_type, middle) = (ItemType::String, value.as_bytes());
+                let item_type = ItemType::String;
+                let middle = value.as_bytes();
                 Edit::Put(Put {
                     deadline_ms: 0,
                     item_type,
@@ -79,7 +82,8 @@ impl Story {
         changes: &[(Key, Option<&str>)],
     ) {
         let number = self.history.ops.len() as OpId;
-        let (mut then, mut replies) = (vec![Command::Echo(number)], vec![Reply::Bulk(tag(number))]);
+        let mut then = vec![Command::Echo(number)];
+        let mut replies = vec![Reply::Bulk(tag(number))];
         then.extend(commands.iter().map(|(command, _)| command.clone()));
         replies.extend(commands.iter().map(|(_, reply)| Reply::Integer(*reply)));
         let exec =
@@ -91,7 +95,8 @@ impl Story {
     fn transfer(&mut self, sum: i64, changes: usize) {
         let [from, to, ..] = ACCOUNTS;
         let commands = [(Command::Increment(from, -5), -sum), (Command::Increment(to, 5), sum)];
-        let (debit, credit) = ((-sum).to_string(), sum.to_string());
+        let debit = (-sum).to_string();
+        let credit = sum.to_string();
         self.exec(&[], &commands, &[(from, Some(&*debit)), (to, Some(&*credit))][..changes]);
     }
 

@@ -40,7 +40,8 @@ impl Change {
     pub(super) fn set(id: EventId, key: Key, item: &Item, offset_ms: u64) -> Self {
         let Item { item_type, flags, cas, .. } = *item;
         let deadline_ms = item.deadline_ms.map_or(0, |ms| ms.saturating_sub(offset_ms).max(1));
-        let (kind, db) = (EventKind::Set, db_of(key));
+        let kind = EventKind::Set;
+        let db = db_of(key);
         let head = Event {
             id,
             kind,
@@ -254,6 +255,7 @@ impl Changes {
 
 /// An event without an item.
 fn removal(kind: EventKind, db: Db, key: Bytes) -> Change {
-    let (head, value) = (Event::new(kind, db as u8, b""), Bytes::new());
+    let head = Event::new(kind, db as u8, b"");
+    let value = Bytes::new();
     Change { head, db, key, value, due_ms: None, may_be_deferred: false, may_have_chunks: false }
 }

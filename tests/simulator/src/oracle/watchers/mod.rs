@@ -79,11 +79,14 @@ pub(super) fn check(
     versions: &Versions,
     acknowledged: &Known,
 ) -> Result<(), Violation> {
-    let (record, watched) = (&history.watched, Known::default());
+    let record = &history.watched;
+    let watched = Known::default();
     let mut judge = Judge { history, record, changes, versions, acknowledged, watched };
     for step in &record.steps {
         judge.step(step).map_err(|(rule, how)| {
-            let (watcher, from, to) = (step.watcher, step.call.at / 1000, step.ret.at / 1000);
+            let watcher = step.watcher;
+            let from = step.call.at / 1000;
+            let to = step.ret.at / 1000;
             let asked = match &step.told {
                 Told::Polled(poll, _) | Told::TooOld(poll, _) => format!("{poll:?}"),
                 Told::Page(list, _) => format!("{list:?}"),
@@ -195,8 +198,8 @@ impl Judge<'_> {
 
     fn page(&self, step: &Step, list: &ListItems, page: &Page) -> Verdict {
         const RULE: &str = "a listing has the items of its revision";
-        let (id, offset_ms) =
-            (EventId::end_of(page.revision), self.changes.offset_at(page.revision));
+        let id = EventId::end_of(page.revision);
+        let offset_ms = self.changes.offset_at(page.revision);
         let is_whole = page.revision <= step.ret.applied && !page.has_more;
         require(is_whole, RULE, || format!("it is as of {id}; has more: {}", page.has_more))?;
         let is_wanted = |key| {
@@ -248,7 +251,8 @@ impl Judge<'_> {
         gap: &'static str,
     ) -> Verdict {
         loop {
-            let (told, meant) = (told.next(), changes.next().map(Change::event));
+            let told = told.next();
+            let meant = changes.next().map(Change::event);
             let told =
                 told.map(|event| match self.record.may_rot && event.deadline_ms > ROTTEN_MS {
                     true => Event { deadline_ms: 0, ..event },
@@ -276,7 +280,8 @@ fn words(event: Option<Event<'_>>) -> String {
     let Some(Event { id, kind, db, key, flags, cas, deadline_ms, value, .. }) = event else {
         return "nothing".to_owned();
     };
-    let (key, value) = (key.escape_ascii(), value[..value.len().min(24)].escape_ascii());
+    let key = key.escape_ascii();
+    let value = value[..value.len().min(24)].escape_ascii();
     format!(
         "{id} {} {db}:{key} = {value} (flags {flags}, cas {cas}, until {deadline_ms})",
         kind.name()

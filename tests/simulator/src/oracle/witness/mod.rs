@@ -269,7 +269,8 @@ impl Replay<'_> {
             return Err(phantom());
         }
         self.take_place(number, index)?;
-        let (cas, old) = (self.model.cas, self.model.items.get(key).cloned());
+        let cas = self.model.cas;
+        let old = self.model.items.get(key).cloned();
         let reply = self.model.apply(number, *key, write, command.stamp());
         self.changes.wrote((*key, write), old.as_ref(), &self.model.items);
         if self.model.cas > cas {
@@ -355,7 +356,8 @@ impl Replay<'_> {
             is_in_time && op.call < moment && op.ret.is_none_or(|ret| ret > moment)
         };
         let mut fitting = (0..waiting.len()).filter(fits);
-        let (first, second) = (fitting.next()?, fitting.next());
+        let first = fitting.next()?;
+        let second = fitting.next();
         self.doubtful.extend(second.map(|_| index));
         Some(waiting.remove(second.filter(|_| self.late == Some(index)).unwrap_or(first)))
     }

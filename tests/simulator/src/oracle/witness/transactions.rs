@@ -29,7 +29,8 @@ impl Replay<'_> {
         (command, effects): (&Command<'_>, &Effects<'_>),
     ) -> Result<(), Violation> {
         let phantom = || {
-            let (reply, changes) = (Value::decode(effects.reply), Vec::from_iter(effects.iter()));
+            let reply = Value::decode(effects.reply);
+            let changes = Vec::from_iter(effects.iter());
             let what = format!("entry {index} has the reply {reply:?} and the changes {changes:?}");
             Violation::new("an entry that nobody asked for", what)
         };

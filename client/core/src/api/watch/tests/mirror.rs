@@ -15,7 +15,8 @@ async fn until(is_so: impl Fn() -> bool) {
 async fn mirror_never_shows_partial_transaction() {
     let script = Script::new([page(&[("ka", "1"), ("kb", "1")], 10, false)]);
     let mut mirror = cluster_of(&script).mirror("k").await.unwrap();
-    let (first, mut other) = (mirror.snapshot(), mirror.clone());
+    let first = mirror.snapshot();
+    let mut other = mirror.clone();
     script.answer([part(&[set("11-0", "ka", "2")], "11-0")]);
     until(|| script.asked().len() == 2).await;
     assert_eq!(shown(&mirror.snapshot()), "10: ka=1 kb=1");

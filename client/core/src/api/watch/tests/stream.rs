@@ -113,7 +113,8 @@ async fn next_is_cancel_safe() {
     let answer = |place: &String| polled(&[set(&format!("{place}-0"), "k", "")], place);
     let script = Script::new(places.iter().map(answer));
     let mut watch = cluster_of(&script).watch("k", WatchOptions::now()).await.unwrap();
-    let (mut seen, mut cancelled) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut cancelled = 0;
     while seen.len() < places.len() {
         tokio::select! {
             biased;
@@ -131,9 +132,10 @@ async fn next_is_cancel_safe() {
 async fn unpolled_watch_does_not_block_other_requests() {
     clock::start();
     let script = Script::new([Act::Close]);
-    let (servers, store) = (Arc::new(Mutex::new(vec![script.fake.address])), Fake::store());
-    let (named, (looks_up, mut lookups)) =
-        (servers.clone(), tokio::sync::mpsc::unbounded_channel());
+    let servers = Arc::new(Mutex::new(vec![script.fake.address]));
+    let store = Fake::store();
+    let named = servers.clone();
+    let (looks_up, mut lookups) = tokio::sync::mpsc::unbounded_channel();
     let lb = Fake::start(move |_, _| {
         let server = named.lock().unwrap()[0];
         let _ = looks_up.send(());

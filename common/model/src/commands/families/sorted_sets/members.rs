@@ -73,7 +73,8 @@ impl AddOptions {
     /// Adds `members` to the sorted set at `key`.
     pub(crate) fn add(self, draft: &mut Draft<'_>, key: &Bytes, members: &[Scored<'_>]) -> Answer {
         let mut set = draft.open::<SortedSet>(key)?;
-        let (mut count, mut last) = (0, None);
+        let mut count = 0;
+        let mut last = None;
         for &(member, given) in members {
             draft.check_elements(&[member])?;
             draft.spend(2 * set.lookup_bytes(member))?;

@@ -105,7 +105,8 @@ impl<'a> Query<'a> {
     fn parse(words: &'a [Bytes], fixed: Option<(By, bool)>, stores: bool) -> Result<Self, Reply> {
         let [first, second, options @ ..] = words else { return Err(SYNTAX_ERROR) };
         let (mut by, mut is_reversed) = fixed.unzip();
-        let (mut offset, mut count) = (0, -1);
+        let mut offset = 0;
+        let mut count = -1;
         let mut has_scores = false;
         let mut options = options;
         while let Some(name) = options.split_off_first() {

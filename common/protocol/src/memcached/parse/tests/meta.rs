@@ -33,7 +33,9 @@ fn mg_is_a_write_only_with_modifying_flags() {
     let refresh = Refresh { recache: Some(30), ..Refresh::of(key.clone()) };
     assert_eq!(write("mg k v R30\r\n"), (Operation::Refresh(refresh), " v R30".to_owned()));
     for (line, vivify) in [("mg k N-1 T5 E9\r\n", 5), ("mg k T5 E9 N-1\r\n", -1)] {
-        let (vivify, exptime, cas) = (Some(vivify), Some(5), Some(9));
+        let vivify = Some(vivify);
+        let exptime = Some(5);
+        let cas = Some(9);
         let refresh = Refresh { vivify, exptime, cas, ..Refresh::of(key.clone()) };
         assert_eq!(write(line).0, Operation::Refresh(refresh), "{line}");
     }
@@ -48,7 +50,8 @@ fn value_after_an_overlong_key_is_skipped() {
 
 #[test]
 fn flags_become_the_terms_of_a_write() {
-    let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"hi"));
+    let key = Bytes::from_static(b"k");
+    let value = Bytes::from_static(b"hi");
     let set = |verb, flags, exptime| {
         Plain::Store(Store { verb, key: key.clone(), flags, exptime, value: value.clone() })
     };

@@ -329,7 +329,8 @@ fn each_write_gets_the_ids_of_its_own_token() {
             }
         }
         let named = |sequence, done_below, again| Some((sequence, done_below, again));
-        let (first, last) = (named(2, 1, false), named(4, 4, false));
+        let first = named(2, 1, false);
+        let last = named(4, 4, false);
         // The write with the invalid block is refused, but still has its sequence number.
         let expected = [first, None, named(3, 1, true), None, last, named(5, 4, false), None];
         assert_eq!(found, expected);

@@ -21,7 +21,8 @@ fn gets(count: usize) -> bytes::Bytes {
 #[test]
 fn a_transaction_with_a_write_id_gets_an_entry_even_if_it_only_reads() {
     for (token, kind, sequence) in [("", Kind::Read, None), (" @f.7.1", Kind::Write, Some(7))] {
-        let (mut parser, bytes) = (Parser::new(MAX_VALUE_BYTES), txn(&gets(2), token));
+        let mut parser = Parser::new(MAX_VALUE_BYTES);
+        let bytes = txn(&gets(2), token);
         let Parsed::Request(request) = parser.next(&mut bytes[..].into()) else { panic!() };
         let transaction = request.transaction().unwrap();
         assert_eq!((transaction.body(), transaction.form), (&gets(2), ReplyForm::Packed));

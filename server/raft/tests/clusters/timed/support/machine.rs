@@ -128,7 +128,8 @@ impl World {
             self.schedule(10_000, node, Work::Sync);
             return;
         }
-        let (now, merge) = (self.now, self.dice.chance(500));
+        let now = self.now;
+        let merge = self.dice.chance(500);
         let machine = self.machines.get_mut(&node).unwrap();
         let count = if merge { machine.batches.len() } else { 1 };
         let mut mark = None;

@@ -366,7 +366,8 @@ fn moved_member_address_is_updated_unless_directory_is_a_copy() {
     let (mut driver, mut actions) = leader();
     let members = Members::new(DEAD_AFTER);
     let incarnation = |count, nonce| Incarnation { count, nonce };
-    let (noted, info) = (incarnation(5, 1), driver.process().info.clone());
+    let noted = incarnation(5, 1);
+    let info = driver.process().info.clone();
     let info = MemberInfo { folder: FolderId(2), incarnation: Some(noted), ..info };
     let _ = members.admit(&mut driver, NOW, &info, &[noted]);
     settle(&mut driver, &mut actions);
@@ -420,7 +421,8 @@ fn leader_tracks_acknowledged_log_positions() {
     let mut members = Members::new(DEAD_AFTER);
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
-    let (peer, status) = (NodeId(2), driver.node().status());
+    let peer = NodeId(2);
+    let status = driver.node().status();
     let at = |index| Reached { term: status.term, log_term: status.term, index };
     assert_eq!(reached(&driver), at(status.last_index));
     assert_eq!(members.acknowledged(&driver, peer), None, "it has said nothing in this leadership");

@@ -284,7 +284,9 @@ impl Cluster {
             membership: (*status.membership).clone(),
         };
         let message = Message::SnapshotChunk { meta, offset: 0, data: vec![0; 10], done: false };
-        let (from, to, term) = (NodeId(from), NodeId(to), status.term);
+        let from = NodeId(from);
+        let to = NodeId(to);
+        let term = status.term;
         let server = self.server(to.0);
         server.driver.handle_message(now, Envelope { from, to, term, message });
         server.driver.poll_actions(now, &mut server.actions, |_, _| {});

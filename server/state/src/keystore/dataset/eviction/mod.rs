@@ -152,7 +152,9 @@ impl Eviction {
         let mut sample = sample::collect(data, self, order, needed, wanted_bytes, stored);
         keep_lowest(&mut sample, percent, needed);
         let Sample { candidates, cursor, examined, is_exhaustive, has_wrapped } = sample;
-        let (mut keys, mut chosen, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut chosen = Vec::new();
+        let mut bytes = 0;
         for candidate in candidates {
             if bytes >= needed && bytes + candidate.bytes > at_most {
                 break;

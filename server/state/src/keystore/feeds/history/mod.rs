@@ -249,7 +249,8 @@ impl History {
         }
         if !events.is_empty() {
             self.sealed_bytes += events.len() as u64;
-            let (last, end) = (self.newest, self.sealed_bytes);
+            let last = self.newest;
+            let end = self.sealed_bytes;
             self.sealed.push_back(Segment { events: events.into(), last, end });
         }
     }
@@ -420,9 +421,11 @@ impl History {
     pub(crate) fn summary(&self, table: &Table, db: u8, prefix: &[u8]) -> HistorySummary {
         let prefixes = vec![Bytes::copy_from_slice(prefix)];
         let poll = EventsPoll { db, prefixes, ..EventsPoll::default() };
-        let (oldest, newest) = (self.oldest_for(&poll), self.newest);
+        let oldest = self.oldest_for(&poll);
+        let newest = self.newest;
         let mut summary = HistorySummary { oldest, newest, ..HistorySummary::default() };
-        let (mut first, mut last) = (None, None);
+        let mut first = None;
+        let mut last = None;
         let from = self.position_before(DEFAULT_HISTORY_BYTES).max(oldest);
         for event in self.pieces_after(from).flat_map(Events) {
             summary.examined += 1;
@@ -454,7 +457,9 @@ impl History {
         }
         let mut excerpt =
             Excerpt { encoded: Vec::new(), through: position, is_last: false, examined: 0 };
-        let (mut count, mut is_expiry, mut wanted_revision) = (0, false, 0);
+        let mut count = 0;
+        let mut is_expiry = false;
+        let mut wanted_revision = 0;
         let most = if poll.count == 0 { u32::MAX } else { poll.count };
         for event in self.events_after(position)? {
             let Excerpt { encoded, through, examined, .. } = &mut excerpt;

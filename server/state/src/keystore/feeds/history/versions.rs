@@ -89,7 +89,8 @@ impl Versions {
 
     /// Adds a complete tree as a version. Returns the number of bytes copied.
     fn insert_tree(&mut self, token: u64, tree: &Tree) -> usize {
-        let (key, bytes) = (token.to_be_bytes(), tree.totals().bytes);
+        let key = token.to_be_bytes();
+        let bytes = tree.totals().bytes;
         if bytes < MIN_SHARED_BYTES {
             return self.insert(token, &parts_of(tree));
         }
@@ -130,7 +131,8 @@ impl Versions {
 
     /// Iterates over all versions as packed entries in key order, in pieces.
     pub(super) fn pieces(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
-        let (mut leaves, mut leaf) = (self.copied.pieces(), Entries::default());
+        let mut leaves = self.copied.pieces();
+        let mut leaf = Entries::default();
         let mut shared = self.shared.iter().peekable();
         std::iter::from_fn(move || {
             if leaf.0.is_empty() {
@@ -256,7 +258,8 @@ impl History {
         next: Option<ItemRef<'_>>,
         token: u64,
     ) -> usize {
-        let (old, splices) = (old.view(), std::mem::take(&mut self.versions.expected));
+        let old = old.view();
+        let splices = std::mem::take(&mut self.versions.expected);
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
         // A memcached client may reuse the old token for a new value, which is always contiguous.
         let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
@@ -338,7 +341,8 @@ impl History {
             if let Some(tree) = &mut tree {
                 Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
             } else {
-                let (front, back) = (take_length(&mut undo)?, take_length(&mut undo)?);
+                let front = take_length(&mut undo)?;
+                let back = take_length(&mut undo)?;
                 let end = packed.len().checked_sub(back).filter(|end| front <= *end)?;
                 packed.splice(front..end, undo.iter().copied());
             }
@@ -363,12 +367,14 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
             version.extend_from_slice(&old.value[front..old.value.len() - back]);
         }
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
-            let (mut tree, mut undoings) = (tree.clone(), Vec::new());
+            let mut tree = tree.clone();
+            let mut undoings = Vec::new();
             // Apply splices lazily: a splice that ends before the unapplied ones finds the same
             // entries without them.
             let mut unapplied: Vec<Splice<'_>> = Vec::new();
             for splice @ Splice { at, removed, inserted } in splices {
-                let (end, mut lost) = (at.saturating_add(removed), Vec::new());
+                let end = at.saturating_add(removed);
+                let mut lost = Vec::new();
                 if unapplied.last().is_some_and(|last| end > last.at) {
                     unapplied.drain(..).for_each(|it| tree.apply(it, &mut Remains::default()));
                 }
@@ -393,7 +399,8 @@ mod tests {
 
     #[test]
     fn shared_trees_are_saved_and_dropped_in_the_order_of_their_tokens() {
-        let (mut versions, mut copies) = (Versions::default(), Versions::default());
+        let mut versions = Versions::default();
+        let mut copies = Versions::default();
         for number in 0..150_u64 {
             let is_large = number % 7 < 2;
             let tree = Chunks::tree_of(&vec![number as u8; if is_large { 20_000 } else { 300 }]);

@@ -77,7 +77,8 @@ fn log_text(dir: &Path, options: PrintOptions) -> String {
 
 fn keystore_text(dir: &Path) -> String {
     let mut out = Vec::new();
-    let (keystore_file, log_file) = (dir.join("keystore-file"), dir.join("log-file"));
+    let keystore_file = dir.join("keystore-file");
+    let log_file = dir.join("log-file");
     let all = ItemOptions::default();
     print_keystore_file(&keystore_file, &log_file, &mut out, &all).unwrap();
     String::from_utf8(out).unwrap()
@@ -131,7 +132,8 @@ fn the_keystore_is_the_checkpoint_and_the_log_behind_it() {
 #[test]
 fn missing_log_error_names_the_path() {
     let dir = tempfile::tempdir().unwrap();
-    let (log_file, options) = (dir.path().join("log-file"), PrintOptions::default());
+    let log_file = dir.path().join("log-file");
+    let options = PrintOptions::default();
     let error = print_log_file(&log_file, &mut Vec::new(), options).unwrap_err();
     assert!(error.to_string().contains("log-file"), "{error}");
 }
@@ -202,7 +204,8 @@ fn a_swap_has_a_line_for_each_database() {
 
 /// Prints an entry with these effects as text and as JSON.
 fn printed(flushes: &[Db], effects: &[Effect<'_>], all: bool) -> [String; 2] {
-    let (mut changes, mut bytes) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut bytes = Vec::new();
     effects.iter().for_each(|effect| effect.encode(&mut changes));
     let flushes: OwnedFlushes = flushes.iter().copied().collect();
     let action = Action::Effects(Effects {

@@ -47,9 +47,12 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
 
 /// Returns the placement and the databases of the pool named `wanted`, or of all pools.
 fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
-    let (mut chosen, mut others, mut names) = (Vec::new(), Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut others = Vec::new();
+    let mut names = Vec::new();
     for (name, settings) in read_yaml(text)? {
-        let (pool, shown) = (pool(&settings), format!("`{}`", name.escape_debug()));
+        let pool = pool(&settings);
+        let shown = format!("`{}`", name.escape_debug());
         if wanted.is_none_or(|wanted| wanted == name) {
             chosen.push(pool.map_err(|why| format!("pool {shown}: {why}"))?);
         } else {
@@ -80,7 +83,8 @@ impl Pool {
     /// Returns whether rebalancing this pool would move items away from where `other` looks for
     /// them.
     fn contradicts(&self, other: &Pool) -> bool {
-        let (ours, theirs) = (&self.placement, &other.placement);
+        let ours = &self.placement;
+        let theirs = &other.placement;
         let is_shared = |one: &Server| theirs.servers.iter().any(|it| it.address == one.address);
         self.db == other.db && ours != theirs && ours.servers.iter().any(is_shared)
     }
@@ -88,7 +92,10 @@ impl Pool {
 
 fn pool(settings: &[Setting]) -> Result<Pool, String> {
     let mut placement = Placement { hash: Hash::Fnv1a64, tag: None, servers: Vec::new() };
-    let (mut db, mut is_redis, mut has_password, mut seen) = (0, false, false, BTreeSet::new());
+    let mut db = 0;
+    let mut is_redis = false;
+    let mut has_password = false;
+    let mut seen = BTreeSet::new();
     for Setting { name, values, line } in settings {
         let wrong = |why: &str| format!("line {line}: `{}` {why}", name.escape_debug());
         let values: Vec<_> = values.iter().map(String::as_str).collect();
