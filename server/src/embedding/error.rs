@@ -34,7 +34,7 @@ pub enum StartError {
     #[error("{0}")]
     Folder(String),
     /// The state machine panicked while restoring its snapshot.
-    #[error("the state machine panicked while taking a snapshot: see the panic message")]
+    #[error("the state machine panicked while restoring its snapshot: see the panic message")]
     Panicked,
 }
 

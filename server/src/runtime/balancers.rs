@@ -59,7 +59,7 @@ impl Resources {
             self.config.lbs.retain(|lb| *lb != address);
         }
         if !self.to_lbs.iter().any(|known| known.addresses.borrow().first() == Some(&lb)) {
-            tracing::info!(%lb, "there is another load balancer");
+            tracing::info!(%lb, "discovered another load balancer");
             self.config.lbs.push(lb.into());
             self.start_registration(lb.into(), true);
         }

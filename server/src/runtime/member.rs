@@ -330,7 +330,7 @@ impl Member {
         self.devices.resources.endpoint.set_hello(None);
         self.devices.transport.close();
         let mut resources = self.close(false);
-        tracing::info!(%before, %id, "was removed, and returns as a learner");
+        tracing::info!(%before, %id, "this server was removed, and returns as a learner");
         (resources.progress)(Progress::Rejoins { before, id });
         let log = log_file::high_water(&resources.config.log_file)?;
         resources.folder.adopt(cluster, id, log)?;

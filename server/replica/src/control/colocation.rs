@@ -56,7 +56,7 @@ impl Colocation {
         if let Some(to) = self.due(now.mono_us, candidate)
             && driver.node_mut().transfer(now.mono_us, Some(to)).is_ok()
         {
-            tracing::info!(to = to.0, "leadership moves to the host that sentinels name");
+            tracing::info!(to = to.0, "moving leadership to the host that the sentinels report");
         }
     }
 

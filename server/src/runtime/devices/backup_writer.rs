@@ -222,7 +222,7 @@ impl LogShipper {
             if let Err(error) = &continued {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "the log beside the backups cannot be continued for now"
+                    "cannot copy new log entries to the backup location for now"
                 );
             }
             inbox.push(Input::Shipped(continued.ok()));

@@ -57,7 +57,7 @@ impl DumpFile {
         let Some(mut ledger) = Ledger::read(data_dir)? else { return Ok(None) };
         let recorded = if std::mem::take(&mut ledger.is_final) { ledger.record() } else { Ok(()) };
         if let Err(error) = recorded.and(guard(&mut ledger, cluster, None)) {
-            tracing::warn!("a Redis would find stale files after a kill: {error:#}");
+            tracing::warn!("a Redis would find stale files if this process were killed: {error:#}");
         }
         let is_missing = ledger.is_single && ledger.is_in_use() && ledger.layout.source().is_none();
         let now_s = unix_ms() / 1000;
@@ -97,7 +97,7 @@ impl DumpFile {
     pub(super) fn renew_guard(&self) {
         let _last = locked(&self.last);
         if let Err(error) = self.ledger().and_then(|mut ledger| self.keep_guard(&mut ledger)) {
-            tracing::warn!("a Redis would find stale files after a kill: {error:#}");
+            tracing::warn!("a Redis would find stale files if this process were killed: {error:#}");
         }
     }
 
@@ -155,7 +155,7 @@ impl DumpFile {
         let had_foreign =
             self.status(|it| std::mem::replace(&mut it.has_foreign_files, !foreign.is_empty()));
         if !had_foreign && !foreign.is_empty() {
-            tracing::warn!(files = ?foreign, "the store has neither loaded nor written these files of Redis");
+            tracing::warn!(files = ?foreign, "the store has neither loaded nor written these Redis files");
         }
         let obstacle = ledger.obstacle(self.status(|it| it.features));
         let was_known =

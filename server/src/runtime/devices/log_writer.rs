@@ -250,7 +250,7 @@ fn note_members(path: &Path, meta: &SnapshotMeta) {
 }
 
 fn place(side: &Path, path: &Path) -> Result<(), LogError> {
-    let what = "cannot put a snapshot in the place of";
+    let what = "cannot install a snapshot as";
     files::rename(side, path).map_err(|source| LogError::of_call(what, path, source))
 }
 

@@ -158,7 +158,7 @@ impl SnapshotFiles {
     pub(crate) fn write(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
         let index = meta.index;
         if let Err(error) = self.send(Work::Write(Chunk { meta, offset, data, done })) {
-            tracing::error!(index, %error, "no thread to receive a snapshot");
+            tracing::error!(index, %error, "cannot start a thread to receive a snapshot");
             self.inbox.push(Input::ChunkWritten { index, next_offset: 0 });
         }
     }
@@ -250,7 +250,7 @@ struct Reading<'a> {
 impl Read for Reading<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         match self.stops.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("the server ends")),
+            true => Err(io::Error::other("the server is shutting down")),
             false => self.file.read(bytes),
         }
     }

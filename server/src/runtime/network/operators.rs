@@ -47,7 +47,7 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Ac
 pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
     let json = ToServer::Operated(outcome).to_json().into_bytes();
     if let Err(error) = link.send(Lane::Control, &json) {
-        tracing::debug!(%error, "an operator is gone");
+        tracing::debug!(%error, "an operator has disconnected");
     }
 }
 

@@ -126,7 +126,7 @@ impl Receive for LbReceiver {
             Ok(ToServer::Registered { .. }) if self.link.link.is_closed() => {}
             Ok(message) => self.inbox.push(Input::FromLb { lb: self.lb, message }),
             Err(error) => {
-                tracing::warn!(lb = %self.lb, %error, "message of a load balancer refused");
+                tracing::warn!(lb = %self.lb, %error, "rejected a message from a load balancer");
             }
         }
     }
@@ -241,7 +241,7 @@ pub(crate) async fn keep_registered(
             {
                 link.close("a standby needs a later release");
                 let why = format!(
-                    "load balancer {remote} is of a release without standbys: upgrade it first"
+                    "load balancer {remote} runs a release without standbys: upgrade it first"
                 );
                 tell(&progress, &mut told, lb, true, why);
                 pause = KNOWN_PAUSE;

@@ -127,7 +127,7 @@ impl Transport {
     /// Closes all links.
     pub(crate) fn close(&self) {
         for (_, link) in self.peers.values().filter_map(|peer| peer.link.as_ref()) {
-            link.close("this server goes");
+            link.close("this server is shutting down");
         }
     }
 
@@ -398,8 +398,8 @@ async fn dial(
                 link.closed().await;
             }
             Ok((link, hello)) => {
-                tracing::debug!(%address, peer = peer.0, found = ?hello.from, "no member is there");
-                link.close("a member was to be there");
+                tracing::debug!(%address, peer = peer.0, found = ?hello.from, "the expected member is not at this address");
+                link.close("a member was expected at this address");
             }
             Err(error) => {
                 tracing::debug!(%address, peer = peer.0, %error, "dialling failed");

@@ -105,7 +105,7 @@ pub fn read_from<R: Read>(
                 .damaged(&footer.block, "the number of items differs from the recorded count"));
         }
         if contents.unwrap_or(found.contents) != footer.contents {
-            let what = "the items are not those that were written";
+            let what = "the items differ from those that were written";
             return Err(blocks.damaged(&footer.block, what));
         }
         Ok((keystore, start.meta))
@@ -156,7 +156,7 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
             return Err(BAD_CRC);
         }
         let mut body = &block.body[..];
-        let group = body.try_get_u32_le().map_err(|_| "a group without its number")? as usize;
+        let group = body.try_get_u32_le().map_err(|_| "a group's number is missing")? as usize;
         if group >= GROUPS {
             return Err("the number of a group is out of range");
         }

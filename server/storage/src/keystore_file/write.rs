@@ -68,7 +68,7 @@ pub enum WriteError {
     #[error("the checkpoint cannot be written: {0}")]
     Io(#[from] io::Error),
     /// The index in the metadata differs from the keystore's applied index.
-    #[error("a checkpoint at {meta} of a keystore at {keystore}")]
+    #[error("cannot write a checkpoint at {meta} from a keystore at {keystore}")]
     Index {
         /// The index in the metadata.
         meta: u64,

@@ -232,7 +232,7 @@ impl LogOpener {
         // now on they count as durable. After a failed sync, the kernel may even consider their
         // pages clean although they exist only in memory. Rewrite them so that the sync below
         // really stores them.
-        write_again(&file, end).context("cannot write again", &active.path)?;
+        write_again(&file, end).context("cannot rewrite", &active.path)?;
         file.sync_data().context("cannot sync", &active.path)?;
         let mut end = end;
         if started {

@@ -164,7 +164,7 @@ impl Replay {
     ) -> Result<(), String> {
         let location = (segment.number, offset);
         self.close(head, location.0)?;
-        let unknown = || "a record of unknown content".to_owned();
+        let unknown = || "a record has unknown content".to_owned();
         if is_entry(head.kind) {
             let at = entry_position(&bytes[body.clone()]).ok_or_else(unknown)?;
             self.entry(at, location)?;
@@ -202,7 +202,7 @@ impl Replay {
         };
         let doubt = std::mem::take(&mut self.doubt);
         if self.stretch.is_some() && !doubt && start != here {
-            return Err("the segment does not continue the one before".to_owned());
+            return Err("the segment does not continue the previous one".to_owned());
         }
         if self.stretch.is_none() || start.last != self.last {
             self.end_stretch();

@@ -336,7 +336,7 @@ pub(super) fn read_all(path: &Path) -> Result<Content, LogError> {
         return Ok(Content { bytes: bytes.into(), unreadable: Vec::new() });
     }
     let file = File::open(path).context("cannot open", path)?;
-    let size = file.len().context("cannot look at", path)? as usize;
+    let size = file.len().context("cannot read the size of", path)? as usize;
     let mut bytes = vec![0; size];
     let mut unreadable = Vec::new();
     for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {

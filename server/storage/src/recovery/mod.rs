@@ -313,7 +313,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         return Decision::Refuse(notes.join("; "));
     }
     if checkpoint_lost && log.memberships.is_empty() {
-        notes.push("the cluster's membership is unknown until a leader reports it".to_owned());
+        notes.push("the usable part of the log does not list the cluster's members".to_owned());
     }
     notes.extend(describe(repair, floor, last, checkpoint_lost));
     let restored = Restored {

@@ -90,7 +90,7 @@ impl OperatorReceiver {
         if bytes > WINDOW_BYTES as u64
             || room.available_permits() + bytes as usize > 2 * WINDOW_BYTES
         {
-            return Err(format!("room for {bytes} bytes more than may be under way"));
+            return Err(format!("a credit of {bytes} bytes exceeds the flow control window"));
         }
         room.add_permits(bytes as usize);
         if let Some(wanted) = wanted
@@ -135,7 +135,7 @@ impl BackupRequest {
             out.put_slice(&json);
         });
         if let Err(error) = sent {
-            tracing::debug!(%error, "an operator is gone");
+            tracing::debug!(%error, "an operator has disconnected");
         }
     }
 

@@ -96,7 +96,7 @@ fn identities(dir: &Path) -> Vec<Finding> {
 }
 
 fn unfinished(file: &Path) -> Finding {
-    Finding::new(file, Health::Well, "its last write has not finished; the other copy counts")
+    Finding::new(file, Health::Well, "its last write has not finished; the other copy is used")
 }
 
 fn identity(
@@ -106,7 +106,7 @@ fn identity(
 ) -> Finding {
     let error = match found {
         Ok(Some((_, identity))) if newer != Some(&identity) => {
-            let what = "it is older than the other copy, which counts; the next start repairs it";
+            let what = "it is older than the other copy, which is used; the next start repairs it";
             return Finding::new(file, Health::Damaged, what);
         }
         Ok(Some((_, identity))) => {
@@ -120,8 +120,8 @@ fn identity(
         }
         Ok(None) => {
             let what = match newer {
-                Some(_) => "it is not there; the other copy is, the next start repairs it",
-                None => "it is not there",
+                Some(_) => "it is missing; the next start restores it from the other copy",
+                None => "it is missing",
             };
             return Finding::new(file, Health::Missing, what);
         }
@@ -133,7 +133,7 @@ fn identity(
         FolderError::Lock(_) | FolderError::Io { .. } => Health::Unreadable,
     };
     let repair = match (health, newer) {
-        (Health::Damaged, Some(_)) => "; the other copy is intact, the next start repairs this one",
+        (Health::Damaged, Some(_)) => "; the other copy is intact, so the next start repairs this one",
         _ => "",
     };
     Finding::new(file, health, format!("{error}{repair}"))
@@ -149,14 +149,14 @@ struct Range {
 /// problems that a second pass finds again are reported.
 fn log(path: &Path, told: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
     if !path.exists() {
-        return (vec![Finding::new(path, Health::Missing, "it is not there")], None);
+        return (vec![Finding::new(path, Health::Missing, "it is missing")], None);
     }
     let (mut findings, range) = log_once(path, told);
     if running && findings.iter().any(|finding| finding.health != Health::Well) {
         let (again, range) = log_once(path, told);
         findings.retain(|finding| again.contains(finding));
         if findings.is_empty() {
-            let what = "it was written while it was read";
+            let what = "the server wrote to it during the check";
             findings.push(Finding::new(path, Health::Well, what));
         }
         return (findings, range);
@@ -183,7 +183,7 @@ fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) 
     }
     let Some(first) = scan.stretches.first().map(|stretch| stretch.first) else {
         if findings.is_empty() {
-            findings.push(Finding::new(path, Health::Well, "it holds no entry"));
+            findings.push(Finding::new(path, Health::Well, "it holds no entries"));
         }
         return (findings, None);
     };
@@ -194,9 +194,9 @@ fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) 
         findings.extend(archive(path));
         findings.extend(log_file::stale_marks(path).iter().map(mark_finding));
     } else if !gaps.is_empty() || hidden > 0 {
-        let mut what = format!("entries {first} to {last} are there");
+        let mut what = format!("entries {first} to {last} are present");
         for (from, to) in &gaps {
-            what.push_str(&format!(", but for {from} to {to}"));
+            what.push_str(&format!(", except {from} to {to}"));
         }
         if hidden > 0 {
             what.push_str("; there may have been more");
@@ -213,7 +213,7 @@ fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) 
 /// verified.
 fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Finding {
     if first > last {
-        return Finding::new(path, Health::Well, format!("no entries behind {last}"));
+        return Finding::new(path, Health::Well, format!("no entries after {last}"));
     }
     let mut commands = 0u64;
     let read = log_file::look(path).map_err(OfflineError::from).and_then(|(reader, _)| {
@@ -231,7 +231,7 @@ fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Find
     });
     match read {
         Ok(()) => {
-            let torn = if torn { "; behind them a write that never finished" } else { "" };
+            let torn = if torn { ", followed by a write that never finished" } else { "" };
             let what = format!(
                 "entries {first} to {last} ({commands} commands), committed up to {commit}{torn}"
             );
@@ -271,7 +271,7 @@ fn archive(log_file: &Path) -> Vec<Finding> {
 /// log.
 fn mark_finding(damage: &Damage) -> Finding {
     let finding = damage_finding(damage);
-    let what = format!("{}; the next start writes it anew", finding.what);
+    let what = format!("{}; the next start rewrites it", finding.what);
     Finding { what, ..finding }
 }
 
@@ -316,7 +316,7 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
     let file = match File::open(path).and_then(|file| Ok((file.len()?, file))) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return vec![Finding::new(path, Health::Missing, "it is not there")];
+            return vec![Finding::new(path, Health::Missing, "it is missing")];
         }
         Err(error) => return vec![Finding::new(path, Health::Unreadable, error.to_string())],
     };
@@ -334,7 +334,7 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
             Finding { entries: Some(gap), ..Finding::new(path, Health::Damaged, what) }
         }
         Some(range) if range.last < meta.index => {
-            let what = format!("{what}; the log ends before, at {}", range.last);
+            let what = format!("{what}; the log ends earlier, at entry {}", range.last);
             Finding::new(path, Health::Well, what)
         }
         _ => Finding::new(path, Health::Well, what),

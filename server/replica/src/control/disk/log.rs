@@ -487,7 +487,7 @@ impl WriteErrors {
             self.handed_over = Some(now.mono_us);
             match driver.local.transfer(now, None, HandOver::Trouble(trouble)) {
                 Ok(()) => tracing::warn!("leadership is handed over: the log cannot be written"),
-                Err(error) => tracing::info!(%error, "leadership stays here"),
+                Err(error) => tracing::info!(%error, "this server remains the leader"),
             }
         }
     }

@@ -108,8 +108,8 @@ impl Balancers {
             Some(LbState::Live) => OrderOutcome::Refused(format!(
                 "{name} is running: to remove it, just run `store stop {name}` on its host"
             )),
-            Some(_) => OrderOutcome::Pending(format!("{name} has been ending")),
-            None => OrderOutcome::Done(format!("The cluster misses no load balancer {name}")),
+            Some(_) => OrderOutcome::Pending(format!("{name} is shutting down")),
+            None => OrderOutcome::Done(format!("The cluster does not list {name} as a missing load balancer")),
         }
     }
 

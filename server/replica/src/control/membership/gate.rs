@@ -185,7 +185,7 @@ impl Gate {
             return Some(TurnedAway::ForGood(explain(stale)));
         }
         let why = explain(stale(member.incarnation, incarnations)?);
-        let why = format!("what is in the log here, and is not committed yet, says: {why}");
+        let why = format!("according to a log entry that is not committed yet: {why}");
         Some(TurnedAway::Now(why))
     }
 }

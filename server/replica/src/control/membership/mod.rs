@@ -129,10 +129,10 @@ impl Members {
                     tracing::warn!(
                         server,
                         name,
-                        "another server has taken its place: it is removed"
+                        "removing a server that another server has replaced"
                     );
                 }
-                false => tracing::warn!(server, name, "was silent for too long and is removed"),
+                false => tracing::warn!(server, name, "removing a server that has been silent for too long"),
             };
         }
         if self.incarnations.note_newer(driver, &status, now) {
@@ -148,7 +148,7 @@ impl Members {
             }
             if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
                 let name = name_of(driver, id);
-                return tracing::info!(server = id.0, name, "has caught up: it becomes a voter");
+                return tracing::info!(server = id.0, name, "a learner has caught up and becomes a voter");
             }
         }
     }
@@ -198,7 +198,7 @@ impl Members {
         }
         // A dismissed server is readmitted only after it has been restarted.
         if driver.roster().dismissed().iter().any(|record| record.was(info)) {
-            let why = "an operator has removed it, and it was not started since".to_owned();
+            let why = "an operator has removed it, and it has not been restarted since".to_owned();
             return Some(Err(why));
         }
         // Report the ID only once the change is committed. Until then, the change may be lost with
@@ -239,7 +239,7 @@ fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: 
         let server = member.id.0;
         let name = &info.name;
         let peer = info.peer;
-        tracing::info!(server, name, %peer, client = %info.client, "has other addresses now");
+        tracing::info!(server, name, %peer, client = %info.client, "a server's addresses have changed");
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String
     }
     if driver.local.version() < STANDBYS {
         return Err(
-            "standbys need the new program at all servers: start them with it first".to_owned()
+            "standbys need the new program on all servers: restart them with it first".to_owned()
         );
     }
     // Any new entry switches the cluster to the new format, so propose one that changes no value.

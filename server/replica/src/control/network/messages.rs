@@ -115,7 +115,7 @@ impl Replica {
             | ForwardFrame::Reply { .. }
             | ForwardFrame::Digest { .. }
             | ForwardFrame::Syncing
-            | ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
+            | ForwardFrame::Pace(_) => Err("received a reply without a request".to_owned()),
             ForwardFrame::Progress => {
                 self.driver.local.note_progress(now);
                 Ok(())
@@ -228,7 +228,7 @@ impl Replica {
             // The message may come from a newer release. Keep the link, which also carries other
             // traffic.
             Err(error) => {
-                return tracing::warn!(from = from.0, %error, "message of a server refused");
+                return tracing::warn!(from = from.0, %error, "rejected a message from a server");
             }
         };
         match message {

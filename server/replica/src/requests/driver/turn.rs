@@ -253,14 +253,14 @@ impl Driver {
                 }
                 Event::Truncated { from } => tracing::info!(from, "log suffix replaced"),
                 Event::FloorReached { last } => {
-                    tracing::info!(index = last.index, term = last.term, "lost entries are back");
+                    tracing::info!(index = last.index, term = last.term, "the lost entries have been recovered");
                     actions.changed = true;
                 }
                 Event::Rejected { from, why: raft::COMMITTED_DIFFERS } => {
                     actions.contradicted_by = Some(from);
                 }
                 Event::Rejected { from, why } => {
-                    tracing::warn!(from = from.0, why, "message of a peer refused");
+                    tracing::warn!(from = from.0, why, "rejected a message from a peer");
                 }
             }
         }

@@ -156,7 +156,7 @@ impl LocalState {
         Command::new(stamp, None, action).encode(&mut bytes);
         let proposed = self.node.propose(now.mono_us, Payload(bytes.freeze()));
         if let Err(error) = &proposed {
-            tracing::debug!(?error, "an entry of the cluster's own is not proposed");
+            tracing::debug!(?error, "an internal log entry could not be proposed");
         }
         proposed.is_ok()
     }

@@ -71,7 +71,7 @@ impl Predecessor {
                 format!("database {db} has keys, but `databases` is {}", layout.databases)
             }
             () if features.has_field_expiry && lacks(REDIS_7_4) => {
-                "fields of hashes expire".to_owned()
+                "some hash fields have an expiry time".to_owned()
             }
             () if features.has_functions && lacks(REDIS_7_0) => "there are functions".to_owned(),
             () if lacks(REDIS_5) => "the store's files need at least Redis 5".to_owned(),

@@ -93,7 +93,7 @@ impl Repository {
         }
         if generation.backups.is_empty() {
             let path = self.location.path(&format!("*-{cluster}{}", super::SUFFIX));
-            let what = "this cluster has a log here, but no backup that it continues";
+            let what = "this cluster has a log here, but no backup to apply it to";
             findings.push(Finding::new(&path, Health::Missing, what));
         }
         findings.extend(gaps(generation).into_iter().map(|(first, last)| {
