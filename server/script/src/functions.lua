@@ -1,7 +1,7 @@
--- Runs libraries of functions. Returns the globals that they see.
+-- Runs function libraries. Returns the global environment that library code sees.
 --
--- A library's code runs anew before each call, so that its variables keep nothing: not the data of
--- another user, and not the half-done work of a run that was dropped.
+-- A library's code is re-executed before each call, so its variables cannot retain another user's
+-- data or partial results from an abandoned run.
 
 local helpers, globals = ...
 local error, type, select, next, ipairs = error, type, select, next, ipairs
@@ -17,7 +17,7 @@ end
 
 local function as_function(value) return type(value) == "function" and value end
 
--- The caller knows the names of flags.
+-- Converts the flags to strings. The caller validates their names.
 local function as_flags(value)
   if type(value) ~= "table" then return end
   local flags = {}
@@ -50,7 +50,7 @@ local function check_named(arguments)
   return found
 end
 
--- Returns the name, the description and the flags.
+-- Validates the arguments of `register_function`. Returns the name, description and flags.
 local function check(...)
   local count, first, second = select("#", ...), ...
   if count == 1 then
@@ -63,13 +63,13 @@ local function check(...)
   return { name, false, {} }
 end
 
--- What `register_function` does at present. Only the stack of a run keeps that alive, so a run that
--- is dropped leaves nothing but garbage.
+-- Holds the current implementation of `register_function`. The reference is weak, so only the run's
+-- stack keeps it alive, and an abandoned run can be garbage collected completely.
 local current = setmetatable({}, { __mode = "v" })
 
 local function too_late() fail(NAME .. " can only be called on FUNCTION LOAD command") end
 
--- While its code runs, a library sees only these. So it registers the same functions each time.
+-- The only API available while a library loads, so that it always registers the same functions.
 local api = { register_function = function(...) current.register(...) end, log = redis.log }
 for name, value in next, redis do
   if type(value) ~= "function" then api[name] = value end
@@ -101,7 +101,7 @@ local function call(code, rank)
   return (callback(keys, arguments))
 end
 
--- Each run sets `helpers.rank`: that of the function to call, or nil for the list of all.
+-- Each run sets `helpers.rank` to the index of the function to call, or to nil to list them all.
 function helpers.as_library(code)
   return function()
     if helpers.rank then return (call(code, helpers.rank)) end

@@ -1,7 +1,7 @@
--- Builds the globals of scripts from Lua's own and from the libraries in Rust. Returns the
--- read-only view that scripts get, and the table behind it.
+-- Builds the global environment for scripts from Lua's built-ins and the libraries written in Rust.
+-- Returns the read-only view that scripts get, and its underlying table.
 --
--- A function is listed here only if its time is at most linear in the memory that it is given.
+-- A function is exposed only if its running time is at most linear in the size of its input.
 
 local helpers = ...
 local caught, spend_moves, next_match = helpers.caught, helpers.spend_moves, helpers.next_match
@@ -21,12 +21,12 @@ local globals = {
 
 local READ_ONLY = "Attempt to modify a readonly table"
 
--- For each view, the table that it shows. A view itself is empty.
+-- Maps each read-only view to its underlying table. The view itself is an empty proxy.
 local shown = {}
 
 local function refuse() error(READ_ONLY, 2) end
 
--- What `getmetatable` returns for a view: another one, which shows nothing.
+-- The value that `getmetatable` returns for a view: a view of an empty table.
 local hidden = false
 
 local function view(contents)
@@ -43,7 +43,7 @@ function globals.setmetatable(t, ...)
   return (setmetatable(t, ...))
 end
 
--- Lua's own `pairs` would hand out the table behind a view.
+-- Iterates over a view without exposing its underlying table, as the built-in `pairs` would.
 function globals.pairs(t)
   local contents = shown[t]
   if not contents then return pairs(t) end
@@ -57,10 +57,10 @@ function globals.rawset(t, key, value)
   return (rawset(t, key, value))
 end
 
--- Errors. `caught` raises again if the script has exceeded a limit.
+-- Error handling. `caught` rethrows the error if the script has exceeded a limit.
 
--- Lua's own pcall and xpcall reserve no room for many results, and a debug build asserts on that.
--- So they get one result only.
+-- The built-in pcall and xpcall do not reserve stack space for many results, which fails an
+-- assertion in debug builds. The results are therefore packed into a single table.
 local function pack(...) return { count = select("#", ...), ... } end
 local function packed_call(body, ...) return pack(body(...)) end
 
@@ -76,8 +76,8 @@ function globals.pcall(...)
   return false, type(text) == "string" and text or result
 end
 
--- The handler runs after the stack is unwound. Lua's own xpcall would run it inside of the hook
--- that has raised the error, where no other hook can end it.
+-- Runs the handler after the stack has unwound. The built-in xpcall would run it inside the hook
+-- that raised the error, where no other hook could interrupt it.
 function globals.xpcall(body, handler)
   local is_ok, result = pcall(packed_call, body)
   if is_ok then return true, unpack(result, 1, result.count) end
@@ -92,10 +92,10 @@ function redis.pcall(...) return (redis.call(protected, ...)) end
 
 function redis.acl_check_cmd(...) return redis.call("acl.check", ...) == 1 end
 
--- What would tell of addresses, or of other scripts
+-- Replacements for functions that would leak memory addresses or information about other scripts
 
--- Tables and functions are numbered in each run. KEYS is new in each, so it marks the numbering.
--- The call of a function has no KEYS, and brings a mark of its own.
+-- `tostring` prints per-run sequence numbers instead of addresses. Each run has a new KEYS table,
+-- which identifies the run. Function calls have no KEYS and use `helpers.run_mark` instead.
 local numbers, count = {}, 0
 
 function globals.tostring(...)
@@ -116,7 +116,7 @@ end
 
 function globals.collectgarbage() return 0 end
 
--- Tables. Lua's functions count in C's int, and `#t` can be a billion for a table of 30 entries.
+-- Tables. The built-ins use C ints as indexes, and `#t` can be a billion for a 30-entry table.
 
 local function is_index(number) return number > -2^30 and number < 2^30 end
 
@@ -125,7 +125,7 @@ function globals.unpack(t, first, last)
     local from, to = tonumber(first) or 1, tonumber(last) or #t
     if not (is_index(from) and is_index(to)) then error("too many results to unpack") end
   end
-  -- Each argument takes a place on the stack from the results.
+  -- Omit unused arguments, because each one takes a stack slot that a result could use.
   if first == nil and last == nil then return unpack(t) end
   return unpack(t, first, last)
 end
@@ -148,7 +148,7 @@ function table.remove(t, position)
   return remove(t, position)
 end
 
--- The hook runs only in Lua functions, so each callback goes through one.
+-- Wraps a callback in a Lua function, because the hook that enforces limits runs only in Lua code.
 local function hooked(callback)
   if type(callback) ~= "function" then return callback end
   return function(a, b) return (callback(a, b)) end
@@ -204,7 +204,7 @@ function string.gsub(text, pattern, with, most)
   return concat(parts), matches
 end
 
--- Printing one number can take ten microseconds.
+-- Limits the number of arguments, because formatting one number can take ten microseconds.
 function string.format(...)
   if select("#", ...) > 1000 then error("too many arguments to 'format'") end
   return format(...)
@@ -214,7 +214,7 @@ string.gfind = string.gmatch
 
 function globals.loadstring(source, name) return helpers.loadstring(source, name, globals._G) end
 
--- The whole
+-- Assembling the global environment
 
 local libraries = { "bit", "cjson", "cmsgpack", "math", "os", "redis", "string", "struct", "table" }
 for _, name in ipairs(libraries) do globals[name] = view(_G[name]) end
