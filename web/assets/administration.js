@@ -1,4 +1,4 @@
-// Orders to the cluster.
+// Administrative commands for the cluster.
 
 /** @import { Status } from "./update.js" */
 import { isLive, members } from "./cluster.js";
@@ -6,7 +6,7 @@ import { element, field, part, patch } from "./dom.js";
 import { ask, onSubmit } from "./session.js";
 
 /**
- * Offers these servers. A choice stays while it is offered, and never turns into another server.
+ * Fills a server dropdown. Keeps the selection if it is still listed, and otherwise clears it.
  * @param {string} id
  * @param {string[]} names
  */

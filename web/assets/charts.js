@@ -1,4 +1,4 @@
-// A line chart over the time that its samples cover.
+// A time-series line chart.
 
 /** @import { Sample } from "./update.js" */
 import { element, part, patch } from "./dom.js";
@@ -9,25 +9,25 @@ import { clock } from "./format.js";
  * @property {string} title
  * @property {{ name: string, of: (sample: Sample) => number | null }[]} series
  * @property {(value: number) => string} format
- * @property {number} least the top of the chart while all values are small
- * @property {(value: number) => number} [round] gives the next round number
+ * @property {number} least the minimum upper bound of the y-axis
+ * @property {(value: number) => number} [round] rounds the upper bound up
  *
- * @typedef {object} Scene what all charts show
+ * @typedef {object} Scene the state shared by all charts
  * @property {Sample[]} samples
  * @property {number[]} marks the times of failovers
  * @property {Sample | undefined} chosen the moment that the user points at
  */
 
 const LEAST_SPAN_MS = 10_000;
-// A longer pause between two samples is a gap in the line.
+// Samples further apart than this leave a gap in the line.
 const GAP_MS = 3500;
 const [HEIGHT, TOP, BOTTOM, LEFT, RIGHT] = [124, 10, 22, 56, 4];
 const TICKS_S = [2, 5, 10, 15, 30, 60, 120, 300];
-// The room for the label of a time.
+// The width reserved for a time label.
 const LABEL = 62;
 
 /**
- * The next round number whose half is round, too.
+ * Rounds up to a round number whose half is also round.
  * @param {number} value
  */
 function ceiling(value) {
@@ -39,7 +39,7 @@ export class Chart {
   /**
    * @param {string} id
    * @param {Subject} subject
-   * @param {(at: number | null) => void} choose is told the time that the user points at
+   * @param {(at: number | null) => void} choose called with the time under the pointer
    */
   constructor(id, subject, choose) {
     this.subject = subject;
@@ -74,7 +74,7 @@ export class Chart {
   }
 
   /**
-   * The values of a sample as texts.
+   * Formats the values of a sample.
    * @param {Sample | undefined} sample
    */
   texts(sample) {
@@ -117,7 +117,7 @@ export class Chart {
     for (let at = Math.ceil(start / step) * step; at <= end; at += step) {
       parts.push(element("line", { class: "grid", x1: x(at), x2: x(at), y1: y(0), y2: y(0) + 4 }));
       const label = step < 60_000 ? clock(at) : clock(at).slice(0, -3);
-      // Half a label has no room at the right edge.
+      // A centered label would be clipped at the right edge.
       if (x(at) + label.length * 3.4 <= width) parts.push(element("text", { class: "time", x: x(at), y: HEIGHT - 4 }, label));
     }
     series.forEach(({ of }, place) => parts.push(...this.lines(of, place, x, y)));
@@ -129,7 +129,7 @@ export class Chart {
   }
 
   /**
-   * The lines of a series, between its gaps. The first series has an area below.
+   * Draws a series as line segments split at gaps. The first series is also filled.
    * @param {(sample: Sample) => number | null} of
    * @param {number} place
    * @param {(at: number) => number} x

@@ -1,4 +1,4 @@
-// The overview's figures of the cluster, and its servers as a table and as a map.
+// The overview's cluster statistics, server table and server map.
 
 /** @import { Backups, Finding, Server, Status } from "./update.js" */
 import { element, part, patch } from "./dom.js";
@@ -16,7 +16,7 @@ export const byName = ({ servers }) =>
   Object.entries(servers).sort(([one], [other]) => one.localeCompare(other, "en", { numeric: true }));
 
 /**
- * The servers without those that were removed.
+ * Returns the servers that have not been removed.
  * @param {Status} status
  */
 export const members = (status) => byName(status).filter(([, { vote }]) => vote !== "removed");
@@ -87,7 +87,7 @@ function showBackups(backups, now) {
 }
 
 /**
- * What a server is, in the one word that the findings use.
+ * Returns the server's role or state, using the same term as the findings.
  * @param {Server} server
  */
 function word(server) {
@@ -97,7 +97,7 @@ function word(server) {
 }
 
 /**
- * The figures of a server that is not live are the last that it has reported.
+ * A server that is not live is shown with its last reported values.
  * @param {string} name
  * @param {Server} server
  * @param {string} state the worst of its findings
@@ -128,7 +128,7 @@ function row(name, server, state) {
 }
 
 /**
- * The leader above, and the others in a row below it.
+ * Draws the map, with the leader above the other servers.
  * @param {Status} status
  * @param {(name: string) => string} stateOf
  */
@@ -136,7 +136,7 @@ function showMap(status, stateOf) {
   const [width, top, bottom] = [220, 32, 86];
   const { leader, servers } = status;
   const others = members(status).filter(([name]) => name !== leader);
-  // Many names take turns in two rows.
+  // With more than four servers, the labels alternate between two rows.
   const rows = others.length > 4 ? 2 : 1;
   const inset = rows > 1 ? 12 : 0;
   const room = (width - 2 * inset) / others.length;
@@ -145,7 +145,7 @@ function showMap(status, stateOf) {
   /** @type {(name: string, cx: number, cy: number, r: number, y: number) => Node} */
   const node = (name, cx, cy, r, y) => {
     const letters = Math.floor((name === leader ? width : room * rows) / 7.5);
-    // Names differ at their end.
+    // Truncate the start, because names usually differ at the end.
     const label = name.length > letters ? `…${name.slice(name.length + 1 - letters)}` : name;
     return element("g", look(name), element("circle", { cx, cy, r }), element("text", { x: cx, y }, label));
   };

@@ -1,4 +1,4 @@
-// Follows the cluster by server-sent events, and switches between the views.
+// Receives cluster updates as server-sent events, and switches between views.
 
 /** @import { Finding, Update } from "./update.js" */
 import { showAdministration } from "./administration.js";
@@ -13,11 +13,11 @@ import { showQueues } from "./queues.js";
 import { showSettings } from "./settings.js";
 import { showTraffic } from "./traffic.js";
 
-// Updates come each second. The stream ends every two minutes, and begins again at once. Only a
-// longer pause is worth a word.
+// Updates arrive every second, and the stream reconnects every two minutes. Only a longer silence
+// is reported.
 const PATIENCE_MS = 5000;
 
-/** @type {Finding} The only one that the load balancer cannot tell. */
+/** @type {Finding} The only finding that the load balancer cannot report itself. */
 const LOST = {
   id: "page-not-connected", severity: "critical", node: null,
   cause: "this page gets no updates from the load balancer",
@@ -52,8 +52,8 @@ let stream;
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let silence;
 
-// A load balancer that stands still closes no connection, and after an error of HTTP a browser
-// does not try again. So the page goes by the silence.
+// Detect failure by timeout: a hung load balancer does not close the connection, and browsers do
+// not reconnect after an HTTP error.
 function awaitUpdate() {
   clearTimeout(silence);
   silence = setTimeout(() => {

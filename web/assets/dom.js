@@ -1,4 +1,4 @@
-// Builds the page. Every text becomes a text node, so nothing from the cluster is read as HTML.
+// DOM helpers. Strings become text nodes, so cluster data is never parsed as HTML.
 
 const SVG = ["svg", "path", "line", "text", "circle", "g"];
 
@@ -6,7 +6,7 @@ const SVG = ["svg", "path", "line", "text", "circle", "g"];
 export const part = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 
 /**
- * A part of a form.
+ * Returns a form field.
  * @param {string} id
  */
 export const field = (id) => /** @type {HTMLInputElement} */ (part(id));
@@ -26,8 +26,8 @@ export function element(name, attributes = {}, ...children) {
 }
 
 /**
- * Gives `parent` these children, and leaves alone what is equal already. So a selected text stays
- * selected, and a screen reader reads out only what has changed. The children have no listeners.
+ * Updates the children of `parent`, keeping unchanged nodes. This preserves text selections, and
+ * screen readers announce only the changes. The children must not have listeners.
  * @param {Node} parent
  * @param {(Node | string)[]} children
  */
@@ -43,7 +43,7 @@ export function patch(parent, ...children) {
 }
 
 /**
- * A text in which no line ends within a short name such as srv-2, or within an option.
+ * Prevents line breaks inside options and short names such as srv-2.
  * @param {string} text
  */
 export const unbroken = (text) =>
@@ -51,7 +51,7 @@ export const unbroken = (text) =>
     (place % 2 ? element("span", { class: "word" }, piece) : piece));
 
 /**
- * A text whose commands are in backquotes.
+ * Renders text, formatting backquoted parts as code.
  * @param {string} text
  */
 export const withCommands = (text) =>

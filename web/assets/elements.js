@@ -6,7 +6,7 @@ import { bytes, exact } from "./format.js";
 import { textOfChars } from "./items.js";
 
 /**
- * Bytes of the answer, and how many there are if these are only their beginning.
+ * Renders bytes from a reply, with their total length if they were truncated.
  * @param {string} base64
  */
 function textOf(base64, size = 0) {

@@ -1,4 +1,4 @@
-// The events of the cluster: the latest in the overview, and all in a view of their own.
+// Cluster events: the latest in the overview, and all of them in a separate view.
 
 /** @import { ClusterEvent } from "./update.js" */
 import { element, part, patch, unbroken } from "./dom.js";
@@ -34,14 +34,14 @@ function rowWithSteps(event) {
 }
 
 /**
- * Adds events. Rows that are there stay as they are, so a screen reader reads out the new ones alone.
+ * Adds events. Existing rows are kept, so screen readers announce only the new ones.
  * @param {ClusterEvent[]} events
- * @param {number | undefined} pid of the load balancer, which counts from 1 after a restart
+ * @param {number | undefined} pid of the load balancer, whose event numbers restart with it
  */
 export function showEvents(events, pid = listed.at(-1)?.pid) {
   for (const event of events) {
     const last = listed.at(-1);
-    // After a lost connection, the old events come again.
+    // Old events are sent again after a reconnect.
     if (last && last.pid === pid && event.number <= last.event.number && event.at_ms <= last.event.at_ms) continue;
     const steps = event.steps.map(({ number }) => number);
     listed = listed.filter((old, place) => {

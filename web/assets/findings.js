@@ -1,4 +1,4 @@
-// The health of the cluster. The load balancer judges it; the page only shows its findings.
+// Displays the health findings that the load balancer computes.
 
 /** @import { Finding } from "./update.js" */
 import { element, part, patch, withCommands } from "./dom.js";
@@ -11,7 +11,7 @@ const HEADLINES = {
 };
 
 /**
- * The worst severity. Hints are no problems.
+ * Returns the worst severity, ignoring hints.
  * @param {Finding[]} findings
  */
 export function worst(findings) {
@@ -20,7 +20,7 @@ export function worst(findings) {
 }
 
 /**
- * Begins a sentence with a capital letter, unless its first word may be a name.
+ * Capitalizes a sentence, unless its first word may be a name.
  * @param {string} text
  * @param {string[]} names
  */

@@ -1,4 +1,4 @@
-// Numbers, times and bytes as people read them.
+// Human-readable formatting of numbers, times and bytes.
 
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 
@@ -19,7 +19,7 @@ export function duration(us) {
 }
 
 /**
- * A longer time, in its largest unit.
+ * Formats a long duration in its largest unit.
  * @param {number} seconds
  */
 export function period(seconds) {
@@ -41,7 +41,7 @@ export function bytes(value) {
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en", { hourCycle: "h23" });
 
 /**
- * Writes out the characters that cannot be seen, or that reorder the text around them.
+ * Escapes characters that are invisible or reorder the surrounding text.
  * @param {string} text
  */
 export const visible = (text) =>

@@ -1,13 +1,13 @@
-// Reads and changes items: plain ones with memcached's meta commands, others by the paths that take
-// JSON. A plain item is a string in database 0 under a key that memcached's clients can name.
+// Reads and modifies items. Plain items use memcached's meta commands, and others use the JSON
+// endpoints. A plain item is a string in database 0 whose key is valid in memcached.
 //
-// A key may have any bytes. Here it is a string with one character for each of them.
+// Keys are arbitrary bytes, represented here as strings with one character per byte.
 
 import { hex, visible } from "./format.js";
 import { ask } from "./session.js";
 
 /**
- * @typedef {object} Row what a list tells of an item
+ * @typedef {object} Row an item's entry in a listing
  * @property {number} db
  * @property {string} key
  * @property {string} type
@@ -46,7 +46,7 @@ import { ask } from "./session.js";
  */
 
 /**
- * @typedef {object} Cursors where the lists of plain and of other items go on; null after the end
+ * @typedef {object} Cursors where to resume listing plain and other items; null at the end
  * @property {string | null} plain
  * @property {string | null} other
  */
@@ -57,9 +57,9 @@ export const BEGINNING = { plain: "", other: "0" };
 
 const [KEYS_ON_PAGE, ELEMENTS_ON_PAGE] = [100, 100];
 const [MAX_KEY_BYTES, MAX_LONG_KEY_BYTES] = [250, 65536];
-/** With its line, such a value fits into a request to /api/write. */
+/** The largest value that fits in an /api/write request along with its command line. */
 export const MAX_VALUE_BYTES = 63 * 1024;
-// A larger expiry time is a Unix time, and that has 31 bits.
+// Expiry values above 30 days are Unix timestamps, which are limited to 31 bits.
 const [MOST_SECONDS, LAST_SECOND] = [30 * 24 * 3600, 2 ** 31 - 1];
 
 const encoder = new TextEncoder();
@@ -71,7 +71,7 @@ const toChars = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)
 const toBytes = (chars) => Uint8Array.from(chars, (char) => char.charCodeAt(0));
 
 /**
- * The text in these bytes, or null if they are not UTF-8.
+ * Decodes UTF-8. Returns null if the bytes are invalid.
  * @param {Uint8Array} bytes
  */
 export function textOf(bytes) {
@@ -83,20 +83,20 @@ export function textOf(bytes) {
 }
 
 /**
- * A key as people read it.
+ * Formats a key for display.
  * @param {string} key
  */
 export const nameOf = (key) => textOfChars(key) || '""';
 
 /**
- * Any bytes as people read them.
+ * Formats arbitrary bytes for display.
  * @param {string} chars
  */
 export const textOfChars = (chars) =>
   visible(textOf(toBytes(chars)) ?? chars.replace(/[\x80-\xff]/g, (char) => `\\x${hex(char.charCodeAt(0))}`));
 
 /**
- * The key that somebody has typed.
+ * Parses a key that the user typed.
  * @param {string} text
  */
 export function keyOf(text, most = MAX_LONG_KEY_BYTES) {
@@ -127,8 +127,8 @@ const post = async (path, db, key, more = {}) =>
 export const secondsOfMs = (ms) => (ms < 0 ? Infinity : Math.round(ms / 1000));
 
 /**
- * A key as a word of a command, and the flag that it needs. The limit for keys also holds for their
- * base64, so long keys go as they are.
+ * Encodes a key as a command argument, with the flag that it needs. The key length limit also
+ * applies to the base64 form, so long keys are sent unencoded.
  * @param {string} key for which `isWord` holds
  */
 function wordOf(key) {
@@ -137,7 +137,7 @@ function wordOf(key) {
 }
 
 /**
- * The flags of an answer by their letter: `s5 t-1` is { s: "5", t: "-1" }.
+ * Parses reply flags: `s5 t-1` becomes { s: "5", t: "-1" }.
  * @param {string[]} words
  */
 const flagsOf = (words) => Object.fromEntries(words.map((word) => [word[0], word.slice(1)]));
@@ -152,8 +152,8 @@ const secondsOf = (t) => (t === "-1" ? Infinity : Number(t));
 const NO_PAGE = { rows: [], cursor: null };
 
 /**
- * A page of keys, and where the next one begins. If only the plain items can be listed, as during
- * an upgrade, `trouble` says why.
+ * Returns a page of keys and the next cursors. If only plain items can be listed, for example
+ * during an upgrade, `trouble` gives the reason.
  * @param {Search} search
  * @param {Cursors} from
  */
@@ -189,7 +189,7 @@ async function scan({ db, prefix, pattern }, cursor) {
  * @returns {Promise<typeof NO_PAGE>}
  */
 async function listPlain(prefix, cursor) {
-  // A command can name this much of any prefix.
+  // Use only as much of the prefix as always fits in a command.
   const named = isWord(prefix) ? prefix : prefix.slice(0, MAX_KEY_BYTES / 2);
   const [word, flag] = prefix ? wordOf(named) : ["*", ""];
   const answer = toChars(await ask("/api/read", toBytes(`ml ${word}${flag} s t N${KEYS_ON_PAGE} ${cursor}`)));
@@ -215,7 +215,7 @@ export async function read(listed) {
 }
 
 /**
- * The item with this key, of whatever type. Of a collection, it has the page of the last cursor.
+ * Looks up an item of any type. For a collection, fetches the page at the last cursor.
  * @param {{ db: number, key: string, cursors?: string[] }} place
  * @returns {Promise<Item | null>}
  */
@@ -300,14 +300,15 @@ export async function create(db, name, text, seconds) {
     return key;
   }
   if (/[^!-~\x80-\xff]/.test(key)) throw new Error("A key must not contain spaces or control characters: most clients could not read it.");
-  // A meta command would replace a collection. Servers of a release without hashes refuse the question.
+  // Check first, because a meta command would overwrite a collection. Releases without hashes
+  // reject this lookup.
   if ((await post("/api/item", db, key).catch(() => "null")) !== "null") throw new Error("This key exists already.");
   await store(key, text, seconds, "ME");
   return key;
 }
 
 /**
- * Gives a string another value, unless somebody has changed it since it was read.
+ * Replaces a string's value, unless it has changed since it was read.
  * @param {Item} item
  * @param {string} text
  */

@@ -1,5 +1,5 @@
-// The key browser: a list by database and by prefix or pattern, and beside it the item that is open,
-// or a new one. A watch keeps both current.
+// The key browser: a list filtered by database and by prefix or pattern, next to the open or new
+// item. A watch keeps both up to date.
 
 /** @import { Item, Row } from "./items.js" */
 import { element, field, part, patch } from "./dom.js";
@@ -10,10 +10,10 @@ import { Listing } from "./listing.js";
 import { onSubmit, session, tell } from "./session.js";
 import { newsOf } from "./watch.js";
 
-// So much is shown of a value that is no text.
+// The number of bytes shown of a binary value.
 const DUMPED_BYTES = 1024;
 
-// The pause between two steps of the watch, and that after one that could not wait for changes.
+// Delays between watch polls. The long one follows an error, a reload or a busy server.
 const [SHORT_PAUSE_MS, LONG_PAUSE_MS] = [250, 2000];
 
 let listing = new Listing(0, "");
@@ -21,13 +21,13 @@ let listing = new Listing(0, "");
 const tableRows = new Map();
 /** @type {Item | null} */
 let shown = null;
-/** Counts what the user has opened, so that a late answer does not replace something newer. */
+/** Counts opened items, so that a late reply cannot replace a newer one. */
 let opened = 0;
 /** The value in the form before the user has edited it. */
 let unedited = "";
 /** Ends the watch. */
 let watching = new AbortController();
-/** The watch rests while so many pages and items are being read. */
+/** The number of page and item reads in flight. The watch is paused until it is zero. */
 let readings = 0;
 
 /** @param {number} seconds */
@@ -58,7 +58,7 @@ part("key-rows").addEventListener("click", ({ target }) => {
   if (row) tell("item-outcome", () => open(row));
 });
 
-/** Shows the rows. Those that stay keep their elements, and so the focus. Returns a summary. */
+/** Renders the rows and returns a summary. Reuses elements to preserve focus. */
 function draw() {
   for (const [key, tableRow] of tableRows) {
     if (listing.rows.has(key)) continue;
@@ -86,13 +86,13 @@ function summary() {
 }
 
 /**
- * Shows a list with its next page.
+ * Loads the next page of a listing and displays it.
  * @param {Listing} asked
  */
 const list = (asked) => reading(async () => {
   listing = asked;
   await asked.addPage();
-  // The watch of a new list does not tell what has happened to the open item before it.
+  // A new listing's watch does not report earlier changes to the open item.
   if (asked.pages === 1 && asked.place !== null) await refreshItem();
   return asked === listing ? draw() : part("keys-outcome").textContent ?? "";
 });
@@ -102,8 +102,8 @@ const listAgain = () => tell("keys-outcome", () => list(listing.anew()));
 const isSeen = () => "loggedIn" in document.body.dataset && location.hash === "#keys";
 
 /**
- * Runs `work` while the watch rests. The watch then goes on from its place, so it brings all that
- * has changed since `work` has read it.
+ * Pauses the watch while `work` runs. The watch then resumes from its position, so it misses no
+ * change made after `work` read the data.
  * @template T
  * @param {() => Promise<T>} work
  */
@@ -118,7 +118,7 @@ async function reading(work) {
   }
 }
 
-/** A hidden page does not watch: a browser has only six connections for all pages of a port. */
+/** Restarts the watch, unless the tab is hidden: browsers allow six connections per origin. */
 function watchAgain() {
   watching.abort();
   watching = new AbortController();
@@ -142,12 +142,12 @@ async function watch(signal) {
 }
 
 /**
- * Waits for changes, and shows them. Returns the pause before the next step.
+ * Waits for changes and displays them. Returns the delay before the next poll.
  * @param {AbortSignal} signal
  */
 async function step(signal) {
   const followed = listing;
-  // After trouble, a step that does not wait tells whether it is over.
+  // After an error, check for recovery with a poll that returns immediately.
   if (part("not-live").textContent) {
     const { trouble } = await newsOf(new Listing(0, ""), undefined, signal);
     if (trouble) throw new Error(trouble);
@@ -184,12 +184,12 @@ function show(pane, item = null) {
   part("item-news").textContent = "";
   for (const id of ["no-item", "item", "new-item"]) part(id).hidden = id !== pane;
   markOpen();
-  // On a phone, it is below the list.
+  // On a phone, the pane is below the list.
   if (pane !== "no-item") part(pane).scrollIntoView({ block: "nearest" });
 }
 
 /**
- * What is shown of a value, and why it cannot be changed here, if so.
+ * Returns the display form of a value and, if it is not editable, the reason.
  * @param {Uint8Array} value
  */
 function view(value) {
@@ -241,7 +241,10 @@ function fill(item, keepsValue = false) {
   unedited = field("item-value").value;
 }
 
-/** Reads the open item again. An edited value stays, with its token, so it overwrites nothing. */
+/**
+ * Reloads the open item. An edited value keeps its old CAS token, so saving it cannot overwrite a
+ * newer value.
+ */
 async function refreshItem() {
   const before = shown;
   if (!before) return;
@@ -325,7 +328,7 @@ part("database").addEventListener("change", () => {
   listAgain();
 });
 
-/** Lists the keys when the view is seen: a listing costs the servers an index of all keys. */
+/** Lists keys only when the view is visible, because listing makes servers index all keys. */
 function listIfSeen() {
   if (isSeen()) listAgain();
   else watching.abort();

@@ -1,11 +1,11 @@
-// The keys of a search, as far as they are loaded: pages add to them, and a watch changes them.
+// The search results loaded so far. Pages extend them, and a watch updates them.
 
 /** @import { Cursors, Row } from "./items.js" */
 /** @import { News } from "./watch.js" */
 import * as items from "./items.js";
 import { newsOf } from "./watch.js";
 
-// A watch may add so many rows to those of the pages.
+// The maximum number of rows that a watch may add to the loaded pages.
 const MOST_NEW_ROWS = 200;
 
 export class Listing {
@@ -15,13 +15,13 @@ export class Listing {
   /** Why some kinds of items are missing, if so. */
   trouble = "";
   /**
-   * The rows have all changes up to this place. It is null if there was no watch.
+   * The watch position that the rows reflect, or null if there was no watch.
    * @type {string | null}
    */
   place = null;
   /** @type {Cursors} */
   #cursors = items.BEGINNING;
-  /** The last key of the pages that come in order. */
+  /** The greatest plain key loaded. Plain keys are listed in order. */
   #lastPlain = "";
   #mostRows = 0;
 
@@ -45,12 +45,12 @@ export class Listing {
     return this.#cursors.plain !== null || this.#cursors.other !== null;
   }
 
-  /** Adds the next page. No step of the watch may run meanwhile, as the page could be older. */
+  /** Adds the next page. Pause the watch first, or the page could overwrite newer changes. */
   async addPage() {
     if (this.pages === 0) this.place = (await newsOf(this)).place;
     const from = this.#cursors;
     const { rows, cursors, trouble } = await items.list(this, from);
-    // The same page was asked for twice.
+    // A concurrent call has already added this page.
     if (from !== this.#cursors) return;
     [this.#cursors, this.trouble] = [cursors, trouble];
     // SCAN may find a key twice.
@@ -62,7 +62,7 @@ export class Listing {
     this.#mostRows = this.rows.size + MOST_NEW_ROWS;
   }
 
-  /** A new listing with as many pages. */
+  /** Returns a fresh listing with the same number of pages. */
   async renewed() {
     const fresh = this.anew();
     while (fresh.pages < this.pages && fresh.hasMore) await fresh.addPage();
@@ -70,7 +70,7 @@ export class Listing {
   }
 
   /**
-   * Changes the rows. Returns false if there is no room for all new ones.
+   * Applies changes to the rows. Returns false if the new rows exceed the limit.
    * @param {News} news
    */
   apply({ cleared, keys }) {

@@ -1,5 +1,4 @@
-// The load of the last minutes, as charts and as a table. A pointer, or the arrow keys, choose a
-// moment in all charts at once.
+// Recent load, as charts and a table. The pointer or arrow keys select a time in all charts.
 
 /** @import { Sample } from "./update.js" */
 /** @import { Subject } from "./charts.js" */
@@ -70,7 +69,7 @@ function draw() {
  * @param {number[]} failovers their times
  */
 export function showLoad(newer, failovers) {
-  // After a lost connection, the old samples come again. And a clock may be set back.
+  // Old samples are sent again after a reconnect, and the clock may also go backwards.
   const first = newer[0]?.at_ms ?? Infinity;
   samples = [...samples.filter(({ at_ms }) => at_ms < first), ...newer];
   const end = samples.at(-1)?.at_ms ?? 0;

@@ -1,4 +1,4 @@
-// The long and the public queues, and the clients that wait. Only an administrator sees all keys.
+// Long queues, public queues and waiting clients. Only administrators see all keys.
 
 /** @import { Queue, Status } from "./update.js" */
 import { isLive } from "./cluster.js";
@@ -7,7 +7,7 @@ import { exact, period } from "./format.js";
 import { showRanking } from "./ranking.js";
 import { ask, session } from "./session.js";
 
-/** A queue that is undrained for so long is marked, and comes first. */
+/** A queue that stays undrained this long is highlighted and sorted first. */
 const STUCK_SECS = 60;
 const MOST_ROWS = 20;
 const NONE = "–";
@@ -30,7 +30,7 @@ export function showQueues({ lb, leader, servers }) {
     patch(part(kind), exact(sum));
     clients += sum;
   }
-  // Once it is there, it stays. Otherwise a queue that is often empty would move the page.
+  // Once shown, the section stays, so that an often empty queue does not shift the layout.
   if (reported.length || clients) part("queues").hidden = false;
   if (wantsKeys() && leader && !isAsking && reported.some(({ key }) => key === null)) askForKeys();
   else named = undefined;
@@ -39,7 +39,7 @@ export function showQueues({ lb, leader, servers }) {
 
 async function askForKeys() {
   isAsking = true;
-  // Without an answer, the reported lengths are shown, and the findings say what is wrong.
+  // If the request fails, show the reported lengths. The findings explain the failure.
   const answer = await ask("/api/longest", "").catch(() => undefined);
   named = answer && wantsKeys() ? JSON.parse(new TextDecoder().decode(answer)) : undefined;
   isAsking = false;
@@ -62,14 +62,14 @@ function showLongest() {
 const isPublic = ({ db, key }) => key !== null && reported.some((it) => it.key === key && it.db === db);
 
 /**
- * A list or a sorted set may merely hold data, unless an operator has called it a queue.
+ * A list or sorted set may be plain data, so it counts only if declared a public queue.
  * @param {Queue} queue
  */
 const isStuck = (queue) =>
   (queue.backlog?.undrained_secs ?? 0) >= STUCK_SECS && (queue.type === "stream" || isPublic(queue));
 
 /**
- * A stream keeps the entries that were read, so its length says little.
+ * Streams keep entries that were read, so use their backlog instead of their length.
  * @param {Queue} queue
  */
 const size = ({ type, length, backlog }) => (type === "stream" && backlog ? backlog.waiting : length);

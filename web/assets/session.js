@@ -1,15 +1,15 @@
-// The login of an administrator, and the requests that need it. Only this module knows the token.
+// Administrator login and authenticated requests. Only this module has the token.
 
 import { field, part } from "./dom.js";
 
 const decoder = new TextDecoder();
 let token = "";
 
-/** Gets the events "login" and "logout". */
+/** The target of the "login" and "logout" events. */
 export const session = new EventTarget();
 
 /**
- * Posts a line. Returns the bytes of the answer; fails with its text if it is refused.
+ * Posts a request and returns the reply's bytes. Throws the reply's text if it is refused.
  * @param {string} path
  * @param {BodyInit} body
  * @param {AbortSignal} [signal]
@@ -27,7 +27,7 @@ export async function ask(path, body, signal) {
 }
 
 /**
- * Shows in the part `id` what comes of `work`, or why nothing does.
+ * Shows the result or error of `work` in the element `id`.
  * @param {string} id
  * @param {() => Promise<string | void>} work
  */
@@ -44,9 +44,9 @@ export async function tell(id, work) {
 }
 
 /**
- * Runs `work` when the form `id` is sent. It cannot be sent again meanwhile.
+ * Runs `work` when the form `id` is submitted, and blocks resubmission until it finishes.
  * @param {string} id
- * @param {string} outcome the part that shows what comes of it
+ * @param {string} outcome the id of the element that shows the result
  * @param {() => Promise<string | void>} work
  */
 export function onSubmit(id, outcome, work) {
@@ -70,7 +70,7 @@ function logOut(why) {
 
 onSubmit("login", "login-outcome", async () => {
   token = field("token").value.trim();
-  // A header cannot carry others.
+  // The token is sent in a header, so it must be printable ASCII.
   if (!/^[!-~]+$/.test(token)) throw new Error("The token is wrong: it must contain only letters and digits.");
   // The load balancer checks the token itself, so this works without a leader.
   await ask("/api/login", "");

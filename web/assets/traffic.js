@@ -1,4 +1,4 @@
-// Hot keys and slow requests. They name keys, so only an administrator gets them.
+// Hot keys and slow requests. They reveal keys, so only administrators can see them.
 
 /** @import { Traffic } from "./update.js" */
 import { part } from "./dom.js";
@@ -12,7 +12,7 @@ let isAsking = false;
 
 const isWanted = () => "loggedIn" in document.body.dataset && !part("traffic-view").hidden && !document.hidden;
 
-/** Renews the view, if somebody looks at it. */
+/** Refreshes the view if it is visible. */
 export async function showTraffic() {
   if (isAsking || !isWanted()) return;
   isAsking = true;

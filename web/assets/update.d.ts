@@ -1,5 +1,5 @@
-// What the page gets from /api/stream, as far as it reads it. `Update` in src/dashboard/state.rs
-// is the source. Only the type checker reads this file.
+// The fields of /api/stream that the page uses, mirroring `Update` in src/dashboard/state.rs. Only
+// the type checker reads this file.
 
 export interface Update {
   status: Status | null;

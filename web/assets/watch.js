@@ -1,4 +1,4 @@
-// One step of the watch that keeps the key browser current. web/src/admin/watch.rs answers it.
+// One poll of the watch that updates the key browser, served by web/src/admin/watch.rs.
 
 /** @import { Row, Search } from "./items.js" */
 import { secondsOfMs } from "./items.js";
@@ -8,10 +8,10 @@ import { ask } from "./session.js";
  * @typedef {object} News
  * @property {string} trouble why there is no watch at the moment, if so
  * @property {boolean} isStale the changes are lost or too many, so the keys must be listed again
- * @property {boolean} isCrowded so many pages watch that this one was not kept waiting
- * @property {string | null} place where the next step begins
+ * @property {boolean} isCrowded the poll returned without waiting, as too many tabs are watching
+ * @property {string | null} place the position for the next poll
  * @property {string[]} cleared prefixes whose keys were removed, before the changes in `keys`
- * @property {[string, Partial<Row> | null][]} keys what is new of each key; null if it is gone
+ * @property {[string, Partial<Row> | null][]} keys each key's changes; null if it was deleted
  * @property {boolean} itemChanged
  */
 
@@ -22,7 +22,7 @@ function rowOf({ type, bytes, length, ttl_ms }) {
 }
 
 /**
- * Waits for changes after `place`. Without one, it only asks for the place of the present.
+ * Waits for changes after `place`. If `place` is null, only fetches the current position.
  * @param {Search & { place: string | null }} listing
  * @param {string} [item] the key of the open item
  * @param {AbortSignal} [signal]

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! old process   SIGTERM: gives listening sockets, drains, gives connections, ends
-//! command       listens at `handover` in the node's folder, and keeps them ............
+//! command       listens at `handover` in the node's directory, and keeps them .........
 //! new process                                                           starts, takes all
 //! ```
 //!

@@ -12,7 +12,7 @@
 //! let early = MetaGet { recache: Some(30), ..MetaGet::default() };
 //! match cluster.meta_get("page", early).await? {
 //!     Some(page) if !page.wins => println!("{} bytes, {visits:?}", page.value.len()),
-//!     _ => println!("to be made anew"),
+//!     _ => println!("recompute the page"),
 //! }
 //! # Ok(())
 //! # }
