@@ -5,7 +5,7 @@
 groups:
   - name: store
     rules:
-      # `up` of the targets in the job `store`, and of all others that have once answered as a node.
+      # `up` of the targets in the job `store`, and of all others that were once seen to be a store node.
       - record: store:up
         expr: >-
           up{job="store"}
@@ -19,7 +19,7 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: No node of the cluster answers clients.
+          summary: No node in the cluster is serving clients.
 
       - alert: StoreWritesRefused
         expr: max by (job, cluster) (store_finding{id="writes-refused"}) > 0
@@ -40,7 +40,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: The data have reached the memory limit, and writes are refused.
+          summary: The memory limit has been reached, and writes are being rejected.
 
       - alert: StoreDataDisagree
         expr: >-
@@ -56,7 +56,7 @@ groups:
         expr: max by (job, cluster) (store_finding{id="rival-stopped"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: A recovery had split the cluster. The part that has stopped may have writes that this one lacks.
+          summary: A recovery split the cluster. The stopped side may hold writes that are missing from this one.
 
       - alert: StoreServerTrouble
         # The finding "server-trouble", with the name of the problem.
@@ -80,7 +80,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: The newest backup is older than two periods of the schedule.
+          summary: The newest backup is older than twice the backup interval.
 
       - alert: StoreNodeDown
         expr: store:up == 0
@@ -95,34 +95,34 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is not ready. Its /ready says why."
+          summary: "{{ $labels.instance }} is not ready. See its /ready endpoint for the reason."
 
       - alert: StoreReplicaRefused
         expr: max by (job, cluster, node) (store_node_finding{id="replica-refused"})
         labels: { severity: critical }
         annotations:
-          summary: "A replica of Redis tries to follow {{ $labels.node }}, and goes stale."
+          summary: "A Redis replica cannot replicate from {{ $labels.node }}, so its data is going stale."
 
       - alert: StorePlainPortOpen
         expr: max by (job, cluster, node) (store_node_finding{id="plain-port-open"})
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} asks for client certificates, but has a port that lets anybody in."
+          summary: "{{ $labels.node }} requires client certificates, but also has an unauthenticated port."
 
       - alert: StoreNodeClosed
         expr: max by (job, cluster, node) (store_node_finding{id="node-closed"})
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} serves no clients."
+          summary: "{{ $labels.node }} is not serving clients."
 
       - alert: StoreLbAway
         expr: max by (job, cluster, node) (store_node_finding{id="lb-away"})
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The load balancer {{ $labels.node }} is down, or reaches no leader."
+          summary: "The load balancer {{ $labels.node }} is down or cannot reach a leader."
 
       # Also for the finding "server-away". If the server is removed, StoreTooFewVoters follows.
       - alert: StoreServerAway
@@ -148,21 +148,21 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The standby {{ $labels.node }} lacks the writes of ten seconds or more."
+          summary: "The standby {{ $labels.node }} is at least ten seconds behind."
 
       - alert: StoreVotersUnlinked
         expr: max by (job, cluster) (store_finding{id="voters-unlinked"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Two voters run, but do not reach each other.
+          summary: Two voters are running but cannot reach each other.
 
       - alert: StoreSwitchoverUnfinished
         expr: max by (job, cluster) (store_finding{id="switchover-unfinished"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A switchover waits for one of its servers.
+          summary: A switchover is waiting for one of its servers.
 
       - alert: StoreTooFewVoters
         expr: max by (job, cluster) (store_finding{id="fewer-voters"}) > 0
@@ -193,7 +193,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.server }} does not catch up with the leader."
+          summary: "{{ $labels.server }} is not catching up with the leader."
 
       - alert: StoreLeaderChanges
         expr: >-
@@ -215,28 +215,28 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A node was lost while it delivered jobs, which the cluster keeps in doubt.
+          summary: A node was lost while delivering jobs, so it is unknown whether they were delivered.
 
       - alert: StoreMoveUnfinished
         expr: max by (job, cluster) (store_finding{id="move-unfinished"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A move from a Redis has ended before its switch, so its keys do not expire.
+          summary: A migration from Redis stopped before the cutover, so its keys do not expire.
 
       - alert: StoreRedisFilesNotLoaded
         expr: max by (job, cluster) (store_finding{id="redis-files-not-loaded"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A server runs beside files of Redis whose data it does not serve.
+          summary: A server found Redis data files that it has not loaded.
 
       - alert: StoreNearlyFull
         expr: max by (job, cluster) (store_finding{id="store-nearly-full"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The data are near the memory limit, at which writes are refused.
+          summary: The data size is near the memory limit, at which writes are rejected.
 
       - alert: StoreMemoryNearLimit
         expr: max by (job, cluster, node) (store_node_finding{id="memory-near-limit"})
@@ -250,7 +250,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.node }} has no room for more of its log."
+          summary: "The disk of {{ $labels.node }} is running out of space for the log."
 
       - alert: StoreConnectionsNearLimit
         expr: >-
@@ -262,7 +262,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ or $labels.instance $labels.node }} soon turns clients away."
+          summary: "{{ or $labels.instance $labels.node }} is near its connection limit."
 
       - alert: StoreCertificateExpiring
         expr: max by (job, cluster, node) (store_node_finding{id="certificate-expiring"})
@@ -312,9 +312,9 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The log beside the backups lacks the last minutes.
+          summary: The log archived with the backups is more than five minutes behind.
 
-      # Clients that use the servers directly are in no histogram of a load balancer.
+      # Load balancer histograms omit clients that connect to the servers directly.
       - alert: StoreSlowRequests
         expr: >-
           histogram_quantile(
@@ -325,9 +325,9 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: One request in a hundred takes longer than 100 ms.
+          summary: More than 1% of requests take longer than 100 ms.
 
-      # A load balancer knows the average. A server that is scraped itself has the histogram.
+      # Load balancers export only the average. The histogram requires scraping the server itself.
       - alert: StoreSlowDisk
         expr: >-
           histogram_quantile(
@@ -342,7 +342,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Writes to the log take {{ or $labels.instance $labels.server }} longer than 50 ms."
+          summary: "Log writes on {{ or $labels.instance $labels.server }} take longer than 50 ms."
 
       # For the keys of the setting public-queues. Job libraries keep finished jobs under the excepted
       # names. `min`, because a server that is cut off sees no pops.
@@ -354,14 +354,14 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Jobs wait in {{ $labels.key }}, and nobody has taken one for ten minutes."
+          summary: "Jobs are waiting in {{ $labels.key }}, and none has been consumed for ten minutes."
 
       - alert: StoreWrongPasswords
         expr: rate(store_logins_failed_total[5m]) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Somebody tries wrong passwords at {{ $labels.instance }}."
+          summary: "Logins are failing repeatedly on {{ $labels.instance }}."
 
       - alert: StoreClustersMixed
         expr: count by (job, cluster) (group by (job, cluster, id) (store_cluster_info)) > 1

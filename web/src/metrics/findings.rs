@@ -59,7 +59,7 @@ pub(crate) fn speed_alerts(status: &Status, text: &mut Exposition) {
         (
             "store_lb_server_log_sync_seconds",
             Type::Gauge,
-            "Time for a write to the log with its sync, as a moving average.",
+            "Moving average of the time to write and sync the log.",
             |said| said.sync_us as f64 / 1e6,
         ),
         ("store_lb_server_requests_total", Type::Counter, "Requests answered.", |said| {

@@ -21,11 +21,11 @@ use exposition::{Exposition, Type};
 
 // Help texts for the disk metrics, which both servers and load balancers export.
 const LOG_WRITTEN: &str = "Bytes of entries written to the log.";
-const LOG_BYTES: &str = "Disk space that the log takes.";
+const LOG_BYTES: &str = "Disk space used by the log.";
 const CHECKPOINTS: &str = "Checkpoints written.";
-const CHECKPOINT_AT: &str = "When the last checkpoint was complete, as Unix time.";
-const CHECKPOINT_TOOK: &str = "How long writing it has taken.";
-const CHECKPOINT_BYTES: &str = "Length of the last checkpoint.";
+const CHECKPOINT_AT: &str = "Unix time at which the last checkpoint completed.";
+const CHECKPOINT_TOOK: &str = "Time taken to write the last checkpoint.";
+const CHECKPOINT_BYTES: &str = "Size of the last checkpoint.";
 
 /// The media type, including the version of the text format.
 const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -101,7 +101,7 @@ fn port(counters: &Counters, text: &mut Exposition) {
     statistics(|it| it.of_port(counters), text);
     text.histogram(
         "store_request_duration_seconds",
-        "Time from reading a request to its answer.",
+        "Time from reading a request to replying.",
         counters.request_times(),
     );
 }
@@ -114,21 +114,21 @@ fn server(report: &Report, counters: &Counters, text: &mut Exposition) {
         ([("for", "read")], driver.waiting_reads),
         ([("for", "leader")], driver.waiting_parked),
     ];
-    let help = "Batches that wait: for a commit, for the leader to confirm a read, for a leader.";
+    let help = "Batches waiting for a commit, for read confirmation, or for a leader.";
     text.each("store_waiting_batches", Type::Gauge, help, waiting);
-    let help = "How much the clock is behind the cluster's.";
+    let help = "How far the local clock is behind cluster time.";
     text.gauge("store_clock_behind_seconds", help, driver.clock_behind_ms as f64 / 1e3);
     written_to_disk(report.disk, counters, text);
     let (kind, is_in_trouble) = trouble(report.trouble);
     let trouble = [([("trouble", kind)], is_in_trouble)];
-    text.each("store_trouble", Type::Gauge, "Whether the server has this trouble.", trouble);
+    text.each("store_trouble", Type::Gauge, "Whether the server has this problem.", trouble);
 }
 
 fn written_to_disk(disk: WrittenToDisk, counters: &Counters, text: &mut Exposition) {
     text.counter("store_log_written_bytes_total", LOG_WRITTEN, disk.log_written_bytes);
     text.histogram(
         "store_log_sync_duration_seconds",
-        "Time for a write to the log with its sync.",
+        "Time to write and sync the log.",
         counters.sync_times(),
     );
     text.gauge("store_log_bytes", LOG_BYTES, disk.log_bytes);
@@ -155,7 +155,7 @@ fn backups(backups: Option<&Backups>, text: &mut Exposition) {
             "When the newest complete backup was taken, as Unix time.",
             last,
         ),
-        ("store_backup_last_bytes", "Its length.", backups.last_bytes as f64),
+        ("store_backup_last_bytes", "Size of the last backup.", backups.last_bytes as f64),
         (
             "store_backup_interval_seconds",
             "The time between two scheduled backups.",
@@ -166,7 +166,7 @@ fn backups(backups: Option<&Backups>, text: &mut Exposition) {
     }
     text.counter("store_backup_failures_total", "Backups that have failed.", backups.failures);
     if let Some(log_ms) = backups.log_ms {
-        let help = "The log beside the backups has everything up to this Unix time.";
+        let help = "Unix time up to which the log archived with the backups is complete.";
         text.gauge("store_backup_log_timestamp_seconds", help, log_ms as f64 / 1e3);
     }
 }
@@ -177,7 +177,7 @@ fn trouble(trouble: Option<Trouble>) -> (&'static str, u8) {
 }
 
 fn balancer(lb: &Balancer, text: &mut Exposition) {
-    let help = "Whether the load balancer is in contact with the leader itself.";
+    let help = "Whether the load balancer is in direct contact with the leader.";
     text.gauge("store_lb_leader_seen", help, u8::from(lb.leader_seen));
     let routing = &lb.routing;
     for (name, help, value) in [
@@ -204,7 +204,7 @@ fn balancer(lb: &Balancer, text: &mut Exposition) {
         ([("for", "answer")], routing.waiting_sent),
         ([("for", "leader")], routing.waiting_parked),
     ];
-    let help = "Batches that wait: for a server's answer, for a leader.";
+    let help = "Batches waiting for a server's reply or for a leader.";
     text.each("store_lb_waiting_batches", Type::Gauge, help, waiting);
 }
 
@@ -279,7 +279,7 @@ fn servers(status: &Status, text: &mut Exposition) {
         let (kind, is_in_trouble) = trouble(said.trouble);
         ([("server", server), ("trouble", kind)], is_in_trouble)
     });
-    let help = "Whether the server has this trouble.";
+    let help = "Whether the server has this problem.";
     text.each("store_lb_server_trouble", Type::Gauge, help, troubles);
 }
 
@@ -316,9 +316,9 @@ fn disks(status: &Status, text: &mut Exposition) {
 
 /// The help texts for the watch metrics, in the order of [`WatchCounts::named`].
 const WATCH_HELP: [&str; 5] = [
-    "Polls of watches that wait for an event.",
+    "Watch polls waiting for an event.",
     "Size of the history.",
-    "Limit of the history; 0 if there are no watches.",
+    "Size limit of the history; 0 if watches are disabled.",
     "The oldest revision that a watch can resume after.",
     "The revision of the newest event.",
 ];
@@ -341,7 +341,7 @@ fn watches_of_servers(status: &Status, text: &mut Exposition) {
 
 // Metrics of queues, and of the clients that wait for elements or messages.
 
-const WAITERS: &str = "Clients that wait in a blocking command.";
+const WAITERS: &str = "Clients waiting in a blocking command.";
 const SUBSCRIBERS: &str = "Clients that have subscribed to a channel or a pattern.";
 
 /// Adds the numbers of blocked and subscribed clients of this node.
@@ -372,7 +372,7 @@ fn longest_queues(queues: &[Queue], text: &mut Exposition) {
     let ranked: Vec<_> = ranked.map(|(it, rank)| (it, rank.to_string())).collect();
     let by_rank =
         ranked.iter().map(|(it, rank)| ([("type", &*it.type_name), ("rank", rank)], it.length));
-    let help = "Elements of the longest lists, streams and sorted sets.";
+    let help = "Lengths of the longest lists, streams and sorted sets.";
     text.each("store_longest_length", Type::Gauge, help, by_rank);
 
     let with_db: Vec<_> = queues.iter().map(|it| (it, it.db.to_string())).collect();
@@ -387,18 +387,18 @@ fn longest_queues(queues: &[Queue], text: &mut Exposition) {
 type Figure = fn(&Queue) -> Option<u64>;
 
 const OF_PUBLIC_QUEUES: [(&str, &str, Figure); 6] = [
-    ("store_queue_length", "Elements of a public queue.", |it| Some(it.length)),
-    ("store_queue_waiting", "Elements that wait for a consumer now.", |it| {
+    ("store_queue_length", "Length of a public queue.", |it| Some(it.length)),
+    ("store_queue_waiting", "Elements waiting for a consumer.", |it| {
         Some(it.backlog.as_ref()?.waiting)
     }),
-    ("store_queue_undrained_seconds", "Time in which elements waited and none was taken.", |it| {
+    ("store_queue_undrained_seconds", "How long elements have waited with none consumed.", |it| {
         Some(it.backlog.as_ref()?.undrained_secs)
     }),
     ("store_queue_groups", "Consumer groups of a stream.", |it| Some(of_stream(it)?.groups)),
-    ("store_queue_pending", "Entries that its slowest group has not acknowledged.", |it| {
+    ("store_queue_pending", "Entries unacknowledged by a stream's slowest group.", |it| {
         Some(of_stream(it)?.pending)
     }),
-    ("store_queue_lag", "Entries that its slowest group has not read.", |it| {
+    ("store_queue_lag", "Entries unread by a stream's slowest group.", |it| {
         of_stream(it).map(|backlog| backlog.waiting.saturating_sub(backlog.pending))
     }),
 ];
