@@ -203,7 +203,7 @@ fn client_reports_input_that_it_may_misinterpret() {
         }
     }
     for line in ["list k*", "dump --prefix k*", "delete --prefix k*"] {
-        home.client(line).complains("a prefix is no pattern");
+        home.client(line).complains("a prefix is not a pattern");
     }
     for mebibytes in [2, 200] {
         fs::File::create(home.cwd().join("large")).unwrap().set_len(mebibytes << 20).unwrap();

@@ -84,7 +84,7 @@ fn permission_changes_reach_open_connections_of_both_passwords() {
         ("--prefix shop:*", [false, false, false]),
     ] {
         let set = home.store(&format!("user set app {rights}")).expect(0);
-        assert_eq!(set.err.contains("a prefix is no pattern"), rights.contains('*'));
+        assert_eq!(set.err.contains("a prefix is not a pattern"), rights.contains('*'));
         for client in &mut clients {
             let replies = ["GET shop:a", "SET shop:a 1", "GET b"].map(|line| client.ask(line));
             assert_eq!(replies.map(|reply| !reply.starts_with("-NOPERM")), allowed, "{rights}");
@@ -95,7 +95,9 @@ fn permission_changes_reach_open_connections_of_both_passwords() {
         home.store(&format!("user {wrong}")).expect(2);
     }
     fs::write(home.cwd().join("users"), "filed:pw:shop*:rw").unwrap();
-    home.store("config set auth-file users").expect(0).complains("line 1: a prefix is no pattern");
+    home.store("config set auth-file users")
+        .expect(0)
+        .complains("line 1: a prefix is not a pattern");
     home.store("user set filed --read-only").expect(1).complains("change it there");
 }
 

@@ -173,7 +173,7 @@ fn wrong_file_is_identified_in_the_error() {
     for (cert, key, cause) in [
         ("good.key", "good.pem", "good.key: no certificate: it has only a private key; are two"),
         ("good.pem", "good.pem", "good.pem: no private key: it has only certificates"),
-        ("request.csr", "good.key", "request.csr: no certificate: it has a request"),
+        ("request.csr", "good.key", "request.csr: no certificate: it has a certificate request"),
         ("good.pem", "public", "public: no private key: it has only a public key"),
         ("empty", "good.key", "empty: no certificate: the file is empty"),
         ("good.pem", "half", "half: no private key: the text after a line -----BEGIN is damaged"),
@@ -226,7 +226,7 @@ fn flawed(ca: &Authority<'_>) -> Vec<(&'static str, &'static str, &'static str)>
     ca.sign_version_1();
     vec![
         ("expired.pem", "good.key", "it has expired"),
-        ("authority.pem", "authority.key", "it is one for an authority (CA:TRUE)"),
+        ("authority.pem", "authority.key", "it is a CA certificate (CA:TRUE)"),
         ("mail.pem", "mail.key", "its extendedKeyUsage lacks"),
         ("v1.pem", "good.key", "it is X.509 version 1"),
     ]

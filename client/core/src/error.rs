@@ -43,7 +43,7 @@ pub enum Error {
     },
 
     /// A listing was interrupted, for example by a lost connection, so some keys are missing.
-    #[error("only a part of the keys was listed: {cause}; try again")]
+    #[error("only some of the keys were listed: {cause}; try again")]
     ListingBroken {
         /// A description of what interrupted the listing.
         cause: String,

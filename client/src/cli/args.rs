@@ -259,10 +259,10 @@ Each line is an item: {\"key\":\"a\",\"value\":\"hello\",\"flags\":7,\"expires\"
 seconds since 1970, and absent if the item never expires. Flags of 0 are left out. Keys and values
 that are not UTF-8 are in base64, as key_base64 and value_base64.
 
-Items of Redis's clients may also have `db`, `expires_ms` in place of `expires`, and `hash`, `list`,
-`set`, `zset` or `stream` in place of `value`:
+Items written by Redis clients may also have `db`, `expires_ms` in place of `expires`, and `hash`,
+`list`, `set`, `zset` or `stream` in place of `value`:
 {\"db\":3,\"key\":\"user:7\",\"hash\":{\"name\":\"Ada\"},\"expires_ms\":1767225600250}. A large collection takes
-several lines, numbered by `part` and `parts`, which must stay in their order.
+several lines, numbered by `part` and `parts`, which must stay in order.
 
 Items may change while the dump runs. For a consistent snapshot, use `store backup`.")]
 pub(crate) struct DumpArgs {
@@ -273,8 +273,8 @@ pub(crate) struct DumpArgs {
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Items under the same keys are replaced. Items that have expired since the dump are left out. You can
-load a file repeatedly. `client dump --help` describes its format.")]
+Existing items with the same keys are replaced. Items that expired since the dump are skipped.
+You can load a file repeatedly. `client dump --help` describes its format.")]
 pub(crate) struct LoadArgs {
     /// File to load, or `-` for standard input
     pub(crate) file: PathBuf,

@@ -40,7 +40,7 @@ Operations, as in `client shell`:
   get   gets   set   delete   touch   ttl   incr   decr
   redis COMMAND [ARGUMENT]...    any Redis command, e.g. redis hset user:7 name \"Ada Lovelace\"
 
-Here, `incr` and `decr` count as Redis does: from 0 if the key is missing, and below 0.
+Here, `incr` and `decr` behave as in Redis: a missing key counts as 0, and values can be negative.
 
 The exit code is 0 if the conditions are met, and 1 if not. If an operation fails, nothing changes,
 the error is printed in place of the results, and the exit code is 1, too.")]

@@ -173,11 +173,12 @@ Examples:
   client watch config/nginx -- sh -c 'cat > nginx.conf && nginx -s reload'
 
 Each line has an id, an event and a key, such as `41-0 set config/color blue`. The events are set,
-deadline, delete, expire, evict, flush and delete-prefix. Listed items have no id. A bookmark is no
-event, but an id to resume after. The watch goes on when servers fail, and misses or repeats nothing.
+deadline, delete, expire, evict, flush and delete-prefix. Listed items have no id. A bookmark is not
+an event, but an id to resume after. The watch survives server failures without missing or repeating
+events.
 
-COMMAND runs once for each event, one after the other, and nothing else is printed. Its standard
-input is the value; for a collection, or with --json, the event as JSON. It has these variables:
+COMMAND runs once for each event, one at a time, and nothing else is printed. Its standard
+input is the value; for a collection, or with --json, the event as JSON. It gets these variables:
   STORE_WATCH_EVENT   STORE_WATCH_ID     STORE_WATCH_KEY     STORE_WATCH_KEY_BASE64
   STORE_WATCH_TYPE    STORE_WATCH_FLAGS  STORE_WATCH_EXPIRES_MS
 

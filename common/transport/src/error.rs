@@ -27,7 +27,7 @@ pub enum ConnectError {
     },
     /// The peer has an incompatible protocol version, a certificate was rejected, or the peer
     /// closed the link during setup.
-    #[error("cannot use {addr} as a peer: {why}")]
+    #[error("{addr} is no peer for us: {why}")]
     Refused {
         /// The dialled address.
         addr: SocketAddr,
@@ -51,7 +51,7 @@ pub enum ConnectError {
         why: String,
     },
     /// The local endpoint is closed.
-    #[error("this process is closing its UDP endpoint")]
+    #[error("this process is closing its UDP side")]
     Closed,
 }
 

@@ -61,7 +61,7 @@ impl Balancer {
                     "the voters to form a cluster, as it is a standby",
                 )),
                 Decision::Wait(_) if !entry.report.may_found => Need::Wait(Waiting::for_what(
-                    "a cluster, which only the load balancer with the smallest address of its list may found",
+                    "a cluster, which only the load balancer with the smallest address in its list may create",
                 )),
                 Decision::Wait(waiting) => Need::Wait(waiting),
                 // The cluster is ready to form, but its state could not be written to disk.
@@ -159,7 +159,7 @@ impl Balancer {
                 Waiting::for_what(format!("the leader to admit it; the leader says: {why}"))
             }
             (Need::Adoption(_), _) => {
-                Waiting::for_what("its place in the cluster, which is on the way")
+                Waiting::for_what("its membership assignment, which is in flight")
             }
         };
         // An upcoming adoption is announced only if the server has not received any reply yet.

@@ -208,7 +208,7 @@ impl Balancer {
                 format!("an operator has requested a leadership handover to {to}")
             }
             (Order::Remove { only_look: false, .. }, OrderOutcome::Removes { name, .. }) => {
-                format!("an operator removes {name}")
+                format!("an operator is removing {name}")
             }
             (Order::Configure { change }, OrderOutcome::Done(_)) => {
                 format!("an operator has changed the settings: {}", change.in_words())

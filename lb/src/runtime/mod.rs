@@ -515,7 +515,7 @@ impl Receiver {
             Ok(ForwardFrame::Syncing) => {
                 return self.port.with_router(|now, router| router.handle_syncing(now, self.id));
             }
-            Ok(_) => "a load balancer executes no requests".to_owned(),
+            Ok(_) => "a load balancer does not execute requests".to_owned(),
             Err(error) => error.to_string(),
         };
         tracing::warn!(remote = %self.link.remote(), why, "closed a link");
@@ -533,7 +533,7 @@ impl Receive for Receiver {
             Lane::Control => {}
             Lane::Urgent | Lane::Request | Lane::Large => return self.answer(&frame),
             Lane::Bulk | Lane::Snapshot => {
-                return self.link.close("a load balancer takes no Raft messages");
+                return self.link.close("a load balancer does not accept Raft messages");
             }
         }
         match ToLb::from_json(&frame) {

@@ -281,7 +281,8 @@ fn inexact_copy_fails_and_resumes_expiry() {
         following.ends(1, &[texts, &["do not switch"]].concat());
         assert!((1..=900).contains(&ours.ask("TTL a")[1..].parse::<i64>().unwrap()));
     };
-    let differences = ["`b` in database 0 has another value", "is missing", "TTL", "7 has 1 keys"];
+    let differences =
+        ["`b` in database 0 has a different value", "is missing", "TTL", "7 has 1 keys"];
     fails(&differences, &mut |following, ours| {
         play(ours, "LMOVE b b LEFT RIGHT; MOVE c 7; EXPIRE d 900");
         following.press_enter();

@@ -46,7 +46,7 @@ fn flawed_copy_fails_regardless_of_source_permissions() {
         failed
     });
     for ended in failures {
-        ended.unwrap().expect(1).complains("not current: `a` in database 0 has another value");
+        ended.unwrap().expect(1).complains("not current: `a` in database 0 has a different value");
     }
 
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();

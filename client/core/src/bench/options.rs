@@ -39,7 +39,7 @@ Examples:
   client bench --redis --workload multi          transactions of two writes
   client bench --redis --workload script --keys 1    a script on one hot key
 
-It uses its own keys, and deletes them at the end, also after Ctrl-C.
+The benchmark uses its own keys, and deletes them at the end, even after Ctrl-C.
 
 Without --rate, each connection waits for its answers. So a stall of the server also stops the load,
 and the percentiles look better than users would see (coordinated omission). With --rate, latency

@@ -113,7 +113,7 @@ fn prepare_redis(
         let mut logins = access.passwords().into_iter();
         loop {
             let refused =
-                || io::Error::new(ErrorKind::PermissionDenied, "it demands a valid login");
+                || io::Error::new(ErrorKind::PermissionDenied, "it requires a valid login");
             let (name, password) = logins.next().ok_or_else(refused)?;
             let name = if name.is_empty() { "default" } else { &name };
             if run(&["AUTH", name, &password])? == "+OK" {

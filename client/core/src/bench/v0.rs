@@ -125,7 +125,7 @@ impl BenchArgs {
             ("requests", self.requests.unwrap_or(1) as f64, 1.0, u64::MAX as f64),
         ] {
             if !(least..=most).contains(&value) {
-                return Err(format!("--{option} is between {least} and {most}, not {value}"));
+                return Err(format!("--{option} must be between {least} and {most}, not {value}"));
             }
         }
         let warmup = Duration::from_secs(self.requests.is_none().into());

@@ -214,7 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.line_bytes = MAX_REPLY_LINE_BYTES;
         let line = match timeout_at(until, self.read_line()).await {
             Ok(line) => line.map(|line| line.to_vec()),
-            Err(_) => Err("the next line did not come in time".into()),
+            Err(_) => Err("the next line did not arrive in time".into()),
         };
         line.map_err(|cause| NoReply { sent: true, cause })
     }

@@ -20,7 +20,7 @@ lost, or this client is killed or stopped, they get a SIGTERM, and a SIGKILL bef
 Signals are passed on to the command.
 
 STORE_LOCK_TOKEN holds a number that is larger than those of all earlier holders. Systems that the
-command writes to can use it to refuse late writes of an earlier holder.
+command writes to can use it to reject late writes from an earlier holder.
 
 Exit codes: that of the command (128 plus the number of the signal that ended it; 126 or 127 if it
 cannot be run); 1 if the lock was not free in time; 3 if the lock was lost or the store not reached.")]

@@ -10,11 +10,11 @@ use protocol::resp::quoted_byte;
 use crate::cli::request::Request;
 
 const MORE: &str = "\
-quit  Ends the shell
+quit  Exits the shell
 
-Redis's commands work, too, with the quotes of redis-cli: HSET user:7 name \"Ada Lovelace\"
+Redis commands also work, quoted as in redis-cli: HSET user:7 name \"Ada Lovelace\"
 SELECT N changes the database for all commands. MULTI and EXEC enclose a transaction.
-For Redis's meaning of a word that is listed above, type it in capitals: INCR visits
+To run the Redis version of a command listed above, type it in capitals: INCR visits
 In a script, put `redis` before it: redis SET k v EX 60";
 
 /// One line of shell input.

@@ -32,7 +32,7 @@ pub(super) fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     if console.interactive {
-        writeln!(console.stdout, "`help` lists the commands, `quit` ends.")?;
+        writeln!(console.stdout, "`help` lists the commands, `quit` exits.")?;
         let mut prompt = Prompt::new()?;
         let executor = &mut Executor { database, console, json, is_shell: true };
         return run_lines(runtime, executor, |text| Ok(prompt.line(text)?)).map(|_| DONE);

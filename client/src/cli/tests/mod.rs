@@ -277,7 +277,7 @@ fn the_shell_runs_lines() {
     );
     assert!(!stdout.contains("store>") && !stdout.contains("too-late"));
     assert!(stderr.contains("unrecognized subcommand 'huh'"), "{stderr}");
-    assert!(stdout.contains("incr") && stdout.contains("Ends the shell"), "{stdout}");
+    assert!(stdout.contains("incr") && stdout.contains("Exits the shell"), "{stdout}");
     assert!(!store.store.log().iter().any(|line| line.contains("too-late")));
     let script = b"set --exptime 60 --flags=7 a --x  \"y\" -\nget a\nset b -\nget b --value-only";
     let (code, stdout, stderr) = client(&[&store.server, "shell"], script);

@@ -103,7 +103,7 @@ impl Comparer<'_> {
             || theirs.outliving(soon_ms).any(|(field, _)| !ours.expiring.contains_key(field))
             || ours.outliving(here(soon_ms)).any(|(field, _)| !theirs.expiring.contains_key(field))
         {
-            return Some("has another value");
+            return Some("has a different value");
         }
         let of_key =
             wanted.last.expires_ms.map_or(0, here).abs_diff(found.last.expires_ms.unwrap_or(0));

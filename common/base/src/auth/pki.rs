@@ -268,7 +268,10 @@ impl PkiFile {
                 "it has only a private key; are two files swapped, or is one left out?",
             ),
             ("CERTIFICATE", "it has only certificates; are two files swapped, or is one left out?"),
-            ("CERTIFICATE REQUEST", "it has a request for one; name what the authority made of it"),
+            (
+                "CERTIFICATE REQUEST",
+                "it has a certificate request; specify the certificate that was issued for it",
+            ),
             ("PUBLIC KEY", "it has only a public key; name another file"),
             ("X509 CRL", "it has only a revocation list; name another file"),
         ];
@@ -343,7 +346,7 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
         (Some(kind), _) => kind,
         (None, ..1150) if is_rsa => "RSA with fewer than 2048 bits",
         (None, 2450..) if is_rsa => "RSA with more than 4096 bits",
-        (None, _) => "damaged, or of a rare kind",
+        (None, _) => "damaged, or of an uncommon type",
     };
     format!("the key is {kind}, and only {SUPPORTED} are supported: {}", make_another(usage))
 }
@@ -384,14 +387,14 @@ pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option
     Some(format!("{cause}; {}", make_another(usage)))
 }
 
-const NO_NAMES: &str = "it has no subjectAltName, and its common name (CN) does not count";
+const NO_NAMES: &str = "it has no subjectAltName, and its common name (CN) is ignored";
 
 /// Explains why a certificate was rejected and how to fix it. `usage` is the role in which it was
 /// presented.
 pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
     let cause = match refusal {
         CertificateError::UnknownIssuer => {
-            return "it is not of a known authority: add its authority to the file of authorities, \
+            return "it was not issued by a known authority: add its authority to the file of authorities, \
                     or the intermediate certificates to its own file"
                 .to_owned();
         }
@@ -446,7 +449,7 @@ fn cause(error: &webpki::Error, usage: Usage) -> String {
                 .to_owned()
         }
         webpki::Error::CaUsedAsEndEntity => {
-            "it is one for an authority (CA:TRUE), as openssl req -x509 makes it by default"
+            "it is a CA certificate (CA:TRUE), as openssl req -x509 makes it by default"
                 .to_owned()
         }
         webpki::Error::EndEntityUsedAsCa => {

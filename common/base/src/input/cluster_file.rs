@@ -370,7 +370,7 @@ impl<'a> Node<'a> {
                 if self.field.is_empty() { name.clone() } else { format!("{}.{name}", self.field) };
             let node = Node { document: self.document, raw, field };
             if nodes.iter().any(|(other, _)| *other == name) {
-                return Err(node.error("is there twice; remove one"));
+                return Err(node.error("appears twice; remove one"));
             }
             nodes.push((name, node));
         }
@@ -627,7 +627,7 @@ mod tests {
             (
                 r#""mypid": 2,"#,
                 r#""mypid": 2, "mypid": 3,"#,
-                "12: object.Servers[1].mypid: is there twice",
+                "12: object.Servers[1].mypid: appears twice",
             ),
             (r#""Servers""#, r#""servers""#, "3: object.Servers: is missing"),
             (r#""object""#, r#""cluster""#, "1: the file: neither of the known shapes"),
@@ -644,7 +644,7 @@ mod tests {
         let table = [
             ("127.0.0.1:6002", "127.0.0.1:100002", "2: Ser.2: port 100002 is above 65535"),
             (r#""2":"#, r#""two":"#, "2: Ser.two: the key `two` is not a pid"),
-            (r#""2":"#, r#""1":"#, "2: Ser.1: is there twice"),
+            (r#""2":"#, r#""1":"#, "2: Ser.1: appears twice"),
             (r#""2":"#, r#""01":"#, "2: Ser.01: pid 1 is given to another server already"),
             (r#""2":"#, r#""0":"#, "2: Ser.0: pid 0 is not allowed"),
             (":6010", ":6001", "3: Ser.10: 127.0.0.1:6001 is the url of server 1 already"),

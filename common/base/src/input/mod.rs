@@ -34,7 +34,7 @@ pub fn boolean(text: &str) -> Result<bool, String> {
 /// because keys may contain `*`.
 pub fn prefix_warning(prefix: &[u8]) -> Option<&'static str> {
     prefix.contains(&b'*').then_some(
-        "a prefix is no pattern, so its * matches only a star: for all keys that begin with shop:, \
+        "a prefix is not a pattern, so its * matches only a star: for all keys that begin with shop:, \
          write shop: alone",
     )
 }

@@ -175,7 +175,7 @@ pub enum Rejection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ForwardError {
     /// The frame is truncated.
-    #[error("a frame of the request lane is cut short")]
+    #[error("a frame of the request lane is truncated")]
     Short,
     /// This version does not know the kind of the frame.
     #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]

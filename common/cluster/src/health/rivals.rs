@@ -26,7 +26,7 @@ fn finding(rival: &StoppedRival) -> Finding {
     let first = match (writes, uncounted_entries) {
         (0, 0) => "let its hosts join with empty data directories".to_owned(),
         _ => format!(
-            "with the directory of {server} on that host, `store log DIR` shows \
+            "using the directory of {server} on that host, `store log DIR` shows \
                  them{after}, and `store recover DIR --rehearse` makes a copy that serves \
                  them; repeat the writes that you need"
         ),

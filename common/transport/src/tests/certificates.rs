@@ -136,7 +136,7 @@ fn key_errors_name_the_unusable_file() {
     for (file, text, said) in [
         ("cluster.key", "ca ca.pem\ncert cert.pem\n", "`key FILE` is missing"),
         ("cluster.key", &format!("{LINES}{secret}\n"), "line 4 must be"),
-        ("cluster.key", &format!("{LINES}ca ca.pem\n"), "two lines `ca`"),
+        ("cluster.key", &format!("{LINES}ca ca.pem\n"), "two `ca` lines"),
         ("cluster.key", &format!("{LINES}crl gone.pem\n"), "gone.pem: No such file"),
         ("cluster.key", &format!("{LINES}crl ca.pem\n"), "ca.pem: no revocation list"),
         ("cert.pem", "nonsense", "cert.pem: no certificate"),

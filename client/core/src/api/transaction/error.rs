@@ -56,7 +56,7 @@ impl TransactionError {
     /// Returns the error for a reply that violates the protocol.
     #[doc(hidden)]
     pub fn misfit() -> Self {
-        Error::OutcomeUnknown { cause: "the reply does not fit the transaction".into() }.into()
+        Error::OutcomeUnknown { cause: "the reply does not match the transaction".into() }.into()
     }
 
     /// Converts the error of a request that produced no transaction reply. `bytes` is the size of

@@ -131,7 +131,7 @@ async fn refusals_map_to_transaction_errors() {
     }
     for _ in 0..2 {
         let error = store.transact(&incr()).await.unwrap_err();
-        assert!(error.to_string().contains("does not fit"), "{error}");
+        assert!(error.to_string().contains("does not match"), "{error}");
     }
 }
 

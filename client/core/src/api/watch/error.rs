@@ -28,7 +28,7 @@ pub enum WatchError {
     /// The reply came from a different cluster, such as one restored from a backup. That cluster's
     /// revisions are unrelated to the ones that the watch has seen.
     #[error(
-        "the reply came from another cluster than the one being watched, which can happen \
+        "the reply came from a different cluster than the one being watched, which can happen \
              after a restore; list the items again"
     )]
     OtherCluster,

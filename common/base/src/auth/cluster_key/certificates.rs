@@ -134,7 +134,7 @@ fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiF
         };
         let file = PkiFile::read(&folder.join(path.trim()));
         if files.insert(word, file.map_err(|error| format!("cannot read {error}"))?).is_some() {
-            return Err(format!("there are two lines `{word}`: put both into one file"));
+            return Err(format!("there are two `{word}` lines: combine the two files into one"));
         }
     }
     Ok(files)
