@@ -293,7 +293,7 @@ pub fn ip(text: &str) -> Result<IpAddr, String> {
     })?;
     if ip.is_unspecified() {
         return Err(format!(
-            "others cannot reach this process at {ip}: give the address that they use, and add \
+            "other hosts cannot reach this process at {ip}: give the address that they use, and add \
              `--listen {ip}` to listen on all addresses"
         ));
     }

@@ -76,7 +76,7 @@ fn copied_directory_keeps_its_settings_when_refused() {
     assert_eq!(std::fs::read(settings(&home, "srv-9")).unwrap(), before);
     // As they were copied, its addresses are in use.
     let up = home.store("up").expect(2).complains("srv-9 did not start").complains("is taken by");
-    up.says("runs already").says("is not admitted");
+    up.says("already running").says("is not admitted");
     assert_eq!(std::fs::read(settings(&home, "srv-9")).unwrap(), before);
     home.store("down").expect(0);
 }
@@ -228,7 +228,7 @@ fn invalid_arguments_exit_with_status_2_and_an_explanation() {
         ("addsrv --election-timeout 5", "write it like 200ms..400ms"),
         ("addsrv --cip a..b", "neither an IP address"),
         ("addsrv --election-timeout 400ms..200ms", "less than"),
-        ("addsrv --cip 0.0.0.0", "others cannot reach this process"),
+        ("addsrv --cip 0.0.0.0", "other hosts cannot reach this process"),
         ("addsrv --cport 65536", "65536"),
         ("addsrv --name a/b", "not a valid node name"),
         ("addsrv -I 1g", "1g"),
@@ -333,7 +333,7 @@ fn up_does_not_restart_a_removed_server() {
     assert!(!up.out.contains("srv-4"), "nobody takes its place: {up:?}");
     assert_eq!(home.pids().len(), 3);
     home.store("addsrv --name srv-3").expect(0).says("is a voter");
-    home.store("up").expect(0).says("srv-3").says("runs already");
+    home.store("up").expect(0).says("srv-3").says("already running");
     // The same for a server that could not learn of its removal.
     signal(pid(&home, "srv-3"), Signal::SIGKILL);
     remove();

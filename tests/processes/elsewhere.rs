@@ -60,9 +60,9 @@ fn missing_directory_is_an_error_and_is_not_created() {
         ("rebalance nowhere", 2, "nowhere"),
         ("run 1 nowhere log keys", 2, "nowhere"),
         // These make theirs, where one can be.
-        ("up --dir file/nowhere", 2, "cannot make the directory"),
-        ("addlb --dir file/nowhere", 2, "cannot make the directory"),
-        ("addsrv --dir file/nowhere", 2, "cannot make the directory"),
+        ("up --dir file/nowhere", 2, "cannot create the directory"),
+        ("addlb --dir file/nowhere", 2, "cannot create the directory"),
+        ("addsrv --dir file/nowhere", 2, "cannot create the directory"),
         // It is there, and has nothing to do with any cluster.
         ("status --dir .", 2, "holds neither a node nor a cluster key"),
     ];

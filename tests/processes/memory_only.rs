@@ -123,7 +123,7 @@ fn redis_flags_imply_memory_only_if_read_only_and_without_a_store() {
     }
     let refused = finish(&mut inside("--save= --appendonly no")).complains("Read-only");
     assert_ne!(refused.code, 0);
-    finish(&mut inside("--memory-only")).expect(1).complains("has a store");
+    finish(&mut inside("--memory-only")).expect(1).complains("contains a store");
 }
 
 #[test]

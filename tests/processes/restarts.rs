@@ -48,7 +48,7 @@ fn clients_see_no_error_while_all_servers_restart() {
     // With one server down, no other may stop. `--all` leaves it down, and its name brings it back.
     home.store("stop srv-3").expect(0);
     let before = home.pids();
-    let refused = home.store("restart --all --wait 0").expect(1).says("srv-3 does not run");
+    let refused = home.store("restart --all --wait 0").expect(1).says("srv-3 is not running");
     refused.complains("is not restarted").complains("Not restarted: lb-1, srv-");
     assert_eq!(home.pids(), before);
     home.store("restart srv-1 srv-3").expect(0).says("Restarted: srv-3, srv-1.");

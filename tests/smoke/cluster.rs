@@ -22,12 +22,12 @@ fn up_serves_and_down_leaves_no_process() {
     home.client("get hello").expect(0).says("world");
 
     // Again: nothing is started twice, and what is down comes back.
-    home.store(&up).expect(0).says("runs already");
+    home.store(&up).expect(0).says("already running");
     assert_eq!(home.pids(), pids);
     home.store("stop srv-2").expect(0).says("stopped");
     assert_eq!(home.pids().len(), 3);
     home.store("stop srv-2").expect(0).says("is not running");
-    home.store("up").expect(0).says("restarted").says("runs already");
+    home.store("up").expect(0).says("restarted").says("already running");
     home.store("status").expect(0).says("srv-3").says("leader");
 
     let pids = home.pids();

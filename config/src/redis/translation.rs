@@ -165,7 +165,7 @@ impl Translation<'_> {
         if self.is_whole && has_nodes(&outer) && !is_outer {
             let inner = inner.display();
             self.notes.push(format!(
-                "warning: {inner} is served, and not the store in the directory around it"
+                "warning: {inner} is served, not the store in the directory that contains it"
             ));
         }
         match all.get("dir") {
@@ -250,7 +250,7 @@ impl Translation<'_> {
         let Some(line) = self.all.get("requirepass") else { return Ok(()) };
         let password = line.value();
         if self.options.has(AUTH_FILE) && !password.is_empty() {
-            return Err(line.error("there is --auth-file: add the user `default` to that"));
+            return Err(line.error("--auth-file is also given: add the user `default` to that file"));
         }
         if password.len() + "default".len() >= MAX_LOGIN_BYTES || password.trim_ascii() != password
         {

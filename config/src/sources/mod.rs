@@ -139,7 +139,7 @@ impl Sources<'_> {
             let is_demo = self.typed("demo").is_some();
             redis = directives.translate(self.starter, &mut options, is_demo, notes)?;
         } else if self.starter != Starter::Start && self.variables.find("requirepass").is_some() {
-            let why = "only the command up takes it: use --auth-file instead";
+            let why = "only the up command accepts it: use --auth-file instead";
             return Err(Error(format!("STORE_REQUIREPASS: requirepass: {why}")));
         }
         options.has_all_variables = options.get(FOREGROUND);

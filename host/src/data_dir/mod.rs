@@ -94,7 +94,7 @@ impl DataDir {
         files::make_dirs(&data_dir.dir).map_err(|error| {
             let advice = owner::advice(&data_dir.dir, &error);
             Failure::usage(format!(
-                "cannot make the directory {}: {error}; choose another with --dir{advice}",
+                "cannot create the directory {}: {error}; choose another with --dir{advice}",
                 data_dir.dir.display()
             ))
         })?;

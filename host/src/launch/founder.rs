@@ -26,7 +26,7 @@ pub fn found(
     let (beside, cluster) = build(data_dir, founder, state, settings)?;
     prepare(cluster)?;
     Disk::place(&beside.dir, &node.dir).map_err(|error| {
-        Failure::refused(format!("cannot make the directory {}: {error}", node.dir.display()))
+        Failure::refused(format!("cannot create the directory {}: {error}", node.dir.display()))
     })?;
     Ok(cluster)
 }

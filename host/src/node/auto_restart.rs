@@ -136,7 +136,7 @@ pub fn after(node: &Node, failure: Failure) -> CommandResult {
         return Ok(());
     }
     let why = exec(&node.name, failures + 1, None);
-    Err(Failure::refused(format!("{failure}. It cannot restart by itself: {why}")))
+    Err(Failure::refused(format!("{failure}. It cannot restart automatically: {why}")))
 }
 
 /// Keeps the process of a removed server idle until it is asked to stop. If it exited, its

@@ -72,7 +72,7 @@ pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placem
 /// is using it.
 pub fn claim(node: &Node) -> CommandResult {
     make_dirs(&node.dir)
-        .with_context(|| format!("cannot make the directory {}", node.dir.display()))
+        .with_context(|| format!("cannot create the directory {}", node.dir.display()))
         .map_err(Failure::usage_of)?;
     // This process may still hold the lock from before a re-exec.
     let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);

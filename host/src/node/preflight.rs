@@ -164,8 +164,8 @@ fn check_key(data_dir: &DataDir, node: &Node, peer: SocketAddr) -> CommandResult
     };
     match node.running().map(|_| query::wait_for(greeting)).transpose()? {
         Some(Err(ConnectError::DifferentKey { .. })) => Err(Failure::usage(format!(
-            "it runs with another cluster key than {}: name its file with STORE_KEY_FILE. To change \
-             the key at once, stop the node and start it",
+            "it runs with another cluster key than {}: name its file with STORE_KEY_FILE. To \
+             change the key immediately, stop the node and start it again",
             file.display()
         ))),
         _ => Ok(()),

@@ -43,7 +43,7 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
         Some(Settings::Server(server)) => Some(server),
         Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) => {
             return Err(Failure::usage(format!(
-                "{} is the directory of something else: choose another --name",
+                "{} is not a server's directory: choose another --name",
                 node.dir.display()
             )));
         }
@@ -164,7 +164,7 @@ pub(super) fn serve(
     let plan = plan(given, data_dir, node)?;
     // Suggest `addsrv`: the command may have been `store up`, which cannot set a server's ports.
     let moved = |option: &str| {
-        format!("`store addsrv --name {} {option}=0` starts it at a free one", node.name)
+        format!("`store addsrv --name {} {option}=0` starts it on a free port", node.name)
     };
     let listen = plan.options.given(LISTEN);
     let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, moved)?;

@@ -131,7 +131,7 @@ impl ListenAddresses {
         let owner = |address| reserved.iter().find(|reserved| reserved.peer == address);
         let peer = bind(at(self.peer), servers, owner, UdpSocket::bind)?;
         let sockets = Sockets::new(client, peer).map_err(|error| {
-            Failure::refused(format!("cannot use the ports that it listens on: {error}"))
+            Failure::refused(format!("cannot use the node's listening ports: {error}"))
         })?;
         Ok(sockets.reached_at(self.client.0, self.peer.0))
     }

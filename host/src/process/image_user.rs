@@ -132,7 +132,8 @@ fn take_over(folder: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
             && !std::mem::replace(&mut has_warned, true)
         {
             complain(&format!(
-                "store: warning: cannot give {} to the user {}: {error}; run the container as its owner",
+                "store: warning: cannot change the owner of {} to the user {}: {error}; \
+                 run the container as its owner",
                 path.display(),
                 user.uid
             ));

@@ -48,7 +48,7 @@ fn wait_for_server(data_dir: &DataDir) -> CommandResult {
         if Instant::now() > deadline {
             let command = format!("store down --dir {}", suggestions::path(data_dir.dir()));
             return Err(Failure::refused(format!(
-                "Redis's files are not written, because {} does not stop. Check its disk, and then \
+                "Redis's files are not written, because {} did not stop. Check its disk, and then \
                  run `{command}` to write them",
                 server.name
             )));

@@ -28,7 +28,8 @@ pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResu
     }
     if has_nodes(data_dir.dir()) {
         return Err(Failure::refused(format!(
-            "{} has a store, whose data --memory-only would neither serve nor delete: move it away, \
+            "{} contains a store, whose data \
+             --memory-only would neither serve nor delete: move it away, \
              or choose another --dir",
             data_dir.dir().display()
         )));

@@ -257,7 +257,7 @@ impl<'a> Host<'a> {
                 && !self.process.data_dir.dir().exists()
                 && !self.process.has_nodes_running() =>
             {
-                Err(Failure::refused("the data directory is gone, and all nodes have ended"))
+                Err(Failure::refused("the data directory is gone, and all nodes have exited"))
             }
             None => refuse_superseded(&self.process.data_dir),
         }
@@ -270,7 +270,7 @@ impl<'a> Host<'a> {
         let has_chosen =
             !self.given.has(IP) && !self.given.has(JOIN) && self.process.memory().is_none();
         if has_chosen && self.config.options.given(IP).is_some_and(|ip| !location::has(ip)) {
-            return Some("this host has lost its address, so all nodes start again at another one");
+            return Some("this host has lost its address, so all nodes restart at another address");
         }
         self.looked_up_at.take_if(|at| at.elapsed() >= LOOK_UP_EVERY)?;
         let now = Location::find(&self.given, data_dir);
@@ -279,7 +279,7 @@ impl<'a> Host<'a> {
         }
         self.looked_up_at = Some(Instant::now());
         now.is_ok_and(|now| now.contradicts(&self.config.options))
-            .then_some("names in --join have new addresses, so all nodes start again")
+            .then_some("names in --join have new addresses, so all nodes restart")
     }
 }
 

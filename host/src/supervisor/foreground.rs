@@ -208,7 +208,7 @@ impl Foreground {
     fn spawn(self: &Arc<Self>, name: &str, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         let this = Arc::clone(self);
         if !spawn_without_signals(name, move || work(&this)) {
-            self.end(Err(Failure::refused("cannot start a thread: raise the limit of processes")));
+            self.end(Err(Failure::refused("cannot start a thread: raise the process limit")));
         }
     }
 

@@ -117,7 +117,7 @@ impl<'a> Supervisor<'a> {
         other: Option<&Program>,
     ) -> CommandResult<Background> {
         let lock =
-            self.lock.as_ref().context("cannot start a thread: raise the limit of processes")?;
+            self.lock.as_ref().context("cannot start a thread: raise the process limit")?;
         let mut dir = OsString::from("--dir=");
         dir.push(self.data_dir.dir());
         let command = if kind == NodeKind::Server { "addsrv" } else { "addlb" };
@@ -150,7 +150,7 @@ impl<'a> Supervisor<'a> {
 /// Creates a node's directory, and opens its log file.
 fn open_log(node: &Node) -> CommandResult<File> {
     files::make_dirs(&node.dir).map_err(|error| {
-        Failure::usage(format!("cannot make the directory {}: {error}", node.dir.display()))
+        Failure::usage(format!("cannot create the directory {}: {error}", node.dir.display()))
     })?;
     let path = node.log_path();
     Ok(append_to(&path).with_context(|| format!("cannot write {}", path.display()))?)

@@ -60,7 +60,7 @@ impl OneProcess {
         };
         match spawn_without_signals("nodes", move || runtime.block_on(std::future::pending())) {
             true => Ok(this),
-            false => Err(Failure::refused("cannot start a thread: raise the limit of processes")),
+            false => Err(Failure::refused("cannot start a thread: raise the process limit")),
         }
     }
 

@@ -119,7 +119,7 @@ pub(super) fn warn_of_lost_nodes(data_dir: &DataDir, ledger: &Ledger) {
     if ledger.has_saved() {
         complain!(
             "store: warning: a store has run in {}, but the directories of its nodes are missing. \
-             Its users and settings are lost, and so are writes that Redis's files lack",
+             Its users and settings are lost, and so are any writes that are not in Redis's files",
             data_dir.dir().display()
         );
     }
@@ -169,7 +169,8 @@ fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> Strin
     }));
     if choices.is_empty() {
         return format!(
-            "run `{}` to begin without data, as Redis has no file here. If you have a snapshot, give \
+            "run `{}` to start without data, because Redis \
+             has no file here. If you have a snapshot, give \
              its path in place of {NO_DATA}",
             restore(Path::new(NO_DATA))
         );

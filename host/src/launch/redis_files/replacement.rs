@@ -70,7 +70,7 @@ impl Replacement {
         let backup_to = state.keystore.settings().entry(BACKUP_TO);
         if backup_to.is_some_and(|it| it.source != model::settings::Source::Options) {
             complain!(
-                "store: warning: a restore ends the scheduled backups: set {BACKUP_TO} again"
+                "store: warning: a restore turns off scheduled backups: set {BACKUP_TO} again"
             );
         }
         let (Node { name, .. }, settings) = self.server;

@@ -44,7 +44,7 @@ pub(crate) fn examine(
         loss::warn_of_lost_nodes(data_dir, &ledger);
     }
     if let Some(part) = ledger.layout.orphan().filter(|_| !has_store) {
-        complain!("store: warning: {} is not loaded, as its manifest is missing", part.display());
+        complain!("store: warning: {} is not loaded, because its manifest is missing", part.display());
     }
     match (ledger.layout.source(), server) {
         (Some(source), _) if !has_store && !joins => {
@@ -52,7 +52,8 @@ pub(crate) fn examine(
             return Ok(Action::Load(Box::new(Load::first(ledger, source))));
         }
         (Some(source), Some(_)) if source.is_guard() => complain!(
-            "store: starting with its own data: {} has none, as an AOF is written only at a clean stop",
+            "store: starting with its own data: {} has none, because an AOF is \
+             written only at a clean stop",
             source.path().display()
         ),
         (Some(source), Some((node, settings))) => {
@@ -62,7 +63,8 @@ pub(crate) fn examine(
             }
         }
         (None, Some(_)) => complain!(
-            "store: starting with its own data, from {}, although Redis would find none: to begin empty, send FLUSHALL",
+            "store: starting with its own data, from {}, although Redis would find none: to \
+             start empty, send FLUSHALL",
             data_dir.dir().display()
         ),
         (_, None) => {}
@@ -75,7 +77,7 @@ pub(crate) fn examine(
             (false, false) => "appendonly is not set",
         };
         complain!(
-            "store: warning: {shown} is not loaded, as {why}: import it with `store \
+            "store: warning: {shown} is not loaded, because {why}: import it with `store \
                  migrate --from {shown}`"
         );
     }
@@ -112,7 +114,8 @@ fn is_chosen(
         Choice::File => return Ok(true),
         Choice::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
             complain!(
-                "store: starting with its own data, although Redis would find no AOF, and begin empty"
+                "store: starting with its own data, although Redis would find no AOF and would \
+                 start empty"
             );
         }
         Choice::Same | Choice::Beside => {}

@@ -14,7 +14,7 @@ use crate::launch::redis::DIRECTIVES;
 use crate::operator::hosts::is_single;
 use crate::output::{CommandResult, Failure, complain};
 
-const SEVERAL: &str = "no files are written for Redis, as this cluster has several servers";
+const SEVERAL: &str = "no files are written for Redis, because this cluster has several servers";
 
 /// Writes the files that Redis would leave at shutdown. The caller must hold the data directory's
 /// lock.

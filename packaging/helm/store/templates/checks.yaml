@@ -12,7 +12,7 @@
 {{- fail "set either auth.password or auth.existingSecret" }}
 {{- end }}
 {{- if or (ne $password (trim $password)) (gt (len $password) 1000) }}
-{{- fail "auth.password: choose up to 1000 bytes, without spaces at their ends" }}
+{{- fail "auth.password: choose up to 1000 bytes, without leading or trailing spaces" }}
 {{- end }}
 {{- if and .commonConfiguration .existingConfigmap }}
 {{- fail "set either commonConfiguration or existingConfigmap" }}

@@ -76,7 +76,7 @@ pub struct Founder {
 pub fn found(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     ensure!(!dir.exists(), "{} exists already: choose another directory", dir.display());
     fill(dir, founder, state)
-        .with_context(|| format!("cannot make the directory {}", dir.display()))
+        .with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
 fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {

@@ -39,10 +39,10 @@ const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
 ];
 
 const DIRECTIVES: &str = "\
-Each directive of redis.conf is a flag, too. The most common ones:
+Every redis.conf directive can also be given as a flag. The most common ones are:
       --port <PORT>             [default: 6379]
-      --bind <IP>...            [default: all addresses; without a password, only this host's own]
-      --dir <DIR>               The data are in DIR/store-data [default: the current directory]
+      --bind <IP>...            [default: all addresses; without a password, only loopback]
+      --dir <DIR>               Keep the data in DIR/store-data [default: the current directory]
       --requirepass <PASSWORD>  [variable: STORE_REQUIREPASS]
       --maxmemory <SIZE>        [default: no limit]
       --daemonize <yes|no>      [default: no]

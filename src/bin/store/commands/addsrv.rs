@@ -140,7 +140,7 @@ fn expect_route(plan: &Plan) -> CommandResult {
     }
     let lbs: Vec<_> = lbs.iter().map(SocketAddr::to_string).collect();
     Err(Failure::usage(format!(
-        "a server at {own} cannot reach a load balancer at {}, as one is IPv4 and the other IPv6: \
+        "a server at {own} cannot reach a load balancer at {}, because one is IPv4 and the other IPv6: \
          choose another address with --sip",
         lbs.join(" or ")
     )))

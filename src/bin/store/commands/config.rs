@@ -113,7 +113,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             time if time.as_millis() >= 10 && time <= MAX_SCRIPT_TIME => {
                 Ok(time.as_millis().to_string())
             }
-            _ => Err(wrong("write a time from 10ms to 60s")),
+            _ => Err(wrong("write a duration from 10ms to 60s")),
         },
         PUBLIC_QUEUES if value.len() > MAX_PATTERN_BYTES => {
             Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))

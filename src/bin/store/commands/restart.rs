@@ -91,14 +91,14 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     if running.is_empty() {
         let dir = data_dir.dir().display();
         return Err(Failure::refused(format!(
-            "nothing runs on {dir}: `store up` starts its nodes"
+            "no node of {dir} is running: `store up` starts its nodes"
         )));
     }
     for node in down {
         let is_out = matches!(node.readable_settings(), Some(Settings::Server(server))
             if server.removed || !server.registered);
         if !is_out {
-            say!("{0} does not run, and stays down: `store start {0}` starts it.", node.name);
+            say!("{0} is not running, so it is skipped: `store start {0}` starts it.", node.name);
         }
     }
     Ok(running)

@@ -111,13 +111,13 @@ impl Files {
         if superseded::check(&self.node.dir).is_err() {
             complain!(
                 "store: {name} stopped before it recorded whether the entries from {first} on are \
-                 committed. They are included, and may have writes that were never acknowledged"
+                 committed. They are included, and may contain writes that were never acknowledged"
             );
             return tail.last;
         }
         complain!(
             "store: warning: {name} stopped before it recorded whether the entries from {first} on \
-             are committed. They are left out, but may have acknowledged writes. Add --uncommitted \
+             are committed. They are left out, but may contain acknowledged writes. Add --uncommitted \
              to include them"
         );
         tail.committed

@@ -38,7 +38,7 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
             return Err(Failure::refused(why));
         }
         _ if known.is_empty() => {
-            let why = format!("there is no user {name:?}: `store user list` shows all");
+            let why = format!("there is no user {name:?}: `store user list` shows all users");
             return Err(Failure::refused(why));
         }
         UserAction::Remove => (Vec::new(), "is removed, and its connections are closed".to_owned()),
@@ -96,7 +96,7 @@ fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> C
         }
         _ => {
             return Err(Failure::refused(format!(
-                "{name} exists, and has ACL rules: change it by ACL SETUSER, or remove it first"
+                "{name} exists, and has ACL rules: change it with ACL SETUSER, or remove it first"
             )));
         }
     };

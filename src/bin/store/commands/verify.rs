@@ -15,8 +15,8 @@ use crate::command_line::VerifyArgs;
 
 /// Advice about damaged files.
 const DAMAGE_ADVICE: &str = "\
-A server repairs itself from the others when it starts, or says why it cannot; docs/troubleshooting.md
-tells what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
+A server repairs itself from the others when it starts, or reports why it cannot. docs/troubleshooting.md
+explains each finding. For a damaged backup, use another copy, or take a new one with `store backup`.";
 
 /// Advice about files that could not be read.
 const UNREADABLE_ADVICE: &str =

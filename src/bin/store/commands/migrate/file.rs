@@ -75,7 +75,7 @@ fn snapshot_of(source: &Source, layout: &Layout) -> CommandResult<File> {
     };
     write().map_err(|error| {
         Failure::refused(format!(
-            "cannot write {}: {error}; TMPDIR names another directory",
+            "cannot write {}: {error}; set TMPDIR to use another directory",
             path.display()
         ))
     })

@@ -76,7 +76,7 @@ pub(super) async fn run(
 /// Runs `store migrate --repair`, which re-enables expiry after a killed `--follow` run.
 pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
     let repaired = redis::repair(cluster).await;
-    repaired.map_err(|error| failure(&"", error, "some keys may not be able to expire yet"))?;
+    repaired.map_err(|error| failure(&"", error, "expiry may still be disabled for some keys"))?;
     say!(
         "All keys expire at their times. A migration that ended before the switch may be \
          missing writes."
@@ -152,7 +152,7 @@ impl LagLines {
                     say!("Lag: {} KiB of writes. Do not switch yet.", bytes.div_ceil(1024));
                 }
                 Some(_) => {}
-                None => say!("Lag: unknown, as the Redis does not answer. Do not switch yet."),
+                None => say!("Lag: unknown, because the Redis does not answer. Do not switch yet."),
             }
         }
         if lag != Some(Lag::Snapshot) {

@@ -75,7 +75,7 @@ fn failure(error: &RebalanceError) -> Failure {
     let RebalanceError::Cluster { error: cause, .. } = error else {
         return Failure::usage(error.to_string());
     };
-    let message = format!("{error}. No key is lost: run the command again when that is solved");
+    let message = format!("{error}. No key is lost: fix the problem, and run the command again");
     if cause.is_refusal() { Failure::refused(message) } else { Failure::unreachable(message) }
 }
 

@@ -136,10 +136,11 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
                 Launcher::read(&lb.dir).map_or_else(by_hand, |it| it.to_string())
             );
         }
-        return say!("Start {name} by {own}. Further servers fetch everything from it.");
+        return say!("Start {name} by {own}. Servers that you add later copy all data from it.");
     }
     say!(
-        "Type next:\n  {}\n  {}\nand for each further server, which fetches everything from {name}:\n  {}",
+        "Type next:\n  {}\n  {}\nand for each additional server, which copies all data from \
+         {name}:\n  {}",
         suggestions::line("store addlb"),
         suggestions::line(&format!("store addsrv --name {name}")),
         suggestions::line("store addsrv")

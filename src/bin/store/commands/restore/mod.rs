@@ -120,8 +120,8 @@ fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     );
     say!("\nType next, for a whole cluster on this machine:\n  {}", suggestions::line("store up"));
     say!(
-        "or, by hand:\n  {}\n  {}\nand then on this or other hosts, for each further server (it \
-         fetches everything from the first):\n  {}",
+        "or, by hand:\n  {}\n  {}\nand then on this or other hosts, for each additional server \
+         (which copies all data from the first):\n  {}",
         suggestions::line("store addlb"),
         suggestions::line(&format!("store addsrv --name {}", args.name)),
         suggestions::line("store addsrv")

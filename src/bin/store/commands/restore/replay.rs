@@ -72,7 +72,7 @@ impl Outcome {
         }
         let advice = match args.log {
             None => format!("For the missing entries, {TRY_A_SERVER}"),
-            Some(_) => "The log of another server may reach further".to_owned(),
+            Some(_) => "The log of another server may contain later entries".to_owned(),
         };
         Err(Failure::refused(format!(
             "cannot restore {wanted}: {lacks}. Nothing was restored. {advice}. With --allow-older you \

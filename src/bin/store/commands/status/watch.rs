@@ -86,7 +86,7 @@ fn show(
             }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Disconnected) => {
-                return Err(io::Error::other("the thread that asks the cluster has ended"));
+                return Err(io::Error::other("the thread that queries the cluster has exited"));
             }
         }
     }

@@ -48,7 +48,7 @@ pub(crate) fn run(args: &UpArgs, mut config: HostConfig) -> CommandResult {
 pub(super) fn check_demo(args: &UpArgs, config: &HostConfig) -> CommandResult {
     if args.demo && config.options.get(MEMORY_ONLY) {
         return Err(Failure::usage(
-            "with --memory-only, one server runs alone: leave out either that or --demo",
+            "with --memory-only, one server runs alone: leave out either --memory-only or --demo",
         ));
     }
     Ok(())

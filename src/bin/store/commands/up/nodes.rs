@@ -41,7 +41,7 @@ impl Nodes {
                     .extend(differ(options, &lb.options, given).then(|| node.name.clone()));
             }
             let asked = query::status_or_errors(&[lb.client]);
-            let what = if asked.is_ok() { "runs already" } else { "does not answer" };
+            let what = if asked.is_ok() { "already running" } else { "does not answer" };
             nodes.add_row(kind, &node.name, Some(pid), Some([lb.client, lb.server]), what);
             match asked {
                 Ok(_) => nodes.lb = nodes.lb.or(Some(lb.client)),
@@ -69,7 +69,7 @@ impl Nodes {
                 let wanted = config::resume(&options.for_node(kind, false), &server.options, kind)?;
                 wanted.check_server()?;
                 if pid.is_some() {
-                    self.add_row(kind, &node.name, pid, addresses, "runs already");
+                    self.add_row(kind, &node.name, pid, addresses, "already running");
                     let all = ALL.iter().copied().filter(|it| it.is_of(kind));
                     self.differing
                         .extend(differ(&wanted, &server.options, all).then_some(node.name));

@@ -62,7 +62,7 @@ fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), Stri
         names.push(shown);
     }
     let names = names.join(", ");
-    let first = chosen.first().ok_or_else(|| format!("there is no such pool, only: {names}"))?;
+    let first = chosen.first().ok_or_else(|| format!("there is no such pool; the pools are: {names}"))?;
     if chosen.iter().any(|pool| pool.placement != first.placement) {
         return Err(format!(
             "the pools {names} differ in `servers`, `hash` or `hash_tag`: make these the same, or \
@@ -246,7 +246,7 @@ impl Events<'_> {
             match self.next()? {
                 Event::Scalar(value, ..) => values.push(value),
                 Event::SequenceEnd => return Ok(values),
-                _ => return Err(self.expected("a text")),
+                _ => return Err(self.expected("a string")),
             }
         }
     }
@@ -317,7 +317,7 @@ mod tests {
             ("servers: [h:1]", "write HOST:PORT:WEIGHT"),
             ("servers: [h:1:0]", "write HOST:PORT:WEIGHT"),
             ("servers: [h:1:1 a, h:2:1 a]", "the name `a` twice"),
-            ("listen: &a x\n  timeout: *a", "line 3: expected a text"),
+            ("listen: &a x\n  timeout: *a", "line 3: expected a string"),
             ("redis_auth: 'secret", "not valid YAML"),
         ] {
             let error = choose(&format!("p:\n  {setting}\n{SERVERS}"), None).unwrap_err();
