@@ -204,7 +204,9 @@ fn unknown(key: &str, table: Table) -> String {
     let meant = counterpart(key).or_else(|| meant(key, known(table)));
     match meant.or_else(has_word) {
         Some(meant) => format!("there is no option `{key}`: did you mean `{meant}`?"),
-        None => format!("there is no option `{key}`: see the help of addsrv and addlb for all options"),
+        None => {
+            format!("there is no option `{key}`: see the help of addsrv and addlb for all options")
+        }
     }
 }
 

@@ -250,7 +250,9 @@ impl Translation<'_> {
         let Some(line) = self.all.get("requirepass") else { return Ok(()) };
         let password = line.value();
         if self.options.has(AUTH_FILE) && !password.is_empty() {
-            return Err(line.error("--auth-file is also given: add the user `default` to that file"));
+            return Err(
+                line.error("--auth-file is also given: add the user `default` to that file")
+            );
         }
         if password.len() + "default".len() >= MAX_LOGIN_BYTES || password.trim_ascii() != password
         {

@@ -61,7 +61,12 @@ const FLAGS: [(char, &str, bool, Handling); 26] = [
         Refused("set STORE_LOG=debug; the log is server.log in a node's directory"),
     ),
     ('u', "user", true, Refused("start the command as that user, with sudo -u or systemd's User=")),
-    ('P', "pidfile", true, Refused("the file `lock` in a node's directory contains the node's process id")),
+    (
+        'P',
+        "pidfile",
+        true,
+        Refused("the file `lock` in a node's directory contains the node's process id"),
+    ),
     ('k', "lock-memory", false, Refused("turn swap off, e.g. with systemd's MemorySwapMax=0")),
     ('S', "enable-sasl", false, Refused("--auth-file has the users, also for SASL")),
     ('Z', "enable-ssl", false, Refused("--tls-cert and --tls-key turn TLS on")),

@@ -134,7 +134,10 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
             let dir = data_dir.node(name).dir;
             if !dir.exists() {
                 // The node is on another host, which is probably started the same way as this one.
-                return Some(format!("{}, or `{command}` if the host's other nodes are running", host?));
+                return Some(format!(
+                    "{}, or `{command}` if the host's other nodes are running",
+                    host?
+                ));
             }
             let host = host.filter(|_| lifeline::listener(data_dir.dir()).is_none());
             Launcher::read(&dir).or(host).map(|it| it.to_string())

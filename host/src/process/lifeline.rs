@@ -166,7 +166,10 @@ pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
 /// if there is one. The node then stops when that connection closes.
 pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
     let Some(stream) = connect(folder_of(dir), &Greeting::Node(name.to_owned())) else {
-        ensure!(std::env::var_os(REQUIRED).is_none(), "the command that started this node has exited");
+        ensure!(
+            std::env::var_os(REQUIRED).is_none(),
+            "the command that started this node has exited"
+        );
         return Ok(());
     };
     let stream = writer::COPY.get_or_init(|| stream);

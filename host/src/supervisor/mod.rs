@@ -116,8 +116,7 @@ impl<'a> Supervisor<'a> {
         options: &Config,
         other: Option<&Program>,
     ) -> CommandResult<Background> {
-        let lock =
-            self.lock.as_ref().context("cannot start a thread: raise the process limit")?;
+        let lock = self.lock.as_ref().context("cannot start a thread: raise the process limit")?;
         let mut dir = OsString::from("--dir=");
         dir.push(self.data_dir.dir());
         let command = if kind == NodeKind::Server { "addsrv" } else { "addlb" };

@@ -66,7 +66,9 @@ impl Process {
         }
         let advice = match self.is_orphan {
             true => "`store down` waits again".to_owned(),
-            false => format!("run `store stop {name}` again to keep waiting; its log: {}", log.display()),
+            false => {
+                format!("run `store stop {name}` again to keep waiting; its log: {}", log.display())
+            }
         };
         format!("{name} has not exited after {} s (pid {pid}): {advice}", waited.as_secs())
     }

@@ -449,8 +449,7 @@ fn cause(error: &webpki::Error, usage: Usage) -> String {
                 .to_owned()
         }
         webpki::Error::CaUsedAsEndEntity => {
-            "it is a CA certificate (CA:TRUE), as openssl req -x509 makes it by default"
-                .to_owned()
+            "it is a CA certificate (CA:TRUE), as openssl req -x509 makes it by default".to_owned()
         }
         webpki::Error::EndEntityUsedAsCa => {
             "its issuer is not an authority: that certificate lacks CA:TRUE".to_owned()

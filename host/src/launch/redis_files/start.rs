@@ -44,7 +44,10 @@ pub(crate) fn examine(
         loss::warn_of_lost_nodes(data_dir, &ledger);
     }
     if let Some(part) = ledger.layout.orphan().filter(|_| !has_store) {
-        complain!("store: warning: {} is not loaded, because its manifest is missing", part.display());
+        complain!(
+            "store: warning: {} is not loaded, because its manifest is missing",
+            part.display()
+        );
     }
     match (ledger.layout.source(), server) {
         (Some(source), _) if !has_store && !joins => {

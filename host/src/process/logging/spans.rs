@@ -292,7 +292,8 @@ impl Variables<'_> {
         }
         let is_wanted = exporters.split(',').any(|exporter| exporter.trim() == "otlp");
         if !is_wanted && exporters != "none" {
-            self.warnings.push("no traces are sent: OTEL_TRACES_EXPORTER does not include otlp".to_owned());
+            self.warnings
+                .push("no traces are sent: OTEL_TRACES_EXPORTER does not include otlp".to_owned());
         }
         !is_wanted
             || disabled.as_deref() == Some("true")

@@ -133,7 +133,9 @@ fn identity(
         FolderError::Lock(_) | FolderError::Io { .. } => Health::Unreadable,
     };
     let repair = match (health, newer) {
-        (Health::Damaged, Some(_)) => "; the other copy is intact, so the next start repairs this one",
+        (Health::Damaged, Some(_)) => {
+            "; the other copy is intact, so the next start repairs this one"
+        }
         _ => "",
     };
     Finding::new(file, health, format!("{error}{repair}"))

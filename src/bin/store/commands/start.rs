@@ -77,7 +77,9 @@ impl CheckedNode {
         if let Some(option) = typed(changed).find(|it| it.is_exclusive).filter(|_| nodes.len() > 1)
         {
             let option = option.name;
-            return Err(Failure::usage(format!("nodes cannot share --{option}: name only one node")));
+            return Err(Failure::usage(format!(
+                "nodes cannot share --{option}: name only one node"
+            )));
         }
         let mut all = Vec::<CheckedNode>::new();
         let several = nodes.len() > 1;
@@ -98,7 +100,9 @@ impl CheckedNode {
             let kind =
                 if option.is_of(NodeKind::LoadBalancer) { "load balancers" } else { "servers" };
             let option = option.name;
-            return Err(Failure::usage(format!("--{option} is an option of {kind}: name only nodes of that kind")));
+            return Err(Failure::usage(format!(
+                "--{option} is an option of {kind}: name only nodes of that kind"
+            )));
         }
         Ok(all)
     }

@@ -109,7 +109,9 @@ impl Balancers {
                 "{name} is running: to remove it, just run `store stop {name}` on its host"
             )),
             Some(_) => OrderOutcome::Pending(format!("{name} is shutting down")),
-            None => OrderOutcome::Done(format!("The cluster does not list {name} as a missing load balancer")),
+            None => OrderOutcome::Done(format!(
+                "The cluster does not list {name} as a missing load balancer"
+            )),
         }
     }
 

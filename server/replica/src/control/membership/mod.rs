@@ -132,7 +132,11 @@ impl Members {
                         "removing a server that another server has replaced"
                     );
                 }
-                false => tracing::warn!(server, name, "removing a server that has been silent for too long"),
+                false => tracing::warn!(
+                    server,
+                    name,
+                    "removing a server that has been silent for too long"
+                ),
             };
         }
         if self.incarnations.note_newer(driver, &status, now) {
@@ -148,7 +152,11 @@ impl Members {
             }
             if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
                 let name = name_of(driver, id);
-                return tracing::info!(server = id.0, name, "a learner has caught up and becomes a voter");
+                return tracing::info!(
+                    server = id.0,
+                    name,
+                    "a learner has caught up and becomes a voter"
+                );
             }
         }
     }

@@ -253,7 +253,11 @@ impl Driver {
                 }
                 Event::Truncated { from } => tracing::info!(from, "log suffix replaced"),
                 Event::FloorReached { last } => {
-                    tracing::info!(index = last.index, term = last.term, "the lost entries have been recovered");
+                    tracing::info!(
+                        index = last.index,
+                        term = last.term,
+                        "the lost entries have been recovered"
+                    );
                     actions.changed = true;
                 }
                 Event::Rejected { from, why: raft::COMMITTED_DIFFERS } => {

@@ -260,7 +260,11 @@ fn fill(
     file.sync_all()?;
     let findings = verify::backup_file(path);
     let flaw = findings.iter().find(|finding| finding.health != Health::Well);
-    ensure!(flaw.is_none(), "it was found damaged when read back: {}", flaw.map_or("", |flaw| &flaw.what));
+    ensure!(
+        flaw.is_none(),
+        "it was found damaged when read back: {}",
+        flaw.map_or("", |flaw| &flaw.what)
+    );
     Ok(file.len()?)
 }
 

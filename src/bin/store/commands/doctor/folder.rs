@@ -107,7 +107,10 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         Ok(key) => match ClusterKey::exposure(&path) {
             Some((_, remedy)) => Finding::problem(
                 ABOUT,
-                format!("other users can read {}, which lets them join the cluster", path.display()),
+                format!(
+                    "other users can read {}, which lets them join the cluster",
+                    path.display()
+                ),
                 remedy,
             ),
             None => {

@@ -94,7 +94,9 @@ impl Client {
         let Some(tls) = &files.tls else { return client };
         if !is_set("STORE_TLS_CA") {
             client.options.push_str(" --tls-ca CA.pem");
-            client.missing.push("For CA.pem, name the certificate authority that signed the certificate.");
+            client
+                .missing
+                .push("For CA.pem, name the certificate authority that signed the certificate.");
         }
         if tls.client_ca.is_some() && !is_set("STORE_TLS_IDENTITY") {
             client.options.push_str(" --tls-identity CLIENT.pem");

@@ -62,7 +62,8 @@ fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), Stri
         names.push(shown);
     }
     let names = names.join(", ");
-    let first = chosen.first().ok_or_else(|| format!("there is no such pool; the pools are: {names}"))?;
+    let first =
+        chosen.first().ok_or_else(|| format!("there is no such pool; the pools are: {names}"))?;
     if chosen.iter().any(|pool| pool.placement != first.placement) {
         return Err(format!(
             "the pools {names} differ in `servers`, `hash` or `hash_tag`: make these the same, or \
