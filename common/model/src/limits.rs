@@ -1,6 +1,12 @@
 //! Limits on items, requests and connections, with the reasons for them. Many other limits are
 //! defined next to the code that enforces them. `docs/reference/limits.md` lists the limits that
 //! users can encounter.
+//!
+//! A few terms recur below. A *port* is a node's listener for clients. A *batch* is a group of
+//! consecutive requests from one connection. A *forwarder* is a load balancer, a follower or the
+//! client library when it sends a batch to a server. A *session* stores the replies to recent
+//! writes, so that a retried write takes effect only once. A *poll* is a read that waits at a
+//! server until there is something new to report.
 
 use std::time::Duration;
 
@@ -101,9 +107,11 @@ pub const MAX_WORDS: usize = 8 * MAX_COMMANDS;
 /// The maximum size of a transaction, which matches Redis's `client-query-buffer-limit`.
 pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024 * 1024;
 
-/// The maximum size of a transaction when large values are not allowed: 64 MiB, plus space for keys
-/// and commands. A node's queues never charge a batch more than this. A port has only one batch of
-/// this size in flight; see [`MAX_LARGE_BYTES`].
+/// The maximum size of a transaction when `max-item-size` is set or the cluster's format predates
+/// large values: 64 MiB, plus space for keys and commands.
+///
+/// A node's queues count an even larger batch as only this size. A batch of this size exceeds
+/// [`MAX_LARGE_BYTES`], so a port has only one such batch in flight at a time.
 pub const MAX_PLAIN_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
 
 /// The maximum combined size of a transaction's effects and reply, which are both stored in the
@@ -114,12 +122,14 @@ pub const MAX_EFFECTS_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_BYT
 /// protocol overhead.
 pub const MAX_READ_REPLY_BYTES: usize = 520 * 1024 * 1024;
 
-/// The default CPU time limit for the scripts in a transaction. It equals the maximum because Redis
-/// never aborts a script by itself, and job libraries empty an entire queue in one script.
+/// The default CPU time limit for the scripts in a transaction. The default is the highest allowed
+/// value, because applications expect long scripts to finish. Redis never aborts a script by
+/// itself, and some job queue libraries empty an entire queue in one script.
 pub const DEFAULT_SCRIPT_TIME: Duration = MAX_SCRIPT_TIME;
 
-/// The highest configurable CPU time limit for scripts. It is bounded because a write must not
-/// outlive its session.
+/// The highest configurable CPU time limit for scripts. There has to be a maximum because a write
+/// must finish before its session expires. Without the session, a retry of the write could not be
+/// recognized as a duplicate.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(60);
 
 /// The maximum nesting depth of arrays in the reply to a command.
@@ -166,8 +176,9 @@ pub const SHARED_FROM_BYTES: usize = 8 * 1024;
 /// The maximum total size of the large batches that one port's clients have in flight. Further
 /// batches wait.
 ///
-/// A leader has no more than this in flight to a follower, so admitting more batches at once would
-/// only make each take longer. On a slow network, they would exceed [`REQUEST_DEADLINE`].
+/// A leader sends at most this much unacknowledged data to a follower. Admitting more batches at
+/// once would therefore not speed up replication, and each batch would only take longer. On a slow
+/// network, the batches would then miss [`REQUEST_DEADLINE`].
 pub const MAX_LARGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The maximum number of keys read in one step, which takes a few milliseconds. A larger `get` is
@@ -228,8 +239,9 @@ pub const MESSAGE_RING_BYTES: usize = MAX_ENTRY_MESSAGE_BYTES + 8 * 1024 * 1024;
 /// [`MAX_ITEM_BYTES`].
 pub const LARGE_MESSAGES_BYTES: usize = 4 * MAX_ELEMENT_BYTES;
 
-/// The maximum total size of the messages that one log entry publishes. Beyond this, each topic
-/// gets only a small allowance, and the subscribers of a topic that exceeds it are disconnected.
+/// The maximum total size of the Pub/Sub messages that a server keeps from one log entry. Beyond
+/// this size, the server keeps only a small additional amount for each subscribed channel or
+/// pattern. If a channel or pattern exceeds that amount too, its subscribers are disconnected.
 pub const MAX_ENTRY_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 
 /// The default for `slowlog-max-len`, the maximum number of entries in a node's `SLOWLOG`. It
@@ -267,16 +279,19 @@ pub const MAX_PIPELINE_BYTES: usize = 1024 * 1024 * 1024;
 /// timeouts, such as spymemcached's 2.5 s.
 pub const REQUEST_DEADLINE: Duration = Duration::from_millis(2300);
 
-/// The time without a leader after which a failover counts as an outage. An outage ends the
-/// blocking commands whose timeouts have passed.
+/// The time without a leader after which a failover counts as an outage. During an outage, a
+/// blocking command whose own timeout has passed ends instead of waiting for the next leader.
 pub const LONGEST_FAILOVER: Duration = REQUEST_DEADLINE;
 
 /// The longest deadline that `--answer-within` may set.
 pub const MAX_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The minimum time given to a batch that had to wait behind others from its connection, provided
-/// that there is a leader. Such a batch will most likely execute promptly, and should not fail with
-/// an unknown outcome just because earlier batches were slow.
+/// The minimum time allowed for a batch that had to wait behind earlier batches from the same
+/// connection, provided that there is a leader.
+///
+/// The wait may have used up most of the batch's deadline. The batch will most likely execute
+/// promptly once it is sent, so it should not fail with an unknown outcome just because the earlier
+/// batches were slow.
 pub const LATE_CHANCE: Duration = Duration::from_millis(500);
 
 /// Replaces [`REQUEST_DEADLINE`] for a key listing, which examines all keys.
@@ -299,12 +314,18 @@ pub const MAX_UNANSWERED_WRITES: u64 = 65_536;
 /// The idle time, on the replicated clock, after which a session for forwarded writes expires.
 pub const SESSION_TTL: Duration = Duration::from_secs(5 * 60);
 
-/// The idle time after which a forwarder opens a new session, because a write must not outlive the
-/// session in which it is sent.
+/// The idle time after which a forwarder stops using its session and opens a new one. This is well
+/// below `SESSION_TTL`, so that a session cannot expire while a write that was sent in it is still
+/// being retried.
 pub const SESSION_RENEWED_AFTER: Duration = Duration::from_secs(3 * 60);
 
-/// A write without effects is logged anyway if no entry has used its session for this long. A
-/// session is therefore at most this much older than its forwarder believes.
+/// The time without a log entry for a session after which its next write is always logged, even if
+/// the write changes nothing.
+///
+/// Only a log entry resets a session's idle time, and a write that changes nothing normally gets no
+/// entry. The forwarder, however, counts every write as a use of the session. The session can
+/// therefore be closer to expiry than the forwarder assumes, and this constant limits the
+/// difference.
 pub const SESSION_REFRESHED_AFTER: Duration = Duration::from_secs(60);
 
 /// The maximum size of a frame on a UDP link. It is large enough for an entire batch of requests
@@ -322,26 +343,32 @@ pub const MAX_LONG_FRAME_BYTES: usize = MAX_TRANSACTION_BYTES + 2 * MAX_FRAME_BY
 /// The maximum total size of the long frames queued for one link.
 pub const MAX_LONG_QUEUE_BYTES: usize = 2 * MAX_LONG_FRAME_BYTES;
 
-/// The maximum number of bytes queued on one lane of a link. Further frames are rejected.
+/// The maximum number of bytes queued on one lane, which is one of the independent streams of a
+/// link between two nodes. Further frames are rejected.
 pub const MAX_LANE_QUEUE_BYTES: usize = 44 * 1024 * 1024;
 
-/// The maximum number of addresses in a discovery reply. A load balancer that always listed all
-/// servers would be pointless.
+/// The maximum number of addresses that a load balancer returns when a client asks which servers to
+/// use (`get-servers`). The load balancer's job is to choose servers for the client, so it returns
+/// only its first few choices instead of every server.
 pub const MAX_DISCOVERY_LINES: usize = 5;
 
 /// The interval at which a server reports to its load balancers.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time within which a server that has not joined a cluster yet must answer a probe of its
-/// address. `addsrv` waits longer than this for the registration.
+/// The timeout for a probe. When a server that has not joined a cluster yet registers with a load
+/// balancer, the load balancer *probes* it by connecting to its advertised address. `addsrv` waits
+/// longer than this for the registration.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A load balancer takes a server out of its rotation after this time without a report.
 pub const SILENT_AFTER: Duration = Duration::from_millis(1000);
 
-/// The time without a report after which the leader lists a load balancer as silent. A load
-/// balancer that has not reached a leader for this long stops reporting a master to Sentinel
-/// clients. An election takes less time than this.
+/// The time without a report from a load balancer after which the leader lists that load balancer
+/// as silent.
+///
+/// The load balancer applies the same limit: if it has not reached a leader for this long, it stops
+/// reporting a master to Sentinel clients. An election takes less time, so it triggers neither
+/// rule.
 pub const LB_SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// The delay before a load balancer reports that it cannot reach the leader. During a failover,
@@ -366,7 +393,11 @@ const _: () = assert!(MAX_LANE_QUEUE_BYTES >= 2 * MAX_FRAME_BYTES);
 const _: () = assert!(MAX_PARKED_BYTES > MAX_PLAIN_TRANSACTION_BYTES + MAX_BATCH_BYTES);
 
 /// The maximum number of pops in doubt that a cluster keeps. Beyond this, the leader drops the
-/// oldest. A node that dies leaves at most one for each busy worker connected to it.
+/// oldest.
+///
+/// A blocking pop is *in doubt* if the client's node never reported whether the reply was
+/// delivered. The cluster keeps the popped elements so that they are not lost. A node that dies
+/// leaves at most one such pop for each busy worker that was connected to it.
 pub const MAX_IN_DOUBT_POPS: usize = 100_000;
 
 /// The maximum total size of the keys and elements of all pops in doubt.

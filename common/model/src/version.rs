@@ -10,8 +10,8 @@
 //!
 //! - Version 3 adds the effects of transactions and their replies, long keys, and the change
 //!   history in checkpoints.
-//! - In version 4, effects may span several entries, writes list the keys that were read before
-//!   them, and nodes send progress notifications, datagrams, and frames larger than 16 MiB.
+//! - In version 4, effects may span several entries, and a write lists the keys that were read
+//!   before it. Nodes send progress notifications, datagrams, and frames larger than 16 MiB.
 //! - In version 5, a forwarded transaction carries the version of the node it originated from, a
 //!   blocking pop has a delivery tag, and values may exceed the item size.
 //! - In version 6, a leader that loses its majority logs its resignation, polls have a binary
@@ -19,9 +19,9 @@
 //! - Version 7 adds keys longer than 4 KiB, eviction policies other than LRU, a binary encoding for
 //!   small integer sets, effects that change several parts of a value, and logged `GET` replies
 //!   that refer to the stored value. The log records switchovers. The replicated state counts
-//!   client writes, which rival clusters compare, and records the first watch and client ports that
-//!   have gone silent. Servers save their host's redis.conf or ACL file at another node's request,
-//!   and report whether they were started with a password.
+//!   client writes (see `RIVALS`). It also records whether the cluster has ever had a watch, and
+//!   whether a client port has gone silent. Servers save their host's redis.conf or ACL file at
+//!   another node's request, and report whether they were started with a password.
 //! - Version 8 is not released yet. Its servers can start with an eviction policy but no memory
 //!   limit, so the options recorded in a data directory may contain that combination.
 //!
@@ -62,83 +62,95 @@ pub const COLLECTIONS: u32 = 4;
 /// The first version in which a user can keep its old password beside a new one.
 pub const TWO_PASSWORDS: u32 = 4;
 
-/// The first version in which a forwarded transaction carries the format version of its originating
-/// node as a number instead of a single bit.
+/// The first version in which a forwarded transaction carries, as a number, the format version of
+/// the node that received it from the client. Earlier versions have only a single bit for this.
 pub const NUMBERED_ORIGIN: u32 = 5;
 
 /// The first version in which a follower reports to the leader that it cannot write to its log.
 pub const LOG_TROUBLE: u32 = 5;
 
-/// The first version in which the message ring may [omit](crate::operation::Omission) messages.
+/// The first version in which a server's buffer of recent Pub/Sub messages may
+/// [omit](crate::operation::Omission) messages during a burst.
 pub const OMISSIONS: u32 = 5;
 
-/// The first version in which the leader keeps a list of load balancers and designates one as the
-/// master.
+/// The first version in which the leader keeps a list of load balancers and designates one of them
+/// as the master for Sentinel clients.
 pub const LB_LIST: u32 = 5;
 
-/// The first version in which a blocking pop has a delivery tag, and the popped elements are
-/// retained until the client's node acknowledges the tag.
+/// The first version in which a blocking pop has a *delivery tag*, which identifies one attempt of
+/// the pop. The cluster keeps the popped elements under that tag until the client's node confirms
+/// that the reply was delivered.
 pub const DELIVERY_TAGS: u32 = 5;
 
-/// The first version in which the leader parks a blocking command's first poll and replies early
-/// with a receipt, and in which the pop itself releases the waiter's claim.
+/// The first version in which the leader keeps a blocking command's first poll open instead of
+/// answering it at once. The leader sends an early reply, the *receipt*, with the client's position
+/// in the queue of waiting clients. The pop itself then removes the client from that queue, so no
+/// separate request is needed.
 pub const RECEIPTS: u32 = 5;
 
-/// The first version in which the cluster stores the state of moves and copies into it by `store
-/// migrate`.
+/// The first version in which `store migrate` can save its state in the destination cluster, so
+/// that the state survives if the tool is killed.
 pub const MOVES: u32 = 5;
 
 /// The first version with chunked strings and with values larger than the item size.
 pub const LARGE_VALUES: u32 = 5;
 
-/// The first version in which the transactions of a batch may share an entry.
+/// The first version in which several transactions of a batch may share one log entry, called a
+/// *bundle*.
 pub const BUNDLES: u32 = 5;
 
-/// The first version whose forwarders account for writes that do not extend the lifetime of their
-/// session.
+/// The first version in which a write that changes nothing may be answered without a log entry.
+/// Such a write does not extend the lifetime of its session, and nodes that forward writes allow
+/// for that from this version on.
 pub const UNLOGGED_WRITES: u32 = 5;
 
-/// The first version with tracked transactions and with polling for changed keys.
+/// The first version that supports client-side caching (`CLIENT TRACKING`). A transaction can
+/// report the keys that it read and changed, and a node can poll the leader for changed keys.
 pub const TRACKING: u32 = 5;
 
 /// The first version with function libraries.
 pub const FUNCTIONS: u32 = 5;
 
-/// The first version in which a load balancer confirms the leader for its reads, and sends
-/// datagrams.
+/// The first version in which a load balancer can itself check with the followers that the leader
+/// is still in charge, on behalf of the reads that it forwards. A *mandate* is the leader's term
+/// together with the voters that could elect a successor. Load balancers also send datagrams from
+/// this version on.
 pub const MANDATES: u32 = 5;
 
 /// The first version whose servers send RDB files.
 pub const RDB_FILES: u32 = 5;
 
-/// The first version in which a leader that loses its majority logs which of its entries were
-/// committed.
+/// The first version in which a leader that loses its majority logs a *resignation*, which records
+/// which of its entries were committed.
 pub const RESIGNATIONS: u32 = 6;
 
 /// The first version whose servers can send an RDB file that contains only the functions.
 pub const FUNCTION_FILES: u32 = 6;
 
-/// The first version in which the cluster's Unix time automatically follows system clocks that were
-/// set back.
+/// The first version in which the cluster automatically corrects its Unix time after the servers'
+/// system clocks have been set back.
 pub const FOLLOWED_CLOCKS: u32 = 6;
 
 /// The first version in which the causes of errors are sent along with the replies.
 pub const ERROR_CAUSES: u32 = 6;
 
-/// The first version in which a node can ask for the commands that scripts call, for `MONITOR`.
+/// The first version in which a node can ask the leader which commands a script called, so that
+/// `MONITOR` can show them.
 pub const SCRIPT_CALLS: u32 = 6;
 
 /// The first version with databases 16 to 255.
 pub const HIGH_DATABASES: u32 = 6;
 
-/// The first version in which a poll is a separate kind of request.
+/// The first version in which a long poll is a separate kind of request. Earlier versions encode it
+/// as a transaction with an internal command.
 pub const POLLS: u32 = 6;
 
 /// The first version in which leadership moves to the host that sentinels report as the master.
 pub const COLOCATION: u32 = 6;
 
-/// The first version in which the replicated state counts client writes, and rival clusters compare
-/// their counts.
+/// The first version in which the replicated state counts client writes. *Rivals* are clusters that
+/// descend from the same cluster through `store recover`. They compare these counts to decide which
+/// of them keeps running.
 pub const RIVALS: u32 = 7;
 
 /// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
@@ -157,8 +169,10 @@ pub const SAVED_FILES: u32 = 7;
 /// The first version with keys longer than 4 KiB.
 pub const LONG_KEYS: u32 = 7;
 
-/// The first version in which the replicated state records the first watch, and records when a
-/// client port has gone silent.
+/// The first version in which the replicated state records whether the cluster has ever had a
+/// watch, and whether a client port with subscribers has recently gone silent. Servers use the
+/// first fact to keep the change history small until someone watches it. They use the second to
+/// keep few Pub/Sub messages unless a port may come back and ask for them.
 pub const UNWATCHED_FEEDS: u32 = 7;
 
 /// The first version with eviction policies other than LRU.

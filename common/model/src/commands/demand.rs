@@ -30,8 +30,8 @@ pub struct Demand {
     pub consumer: Option<Bytes>,
 }
 
-/// What a blocking command waits for at one key. Waiters with equal wants compete for elements,
-/// unless they only read.
+/// What a blocking command waits for at one key. Blocked clients with the same `Want` compete for
+/// the available elements, except for the variants that read without consuming.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Want {
     /// Elements of a list.

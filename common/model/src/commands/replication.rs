@@ -70,8 +70,9 @@ impl Translator {
         match (&name[..], &words[1..]) {
             (b"select", [db]) => self.db = integer(db).ok_or_else(lacking)?,
             (b"multi" | b"exec", _) => self.is_in_multi = name == b"multi",
-            // Messages need no copying, because subscribers move along with their applications.
-            // `PFCOUNT` is propagated only because it cached its result.
+            // Published messages are not copied, because subscribers switch to this store together
+            // with their applications. `PFCOUNT` can be skipped too: Redis propagates it only
+            // because it cached its result in the value.
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
             (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, words)]),
             (b"script", _) => {}

@@ -73,8 +73,8 @@ pub(super) const READS_CHANGES: Flags = 1 << 12;
 pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
 /// See [`Spec::needs_no_login`].
 pub(super) const NO_AUTH: Flags = 1 << 14;
-/// Redis's `readonly`, for a script or a command without keys. A command that reads keys is
-/// `readonly` without this flag.
+/// Gives a script command or a command without keys Redis's `readonly` flag. A command that reads
+/// keys does not need this, because it is reported as `readonly` automatically.
 pub(super) const READ_ONLY: Flags = 1 << 15;
 /// The command publishes to the channel in its first argument, which Redis does not consider a
 /// write.
@@ -275,8 +275,9 @@ impl Spec {
     /// Returns whether this call's effects and reply are independent of the stored data.
     #[inline]
     pub fn is_blind<'a>(&self, words: impl Iterator<Item = &'a [u8]>) -> bool {
-        // Another option's argument may be mistaken for one of these options, which errs on the
-        // safe side.
+        // These options make `SET` read the old item. The value of another option may be mistaken
+        // for one of them. That is harmless, because the command is then merely treated as one that
+        // reads.
         const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
         let reads = |word| READING.iter().any(|name| is(word, name));
         let has_options = self.has(SET_OPTIONS) && words.size_hint().1 != Some(3);

@@ -1,5 +1,6 @@
-//! `ms`, `md` and `ma` with flags that have no equivalent in the classic commands. These flags are
-//! represented as extra *terms* on a plain write.
+//! Memcached's meta commands `ms`, `md` and `ma`, when they use flags that have no equivalent in
+//! the classic commands. Such a command is represented as a classic write plus extra options, which
+//! are called *terms*.
 //!
 //! | term | used with | effect |
 //! | --- | --- | --- |

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! client's bytes -> Operation -> its binary form in a frame to the leader
-//!                             -> the same bytes in the log, behind their stamp
+//!                             -> the same bytes in the log, after the entry's timestamp
 //!                             -> rule: (old item, time of the entry) -> (new item, Outcome)
 //!                             -> Outcome -> client's bytes
 //! ```

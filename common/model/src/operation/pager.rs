@@ -130,8 +130,9 @@ fn of_ranks<'v, S: PageSink>(
     Ok(None)
 }
 
-/// Pages through a hash with its scan cursor. Ranks would not work, because they shift when a field
-/// expires, and that does not change the item's CAS token.
+/// Pages through a hash with its scan cursor. A field's position cannot serve as the cursor,
+/// because positions shift when a field expires. The reader would not notice the shift, since
+/// expiry does not change the item's CAS token.
 fn of_hash<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> Next<S> {
     while !sink.is_full() {
         sink.spend(hash.lookup_bytes())?;

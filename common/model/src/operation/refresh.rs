@@ -1,5 +1,6 @@
-//! `mg` with flags that write. When several clients of a cache read an item, one of them is told to
-//! compute a new value. That client *wins*.
+//! Memcached's meta command `mg`, when it uses flags that modify the item. If several clients read
+//! an item that needs refreshing, only one of them is told to compute the new value. That client
+//! *wins*.
 //!
 //! | option | effect |
 //! | --- | --- |

@@ -1,13 +1,14 @@
 //! `set`, `add`, `replace`, `append`, `prepend` and `cas`, which store a value if the command's
 //! condition is met.
 //!
-//! | command | condition | the item gets |
-//! | --- | --- | --- |
-//! | `set` | none | value, flags and expiry of the command |
-//! | `add` | no item exists, else `NotStored` | as with `set` |
-//! | `replace` | an item exists, else `NotStored` | as with `set` |
-//! | `cas` | an item exists, else `NotFound`; it has the same token, else `Exists` | as with `set` |
-//! | `append`, `prepend` | an item exists and has room, else `NotStored` | the value at its end or front; flags and expiry stay |
+//! - `set` always stores the command's value, flags and expiry time.
+//! - `add` is like `set`, but fails with `NotStored` if an item exists.
+//! - `replace` is like `set`, but fails with `NotStored` if no item exists.
+//! - `cas` is like `set`, but fails with `NotFound` if no item exists, and with `Exists` if the
+//!   item has a different CAS token.
+//! - `append` and `prepend` add the value to the end or the front of the existing value, and keep
+//!   the item's flags and expiry time. They fail with `NotStored` if no item exists or the result
+//!   would be too large.
 //!
 //! ```text
 //! store  code:u8 [most:u32 when code = 4 or 5] [cas:u64 when code = 6]

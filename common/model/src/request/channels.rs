@@ -8,9 +8,9 @@
 //! Poll: after 41-0                             ->  a message, the marker 7, another message
 //! ```
 //!
-//! The new subscriber receives the second message, and is included in the count returned to that
-//! message's publisher. Polls also show the leader that a port is alive, so idle subscribers cause
-//! no writes.
+//! In this example, a new subscriber receives only the message after the marker. It is also
+//! included in the subscriber count that is returned to that message's publisher. Polls show the
+//! leader that a port is alive, so idle subscribers cause no writes.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use bytes::Bytes;
 use crate::operation::TopicKind;
 use crate::transaction::Transaction;
 
-/// A port's subscribers are no longer counted once a single leader has received no poll from the
-/// port for this long.
+/// The time without a poll from a port after which the leader stops counting the port's
+/// subscribers. Each new leader measures this time from the beginning.
 pub const LEASE: Duration = Duration::from_secs(5);
 
 /// Reports a port's subscriber counts to the cluster. A registration can safely be repeated.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::channels::transaction;
 use crate::transaction::Transaction;
 
-/// Delivery tags, grouped by whether their replies were delivered. Settlements can safely be sent
-/// more than once.
+/// A node's report on which replies to blocking pops were delivered. Each attempt of a pop is
+/// identified by its *delivery tag*. The report can safely be sent more than once.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Settlements {
     /// The tags whose replies reached the client. The cluster forgets their elements.

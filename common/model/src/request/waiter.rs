@@ -63,8 +63,9 @@ impl Blocking {
         })
     }
 
-    /// Returns whether the reply holds the only copy of its elements, so that the command needs a
-    /// delivery tag.
+    /// Returns whether the reply holds the only copy of the popped elements. Such a command needs a
+    /// *delivery tag*, under which the cluster keeps the elements until the client's node confirms
+    /// that the reply was delivered.
     pub fn needs_ack(&self) -> bool {
         Origin::of(&self.words).is_some()
     }

@@ -28,13 +28,16 @@ pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// A `SCAN`-style pattern for the keys of lists, streams and sorted sets that reports may reveal.
 /// If empty, no keys are revealed.
 pub const PUBLIC_QUEUES: &str = "public-queues";
-/// The [`Prefixes`](super::Prefixes) of the keys whose pops in doubt are returned automatically.
+/// The [`Prefixes`](super::Prefixes) of the queues for which pops in doubt are undone
+/// automatically, by putting the elements back. A blocking pop is *in doubt* if the client's node
+/// never reported whether the reply was delivered.
 pub const RETURN_IN_DOUBT: &str = "return-in-doubt";
 /// The name under which Sentinel clients look up their master.
 pub const SENTINEL_NAME: &str = "sentinel-name";
 /// Whether nodes answer `CLUSTER` for Redis Cluster clients.
 pub const CLUSTER_CLIENTS: &str = "cluster-clients";
-/// How reads are confirmed: `index` or `lease`.
+/// How the leader confirms that it is still the leader before a read: `index` for Raft's read
+/// index, or `lease` for a leader lease.
 pub const READS: &str = "reads";
 /// The time in milliseconds after which an unresponsive voter is removed, or 0 to never remove it.
 pub const DEAD_AFTER: &str = "dead-after";

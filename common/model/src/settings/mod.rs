@@ -52,14 +52,16 @@ pub use values::{Class, KeyspaceEvents, Prefixes};
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
 
-/// The setting that records a switchover in progress, such as `srv-4 srv-5 #6 in CLUSTER`. Only
-/// leaders change it.
+/// The setting that records a switchover in progress, which replaces the current voters with other
+/// servers. The value names the future voters and the cluster that began the switchover, as in
+/// `srv-4 srv-5 #6 in CLUSTER`. Only leaders change it.
 pub const SWITCHOVER: &str = "switchover";
 
-/// The hidden setting that lists, as JSON, the recoveries from which the cluster descends.
+/// The hidden setting that lists, as JSON, each run of `store recover` that led to this cluster.
 pub const FORKS: &str = "forks";
 
-/// The hidden setting that lists, as JSON, the rival clusters that have yielded to this one.
+/// The hidden setting that lists, as JSON, the rivals that have stopped permanently in favor of
+/// this cluster. *Rivals* are clusters that descend from the same cluster through `store recover`.
 pub const STOPPED_RIVALS: &str = "stopped-rivals";
 
 /// The hidden setting that marks a cluster that has had a watch or a tracking client. From then on,
@@ -70,7 +72,8 @@ pub const WATCHED: &str = "watched";
 /// options of that start override all settings in the backup.
 const RESTORED: &str = "restored";
 
-/// The number of recent operator order IDs that are remembered in order to recognize retries.
+/// The number of recent order IDs that are remembered so that retries can be recognized. An *order*
+/// is an operator's command, such as `store config set`.
 const REMEMBERED_ORDERS: usize = 64;
 
 /// The options given to a node that are also cluster settings. Sizes are normalized to bytes and
@@ -102,7 +105,8 @@ pub struct Entry {
 pub enum Source {
     /// The options of a majority of the voters.
     Options,
-    /// The size of the membership.
+    /// The cluster determined the value itself. For example, it derives the desired number of
+    /// voters from the size of its membership.
     Membership,
     /// An *order*: an operator's command, such as `store config set`.
     Operator {
@@ -115,8 +119,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns the source for a client's `CONFIG SET`. It has no variant of its own, because format
-    /// 3 load balancers must be able to parse every source.
+    /// Returns the source for a client's `CONFIG SET`. It is represented as a special `Operator`
+    /// value, because format 3 load balancers could not parse a new variant.
     fn client() -> Source {
         Source::Operator { who: "CONFIG SET".to_owned(), order: 0 }
     }
@@ -142,15 +146,17 @@ impl Change {
         Change { source, values: BTreeMap::from([(name.to_owned(), value)]) }
     }
 
-    /// Returns the format version that all servers must support before this change is made. Older
-    /// servers would keep an old password after its user was removed, and the record of a
-    /// switchover after it ended.
+    /// Returns the format version that all servers must support before this change is made.
+    ///
+    /// Older servers would mishandle some changes. They would keep a user's old password after the
+    /// user was removed, and would keep the record of a switchover after the switchover ended. They
+    /// also cannot parse the newer eviction policies.
     pub fn least_version(&self) -> u32 {
         if self.values.contains_key(SWITCHOVER) {
             return crate::version::RECORDED_SWITCHOVERS;
         }
-        // An adopted policy needs no newer format, because a server that cannot parse it falls back
-        // to its own option.
+        // A policy that the cluster adopts from the servers' options needs no newer format. A
+        // server that cannot parse the policy falls back to its own option.
         let policy = self.values.get(EVICT).and_then(|it| it.as_ref()?.parse().ok());
         let is_new = |it: EvictionPolicy| it.in_format(SINCE_VERSION) != it;
         if self.source != Source::Options && policy.is_some_and(is_new) {
@@ -195,8 +201,9 @@ impl ClusterSettings {
             self.orders.push(order);
         }
         self.version = index;
-        // Keep an old password only if the change includes it again. Format 3 commands are unaware
-        // of old passwords.
+        // Changing a user drops the user's old password, unless the change sets that password
+        // again. Format 3 commands do not know about old passwords, so they would never remove one
+        // themselves.
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }
@@ -248,7 +255,7 @@ impl ClusterSettings {
         self.get(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()
     }
 
-    /// Returns whether `change` is an operator's order that has already taken effect.
+    /// Returns whether `change` is a retry of an operator's command that has already taken effect.
     pub fn has_applied(&self, change: &Change) -> bool {
         matches!(change.source, Source::Operator { order, .. } if self.orders.contains(&order))
     }
@@ -312,6 +319,8 @@ impl ClusterSettings {
         open.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
+    /// Returns the options in `own` that differ from the cluster's values. An option from
+    /// redis.conf does not count as different if a client has overridden it with `CONFIG SET`.
     fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
         own.iter().filter(|(name, value)| match self.value_or_default(name) {
             _ if *name == GIVES_PASSWORD => false,

@@ -20,9 +20,11 @@ pub const BY_CLIENT: &str = "redis.";
 /// empty if the file does not set it.
 pub const IN_FILE: &str = "file.";
 
-/// The entry that holds the ID of the last `CONFIG REWRITE`, `ACL SAVE` or `ACL LOAD`. Options that
-/// arrive with a new ID are not treated as edits, because the files have merely caught up with the
-/// clients' changes.
+/// The entry that holds the ID of the last `CONFIG REWRITE`, `ACL SAVE` or `ACL LOAD`.
+///
+/// Normally, a changed value in the servers' files counts as an operator's edit, and discards the
+/// value that a client has set. If the servers report a new ID along with the changed values, the
+/// files have only caught up with the clients' changes, so nothing is discarded.
 pub const SAVED: &str = "file.saved";
 
 /// An option indicating that the server was started with a password for `default`. The cluster
@@ -32,8 +34,9 @@ pub const GIVES_PASSWORD: &str = "file.password";
 /// The name of the line in a node's own directives that holds the path of its redis.conf.
 pub const CONFIG_FILE: &str = "config-file";
 
-/// The name of the line in a node's own directives which indicates that the node serves other hosts
-/// only because its file sets a password.
+/// The name of a marker line in a node's own directives. The line is present if Redis's protected
+/// mode is on and the node's file sets a password. Such a node serves other hosts only because of
+/// that password, and rejects them once the password is removed.
 pub const PROTECTED_BY_PASSWORD: &str = "protected-by-password";
 
 /// Validated directives, one per line, each consisting of a name, a space and a value. They contain
@@ -78,8 +81,9 @@ impl<'a> RedisConf<'a> {
         self.all("user").filter_map(|value| value.split_once(' '))
     }
 
-    /// Returns whether the host has directives about permissions, or has a [`REDIS_CONF`] line
-    /// showing that it once did. Any other host defers to the cluster for its users.
+    /// Returns whether the host has directives about permissions, or had them in the past. A
+    /// [`REDIS_CONF`] line records the latter. If this returns `false`, the host uses the cluster's
+    /// copy of the users.
     pub fn has_had_rights(self) -> bool {
         !self.rights().is_empty() || self.get(REDIS_CONF).is_some()
     }
@@ -147,8 +151,9 @@ impl ClusterSettings {
             let outdated =
                 outdated.filter(|it| self.entry(it).is_some_and(|it| it.source.is_client()));
             values.extend(outdated.map(|it| (it, None)));
-            // A node does not offer an option that equals the client's value, so use the file's
-            // value in its place.
+            // A node does not submit an option for adoption if the cluster already has that value
+            // from a client. Removing the client's entry would then lose the value, so store the
+            // file's value instead.
             let in_file = options.get(&format!("{IN_FILE}{name}")).filter(|it| !it.is_empty());
             values.entry(name.to_owned()).and_modify(|value| *value = in_file.cloned());
         }

@@ -19,7 +19,7 @@ pub struct SettingsReport {
     pub shown: Vec<Shown>,
     /// How many voters the cluster should have.
     pub wanted_voters: Option<usize>,
-    /// The future voters, while a switchover is in progress.
+    /// The servers that will become the voters, while a switchover to other servers is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switchover: Option<String>,
     /// The server's options that differ from the cluster's settings.
@@ -136,9 +136,10 @@ impl ClusterSettings {
         std::iter::once(users).chain(each).collect()
     }
 
-    /// Returns the `options` of a node that conflict with these settings. Stricter authentication
-    /// or TLS on a node is not a conflict once an operator has explicitly set the cluster to
-    /// require none.
+    /// Returns the `options` of a node that conflict with these settings.
+    ///
+    /// There is one exception. If an operator has explicitly set the cluster to require no login or
+    /// no TLS, a node that still requires it is not in conflict.
     pub fn conflicts(&self, options: &Options) -> Vec<Conflict> {
         let is_free = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)

@@ -21,8 +21,9 @@ pub const MAX_USERS: usize = 1000;
 /// The placeholder for the copy of a users file with more than [`MAX_USERS`] users.
 pub const TOO_MANY_USERS: &str = "too many users to copy";
 
-/// The placeholder for the copy of a users file whose passwords are still being hashed. A cluster
-/// adopts it only if it has no copy at all, so that its ports require a login in the meantime.
+/// The placeholder that a server offers in place of its users file while the passwords are still
+/// being hashed. A cluster adopts the placeholder only if it has no copy of a users file yet. The
+/// cluster's ports then require a login even before the real copy is ready.
 pub const UNHASHED_USERS: &str = "users that are being hashed";
 
 const SCHEME: &str = "pbkdf2-sha256";

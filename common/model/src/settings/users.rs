@@ -33,13 +33,17 @@ pub const ACL_USER: &str = "acl\t";
 /// logins mandatory.
 pub const DELETED_USER: &str = "deleted";
 
-/// The value for a user that redis.conf defines or restricts. Only nodes of earlier formats act on
-/// it.
+/// The value of a placeholder entry for a user that redis.conf defines or restricts. Current nodes
+/// ignore the placeholder. Nodes of earlier formats cannot parse it and treat the user as removed,
+/// so they never admit the user without its restrictions.
 const IN_REDIS_CONF: &str = "in redis.conf";
 
-/// The name prefix of an entry that marks a user as redefined: a client changed the user, and the
-/// users file of a majority then defined it again. The files of other nodes may still contain the
-/// password that the client revoked.
+/// The name prefix of an entry that marks a user as redefined. The mark is set when a client has
+/// changed a user, and a majority of the voters later report a new definition of that user in their
+/// users files.
+///
+/// The files of the remaining nodes may still contain the password that the client revoked. For a
+/// marked user, every node therefore prefers the cluster's copy of the file to its own.
 const REDEFINED: &str = "redefined-user.";
 
 impl ClusterSettings {
@@ -119,8 +123,8 @@ impl ClusterSettings {
     /// Returns whether clients must log in on a node configured with `conf`.
     pub fn needs_login_by(&self, conf: RedisConf<'_>) -> bool {
         if let Some((_, rules)) = self.acl_users(conf).find(|(name, _)| *name == DEFAULT_USER) {
-            // Only a client, and not redis.conf, can disable a password that comes from the users
-            // file.
+            // If there is a users file, logins stay required even if redis.conf declares `default`
+            // as `nopass`. Only a client's change to that user can lift the requirement.
             let is_closed =
                 self.has_file_of_users() && !self.overrides_user(DEFAULT_USER.as_bytes());
             return is_closed
@@ -150,14 +154,17 @@ impl ClusterSettings {
         Some(Change::of(Source::Options, &key, is_ruled.then(|| IN_REDIS_CONF.to_owned())))
     }
 
-    /// Returns the user entries that change when the cluster adopts the options `adopted`. A user
-    /// that an edited file redefines loses the changes made by ACL commands. All other users are
-    /// unaffected.
+    /// Returns the changes to user entries that result when the cluster adopts the options
+    /// `adopted`.
+    ///
+    /// If an edited file defines a user differently than before, the file wins, and any changes
+    /// that ACL commands made to that user are discarded. All other users are unaffected.
     pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
         let after = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
         let given =
             |name: &str| adopted.get(name).filter(|_| self.is_restored()).map_or("", |it| it);
-        // The users of the first start after a restore replace those of the backup.
+        // After a restore, the users given at the first start replace the backup's users of the
+        // same names.
         let replaced = definitions(given(AUTH_FILE), RedisConf(given(REDIS_CONF)));
         let is_shadowing = |line: &&str| {
             !adopted.contains_key(REDIS_CONF)

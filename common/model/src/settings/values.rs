@@ -50,8 +50,8 @@ impl fmt::Display for Prefixes {
 /// The letter of each bit, in the order in which Redis prints them.
 const LETTERS: &str = "g$lshzxetdnKE";
 
-/// The bits that `A` stands for, which are the letters up to `d`. That last class is for modules,
-/// and has no events in this store.
+/// The bits that the letter `A` enables, which are those of `g` through `d` in `LETTERS`. The class
+/// `d` is for Redis modules, and has no events in this store.
 const ALL: u16 = (1 << 10) - 1;
 const KEYSPACE: u16 = 1 << 11;
 const KEYEVENT: u16 = 1 << 12;

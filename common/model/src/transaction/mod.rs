@@ -168,8 +168,9 @@ impl Transaction {
     /// Like [`Transaction::new`], but for a body that a node with format `origin` accepted from its
     /// client.
     ///
-    /// Such a node mistakes any newer command for a read that every user may send, so newer
-    /// commands are rejected when the transaction runs.
+    /// That node does not know commands that were added after its format. It treats them as reads
+    /// that every user may send, so it has not checked them properly. Such commands are therefore
+    /// rejected when the transaction runs.
     ///
     /// # Errors
     /// Returns a [`TransactionError`] if the body is malformed or too large.
@@ -189,8 +190,9 @@ impl Transaction {
         let mut needs_acls = false;
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
-            // Ignore commands that the origin does not know. Both nodes must agree on which
-            // transactions are writes, because writes are numbered.
+            // Ignore commands that the client's node does not know, because that node has treated
+            // them as reads. It assigns sequence numbers to writes, so both nodes must agree on
+            // which transactions are writes.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.add(spec, command, parts.shape);
                 publishes |= spec.publishes();
@@ -485,9 +487,10 @@ impl Transaction {
         self.publishes || self.needs.interpreter
     }
 
-    /// Returns whether the transaction must run on the leader even if it only reads. A `SCAN`
-    /// cursor is valid on only one server, and only the leader has a running script to show or kill
-    /// and knows the idle times of consumers.
+    /// Returns whether the transaction must run on the leader even if it only reads. There are
+    /// three reasons for this. A `SCAN` cursor is valid on only one server. Only the leader has a
+    /// running script to show or kill. And only the leader knows the current idle times of stream
+    /// consumers.
     pub fn needs_leader(&self) -> bool {
         let needs_leader = |words| Spec::of(words).is_some_and(Spec::needs_leader);
         let asks_leader = |mut words: Words<'_>| {
@@ -624,8 +627,10 @@ impl Transaction {
 }
 
 impl Done {
-    /// Wraps the reply with its footprint. Errors are left unwrapped because nodes act on them,
-    /// except for `WRONGTYPE`, which reveals information about an item.
+    /// Wraps the reply with its footprint, which lists the keys that the transaction read and
+    /// changed. Most errors are left unwrapped, because nodes must recognize them in order to act
+    /// on them. `WRONGTYPE` is wrapped like a normal reply, because it reveals information about an
+    /// item.
     #[cold]
     fn add_footprint(&mut self, index: u64, draft: &mut Draft<'_>) {
         if !self.reply.is_error() || self.reply == WRONG_TYPE {

@@ -64,8 +64,9 @@ impl Done {
         !self.flushes.view().is_empty() || !self.changes.is_empty()
     }
 
-    /// Returns whether the transaction ran to completion and needs no record in the log. A time
-    /// returned by `TIME` does need a record, so that no later transaction sees an earlier time.
+    /// Returns whether the transaction ran to completion and needs no log entry. A transaction that
+    /// has called `TIME` does need an entry. The entry records that time, so that no later
+    /// transaction can see an earlier one.
     #[inline]
     pub fn leaves_no_trace(&self) -> bool {
         !self.has_effects() && !self.is_unfinished && !self.knows_time

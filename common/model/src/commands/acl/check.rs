@@ -1,8 +1,9 @@
 //! Decides whether a client may run a command. Requests of other protocols and internal commands
 //! are checked as if they were the equivalent Redis command.
 //!
-//! A command must stay within the user's key prefix, and must not write if the user is read-only.
-//! In addition, a single selector must permit both the command and all of its keys and channels.
+//! A command must stay within the user's key prefix, and must not write if the user is read-only. A
+//! user may also have *selectors*, each of which is a set of Redis ACL rules. In that case, one and
+//! the same selector must permit both the command and all of its keys and channels.
 
 use smallvec::SmallVec;
 

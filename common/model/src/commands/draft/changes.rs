@@ -13,7 +13,9 @@ use crate::operation::{DATABASES, Db, ItemType};
 /// Values of at least this length are logged as a diff against the old value.
 const SPLICED_FROM: usize = 256;
 
-/// A tree's change is split into several effects after this many bytes or `CHANGE_SPLICES` splices.
+/// The changes to a large collection or chunked string (a *tree*) are logged as splices, each of
+/// which replaces a range of entries. A new effect starts after this many bytes or after
+/// `CHANGE_SPLICES` splices.
 const CHANGE_BYTES: usize = 32 * 1024;
 const CHANGE_SPLICES: usize = 64;
 
@@ -73,9 +75,11 @@ impl Item {
         )
     }
 
-    /// Records the item's own deadline in its tree if the item is a hash with expiring fields. If
-    /// all fields expire before the hash does, it is stored with the deadline of its last field, so
-    /// its own deadline would otherwise be lost.
+    /// If the item is a hash with expiring fields, records the hash's own deadline inside its tree.
+    ///
+    /// Such a hash is stored with the earlier of two deadlines: its own, and the time at which all
+    /// of its fields will have expired. If the fields expire first, the hash's own deadline would
+    /// be lost without this record.
     #[inline]
     pub(super) fn keeping_own_deadline(self, offset_ms: u64) -> Item {
         if self.field_deadlines().is_none() {
@@ -114,7 +118,8 @@ pub(super) struct Encoder<'a, F> {
     pub(super) most_bytes: usize,
     /// Client strings longer than this are stored in chunks.
     pub(super) most_flat_bytes: usize,
-    /// Whether the cluster's format supports changes with several hunks.
+    /// Whether the cluster's format allows one effect to replace several separate ranges (*hunks*)
+    /// of a value.
     pub(super) has_hunks: bool,
     /// Returns the value that a key will have just before the effects are applied, if known.
     pub(super) old_value: F,
@@ -188,13 +193,15 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         Effect { db: *db, key, edit: Edit::Put(put) }.encode(out);
     }
 
-    /// Returns whether a tree needs an `Edit::Hold` to get from `origin` to `place`, because it
-    /// moves or its database is flushed.
+    /// Returns whether the tree stored at `origin` must be captured with an `Edit::Hold` before it
+    /// is written to `place`. This is necessary if the tree moves to another key, or if the
+    /// transaction flushes the tree's database.
     fn is_held(&self, origin @ (db, _): &(Db, Bytes), place: &(Db, Bytes)) -> bool {
         origin != place || self.flushes.contains(*db)
     }
 
-    /// Encodes the changes to a tree. `held` counts the held trees used so far.
+    /// Encodes the changes to a tree. `held` is the index of the next unused `Edit::Hold`, and is
+    /// incremented if this tree uses it.
     #[inline(never)]
     fn encode_tree(
         &self,
@@ -297,8 +304,9 @@ pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
     (last_ms.unsigned_abs() + 1).saturating_add(offset_ms)
 }
 
-/// Returns the location of the stored tree that `tree` is logged as a diff against, or `None` if it
-/// is logged in full.
+/// Returns the database and key of the stored tree from which `tree` was derived, so that only the
+/// differences need to be logged. Returns `None` if `tree` must be logged in full, because it is
+/// new or its changes are larger than the tree itself.
 fn origin(tree: &Journaled) -> Option<&(Db, Bytes)> {
     tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.bytes())
 }

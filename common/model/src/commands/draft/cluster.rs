@@ -9,8 +9,8 @@ use crate::operation::{CHANNELS_DB, Db};
 use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
-    /// Returns a random number. Only effects and replies depend on it, so replicas need not agree
-    /// on it.
+    /// Returns a random number. Replicas need not agree on it, because they apply the logged
+    /// effects instead of running the command again.
     pub fn random(&self) -> u64 {
         self.source.random()
     }

@@ -32,9 +32,12 @@ impl Draft<'_> {
         ))
     }
 
-    /// Returns whether databases 16 and above may be used. A read sees the format of the last log
-    /// entry, which may be older than the format that all servers support, so reads check the
-    /// servers' releases instead.
+    /// Returns whether databases 16 and above may be used.
+    ///
+    /// The client's node must support them, and a logged transaction also needs the cluster's
+    /// format to support them. A read sees only the format of the last log entry, which may be
+    /// outdated if nothing has been written since an upgrade. A read is therefore also allowed if
+    /// every server's release supports these databases.
     pub(crate) fn has_high_databases(&self) -> bool {
         self.origin >= HIGH_DATABASES
             && (self.version() >= HIGH_DATABASES
@@ -52,7 +55,8 @@ impl Draft<'_> {
         (0..high.start).chain(used.filter(|db| high.contains(db)).collect::<BTreeSet<_>>())
     }
 
-    /// Removes all items from a database, except for locks in database 0.
+    /// Removes all items from a database. The locks of `client lock`, which are items in database
+    /// 0, are kept.
     pub fn flush(&mut self, db: Db) {
         self.flushes.insert(db);
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM / 8);
@@ -61,8 +65,10 @@ impl Draft<'_> {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
                 !is_lock((db, key), item.item_type, item.string(), deadline_ms)
             });
-            // The flush would remove an item that is a lock only because of its new deadline or a
-            // swap, so store the item again.
+            // A token of 0 means that only the item's deadline would be logged. But the flush is
+            // applied first, and spares only items that were already locks. If this item became a
+            // lock through its new deadline or through a swap, assign a token so that the entire
+            // item is logged again.
             let origin = self.numbering.origin(db, key);
             if let Some(Changed { token: token @ 0, .. }) = changed
                 && self.source.get(origin, key).is_some_and(|it| it.deadline_ms == 0 || origin != 0)
@@ -105,9 +111,10 @@ impl Draft<'_> {
 
 // Swapping two databases.
 //
-// A swap normally exchanges the databases' numbers, which takes constant time but forces their
-// watchers to list them again. Small databases are therefore flushed instead, and their items are
-// stored again, producing one event each.
+// A swap normally exchanges the databases' numbers. That takes constant time, but produces no
+// events for individual keys, so watchers have to list both databases again. Small databases are
+// therefore swapped differently: both are flushed, and each item is stored in the other database,
+// which produces one event per item.
 
 /// Two databases count as small if together they have at most this many items and `SMALL_BYTES`
 /// bytes.
@@ -135,8 +142,9 @@ impl Draft<'_> {
         let [one, other] = both.map(|db| self.size(db));
         let is_small =
             one.items + other.items <= SMALL_ITEMS && one.bytes + other.bytes <= SMALL_BYTES;
-        // After an earlier swap, always renumber: a flush spares only the source's locks, not locks
-        // that a swap has brought in.
+        // After an earlier swap in this transaction, always renumber. Moving the items involves a
+        // flush, which spares only the locks that existed before the transaction. It would not
+        // spare an item that became a lock when the earlier swap moved it into database 0.
         if is_small && self.numbering.0.is_none() {
             self.move_items(both)
         } else {
@@ -144,6 +152,8 @@ impl Draft<'_> {
         }
     }
 
+    /// Swaps two databases by exchanging their numbers, and updates the flushes and changes made so
+    /// far to use the new numbers.
     fn renumber(&mut self, both: [Db; 2]) -> Result<(), Reply> {
         let step = Swap::NONE.then(both);
         let step = step.view();
@@ -196,6 +206,7 @@ impl Draft<'_> {
         swap.origins(self.flushes.view())
     }
 
+    /// Swaps two small databases by flushing them and storing each item in the other database.
     fn move_items(&mut self, [one, other]: [Db; 2]) -> Result<(), Reply> {
         let of_one = self.within(one, |draft| draft.items_to_move(other))?;
         let of_other = self.within(other, |draft| draft.items_to_move(one))?;

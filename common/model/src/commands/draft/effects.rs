@@ -59,9 +59,10 @@ const OTHER_FIELDS_BYTES: usize = 19;
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Effects<'a> {
-    /// Identifies the earlier entries that the leader expected to be skipped. The effects are
-    /// applied only if that expectation was correct. `None` if the effects do not depend on any
-    /// state.
+    /// The leader's assumption about the preceding log entries. The leader runs a transaction
+    /// before those entries are applied, so it has to predict which of them will be skipped. The
+    /// guard identifies those entries, and the effects are applied only if the prediction was
+    /// correct. `None` if the effects do not depend on any state.
     pub guard: Option<u64>,
     /// The databases to empty.
     pub flushes: Flushes<'a>,

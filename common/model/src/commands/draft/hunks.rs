@@ -13,8 +13,9 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_length};
 /// A difference shorter than this is not searched for unchanged parts.
 const SEARCHED_FROM: usize = 256;
 
-/// The search for an unchanged part matches up to this many bytes. That is more than the longest
-/// value of a packed hash, which many fields may have in common.
+/// The maximum length of the sample of the new value that is searched for in the old value to find
+/// an unchanged part. The sample is longer than any value in a packed hash. Many fields may have
+/// the same value, so a shorter sample could match at the wrong field.
 const ANCHOR_BYTES: usize = 128;
 
 /// The maximum depth to which a difference is split, which yields up to 64 hunks.

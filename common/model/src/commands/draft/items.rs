@@ -450,6 +450,8 @@ impl<'a> Draft<'a> {
         !self.is_flushed(db) || is_lock(place(), it.item_type, it.string(), it.deadline_ms)
     }
 
+    /// Returns this transaction's change to an item: `None` if the item is unchanged, and
+    /// `Some(None)` if it was removed.
     pub(super) fn change_of(&self, db: Db, key: &Bytes) -> Option<Option<&Changed>> {
         if self.changed.is_empty() {
             return None;
@@ -488,7 +490,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// See [`ItemView::is_lock`].
+/// Returns whether an item is a lock created by `client lock`. Locks survive flushes and stay in
+/// database 0 during swaps. See [`ItemView::is_lock`].
 pub(super) fn is_lock(
     (db, key): (Db, &[u8]),
     item_type: ItemType,

@@ -75,9 +75,11 @@ impl Draft<'_> {
         }
     }
 
-    /// Publishes the `new` event if `key` does not exist yet. While that class is enabled, the
-    /// leader runs even blind commands, which otherwise read no state, against the state at the end
-    /// of its log.
+    /// Publishes the `new` event if `key` does not exist yet.
+    ///
+    /// This reads the state, which a *blind* command such as a plain `SET` normally does not need.
+    /// While `new` events are enabled, the leader therefore runs blind commands like all others,
+    /// against the state at the end of its log.
     #[cold]
     pub(super) fn notify_if_new(&mut self, key: &Bytes) {
         let is_new = match self.change_of(self.db(), key) {
@@ -109,8 +111,8 @@ impl Draft<'_> {
     }
 
     /// Publishes `expire` for an item that was stored with an expiry time. If that time has already
-    /// passed, also publishes `expired`, because the item never reaches the keystore, which
-    /// normally reports expiry.
+    /// passed, also publishes `expired`. The keystore normally publishes that event, but an item
+    /// that has already expired is never stored there.
     #[inline]
     pub fn notify_expiry(&mut self, key: &[u8], expires_ms: Option<i64>) {
         if let Some(expires_ms) = expires_ms.filter(|_| self.events.is_on()) {

@@ -8,8 +8,9 @@ use super::flushes::{Flushes, OwnedFlushes};
 use super::source::{Size, Source};
 use crate::operation::{Db, FIRST_HIGH_DB, ItemType};
 
-/// The combined result of one or more `SWAPDB` commands: for each database, its previous number
-/// (its *origin*). Databases from 16 up are omitted after the last one that changes.
+/// The combined result of one or more `SWAPDB` commands. Byte n is the number that database n had
+/// before, which is called its *origin*. The slice always covers databases 0 to 15, and extends
+/// beyond them only up to the last database that changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Swap<'a>(pub(super) &'a [u8]);
 
@@ -79,8 +80,9 @@ pub(super) struct Numbering(pub(super) Option<Box<Swapped>>);
 
 pub(super) struct Swapped {
     pub(super) swap: OwnedSwap,
-    /// The keys of the source's locks, which stay in database 0. The database that has become
-    /// database 0 contains none of these keys.
+    /// The keys of the locks (see `client lock`) that existed before the transaction. Locks stay in
+    /// database 0 during a swap. The database that has become database 0 contains none of these
+    /// keys, so there are no collisions.
     pub(super) locks: BTreeSet<Bytes>,
 }
 
@@ -102,7 +104,8 @@ impl Numbering {
         self.0.as_ref().map_or(Swap::NONE, |swapped| swapped.swap.view())
     }
 
-    /// Returns the database of the source that holds `key` of database `db`.
+    /// Returns the database in which the source stores the item that the transaction sees as `key`
+    /// in database `db`.
     #[inline(always)]
     pub(super) fn origin(&self, db: Db, key: &[u8]) -> Db {
         self.0.as_ref().map_or(db, |swapped| swapped.origin(db, key))
@@ -134,8 +137,9 @@ impl Numbering {
         })
     }
 
-    /// Returns whether the source holds `key` in the same database as the other keys of `db`. This
-    /// is false only for locks, which do not take part in swaps.
+    /// Returns whether a scan of the source covers `key` when the transaction scans `db`. This is
+    /// false only for the keys of locks after a swap, because locks stay in database 0 while the
+    /// other keys move.
     pub(super) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         self.origin(db, key) == self.swap().origin(db)
     }

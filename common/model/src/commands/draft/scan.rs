@@ -1,8 +1,9 @@
 //! Scans a database of a draft.
 //!
 //! A scan often starts in one transaction and continues in later ones, and it must return every key
-//! that exists throughout. A key added by the draft is therefore returned in the same part of the
-//! scan in which the source will hold it once the transaction is applied.
+//! that exists throughout. Each step of a scan covers one range of cursor positions. A key that
+//! this transaction has added is not stored yet, so it is returned at the position that it will
+//! have once it is stored. Otherwise a scan that continues in a later transaction could miss it.
 
 use bytes::Bytes;
 

@@ -1,9 +1,11 @@
 //! Records the commands called by a transaction's scripts, for `MONITOR`.
 //!
 //! Scripts run on the leader, but monitors are attached to the client's node. While that node has a
-//! monitor, it requests the array `[calls, reply]` and unwraps it. Servers of earlier releases are
-//! not asked for the calls, so the calls start with a marker that distinguishes them from a
-//! script's own reply.
+//! monitor, it requests the array `[calls, reply]` and unwraps it.
+//!
+//! A server of an earlier release is not asked for the calls and returns the plain reply, which
+//! could itself be a two-element array. The calls therefore start with a marker, so that the node
+//! can tell the two cases apart.
 //!
 //! ```text
 //! calls  mark (db:u8 words:bytes)*        the words are word:bytes*

@@ -24,8 +24,9 @@ const MOST_CONSUMERS: usize = 64 * 1024;
 /// data.
 #[derive(Clone, Default, Debug)]
 pub struct Sightings {
-    /// Keyed by the consumer's stored time and a hash of the consumer, so that storing a new time
-    /// invalidates the entry here.
+    /// The last-seen times. Each key consists of the time that is stored in the stream and a hash
+    /// of the consumer. Writing a new time to the stream changes the key, so the outdated entry
+    /// here is no longer found.
     seen_ms: Arc<Mutex<BTreeMap<(u64, u64), u64>>>,
     hasher: RandomState,
 }

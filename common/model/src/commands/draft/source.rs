@@ -57,8 +57,10 @@ pub trait Source {
     /// Returns the time at which the transaction runs.
     fn now(&self) -> Stamp;
 
-    /// Returns the time up to which deadlines count as passed. For a read, [`Source::now`] may be
-    /// later, but that is only one server's estimate and must not determine what a client sees.
+    /// Returns the time that decides expiry: a deadline up to this time has passed.
+    ///
+    /// During a read, [`Source::now`] may be later than this. That later time is only this server's
+    /// estimate, so it must not decide whether a client still sees an item.
     fn passed_ms(&self) -> u64 {
         self.now().clock_ms
     }
@@ -338,8 +340,9 @@ impl Baseline {
 #[derive(Clone, Default, Debug)]
 pub struct Saves(Arc<Numbers>);
 
-/// The state behind `Saves`. The fields from `wanted` to `written` each hold the number of the
-/// newest checkpoint of that kind.
+/// The state behind `Saves`. Checkpoints are numbered consecutively. Each field from `wanted` to
+/// `written` holds the number of the newest checkpoint that its name applies to. For example,
+/// `begun` is the newest checkpoint that has started.
 #[derive(Default, Debug)]
 struct Numbers {
     wanted: AtomicU64,

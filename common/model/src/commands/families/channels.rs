@@ -155,10 +155,11 @@ fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(patterns.len()))
 }
 
-/// Returns the number of names of this kind that have subscribers.
+/// Returns the number of channels or patterns of this kind that have subscribers.
 ///
-/// Monitoring tools request this constantly, so names are deduplicated only if there are few.
-/// Otherwise a name counts once per client port, and a pattern also once per user prefix.
+/// Monitoring tools request this constantly, so it must be cheap. The result is exact only if there
+/// are few registrations. With more, duplicates are not removed: a name counts once for each client
+/// port with subscribers, and a pattern also counts once for each user prefix.
 pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
     const MOST_COMPARED: usize = 100;
     let tables = tables(draft, kind)?;
@@ -224,10 +225,14 @@ fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Rep
     })
 }
 
-/// `channels.register PORT NUMBER all|changes [KIND FIELD COUNT]...`
+/// Implements `channels.register PORT NUMBER all|changes [KIND FIELD COUNT]...`, with which a
+/// client port reports its subscriber counts. `all` replaces the port's counts, and `changes`
+/// updates only the listed ones.
 ///
-/// Returns a log index that precedes the registration's marker message, or nil if `changes` is sent
-/// for an unknown port. A repeated registration, or one overtaken by a later one, changes nothing.
+/// Each registration publishes a *marker* message, which shows the port where in the message stream
+/// the registration takes effect. The reply is a log index that precedes this marker, or nil if
+/// `changes` is sent for an unknown port. A registration changes nothing unless its `NUMBER` is
+/// higher than that of the port's last one.
 fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let port = &words[1];
     let sequence = number(&words[2])?;

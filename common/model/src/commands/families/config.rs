@@ -163,8 +163,9 @@ fn change(
     let name = row.name;
     let Some((setting, value)) = setting_for(name, new) else {
         let is_fixed = !row.is_mutable();
-        // If the setting can be written, write it even for an unchanged value, because it overrides
-        // each node's configuration file.
+        // Skip an unchanged value only if the setting cannot be written anyway. Otherwise write it,
+        // because a stored value overrides each node's configuration file, and those files may
+        // differ from it.
         if old.is_some_and(|old| old.eq_ignore_ascii_case(new))
             && (is_fixed || draft.version() < ACLS)
         {

@@ -1,8 +1,8 @@
 //! `FUNCTION` and `FCALL`. A library is a script that registers named functions.
 //!
-//! All users share the libraries, and a function runs with its caller's permissions. Only a user
-//! with full permissions may therefore change libraries, because anyone else could use them to
-//! access the callers' keys.
+//! All users share the libraries, and a function runs with its caller's permissions. A restricted
+//! user who could replace a function could therefore reach the keys of everyone who calls it. For
+//! that reason, only a user with full permissions may change libraries.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +34,11 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("function", FUNCTION).with(FLAGS),
 ];
 
-/// `STATS` and `KILL` omit [`ANY_KEY`] so that they need not wait for key expiry, which a running
-/// function holds up.
+/// The subcommands of `FUNCTION`.
+///
+/// A command with [`ANY_KEY`] waits until expired keys have been removed, and a running function
+/// delays that removal. `STATS` and `KILL` must work while a function is running, so they omit the
+/// flag.
 const FUNCTION: &[Spec] = &[
     Spec::script("function|load", -3, NO_KEY, load)
         .with(FLAGS | DENY_OOM)

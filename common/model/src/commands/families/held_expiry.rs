@@ -1,10 +1,12 @@
 //! Postpones expiry while the cluster replicates from a Redis server.
 //!
 //! A replica must not expire keys itself, because a TTL renewal may be in flight, and the primary
-//! sends a deletion when the time comes. While following, the cluster therefore [holds](held_ms)
-//! each expiry time by adding 557 years to it. This preserves the order of expiry times, and
-//! carries over when a key is renamed. At the end, `expiry.release KEY...` subtracts those years
-//! from the keys and their fields. That command is idempotent.
+//! sends a deletion when the time comes. While it replicates, the cluster therefore
+//! [holds](held_ms) each expiry time, which means that it adds 557 years to the time. Held times
+//! keep their order, and they stay with a key when it is renamed.
+//!
+//! When replication ends, `expiry.release KEY...` subtracts those years from the expiry times of
+//! the keys and their fields. That command is idempotent.
 
 use std::ops::Range;
 

@@ -1,11 +1,16 @@
 //! Stores the state of `store migrate` in the cluster, because that tool may be killed at any time.
 //!
-//! - `move.hold take ID DB...` marks the expiry times in these databases as
-//!   [held](super::held_expiry) by `ID`, unless another holder is alive.
+//! While the tool replicates from Redis, expiry times are postponed, or [held](super::held_expiry).
+//! The *holder* is the run of the tool that is responsible for this, and a *mark* records the
+//! holder of a database.
+//!
+//! - `move.hold take ID DB...` marks `ID` as the holder of these databases, unless another holder
+//!   is alive.
 //! - `move.hold renew ID DB...` shows that the holder is still alive. It fails if another holder
 //!   has taken over.
 //! - `move.hold end ID DB...` performs the same check, and removes the marks.
-//! - `move.note DB TEXT` stores a note about the copies into a database, for the next copy to read.
+//! - `move.note DB TEXT` stores a note about what has been copied into a database. The next run
+//!   that copies into the database reads it.
 //! - `move.notes` returns the latest CAS token, followed by the note of each database.
 //!
 //! Marks and notes are stored in two hashes in [`CHANNELS_DB`], with one field per database.

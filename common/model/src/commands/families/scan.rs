@@ -19,9 +19,10 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 
-/// A `SCAN` that finds too few keys examines ten items per requested key, clamped between this
-/// limit and `MOST_EXAMINED`. With fewer, a rare pattern would need many round trips. With more,
-/// other requests would have to wait.
+/// The lower bound on the number of items that one `SCAN` examines before it gives up on finding
+/// enough matching keys. That number is ten items per requested key, clamped between this constant
+/// and `MOST_EXAMINED`. With a lower number, a rare pattern would need many round trips. With a
+/// higher one, other requests would have to wait.
 const LEAST_EXAMINED: usize = 1000;
 const MOST_EXAMINED: usize = 20_000;
 

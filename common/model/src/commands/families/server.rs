@@ -56,9 +56,10 @@ fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-/// Rejects a `SAVE` that is part of a transaction or comes from a read-only client. A command
-/// implementation cannot wait for the checkpoint, so the server itself
-/// [handles](crate::transaction::Transaction::save_mode) every other `SAVE`.
+/// Implements `SAVE` for the cases in which it is rejected: inside a transaction, or from a
+/// read-only client. Every other `SAVE` is [handled](crate::transaction::Transaction::save_mode) by
+/// the server itself and never gets here, because a command implementation cannot wait for a
+/// checkpoint.
 fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
 }

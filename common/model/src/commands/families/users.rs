@@ -13,8 +13,9 @@ use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
 use crate::version::ACLS;
 
 /// The internal command `settings.change COMMAND...`, which runs a command that may change the
-/// settings. On success, the inner reply is preceded by a settings version that no node can have
-/// before the change is applied.
+/// settings. On success, the reply consists of a settings version followed by the inner command's
+/// reply. A node's settings reach that version only once the change has been applied, so the node
+/// can wait for it.
 pub const CHANGE_SETTINGS: &str = "settings.change";
 
 /// The internal command `acl.load TEXT`, which replaces the users with those of an ACL file.

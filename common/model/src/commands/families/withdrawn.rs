@@ -1,8 +1,9 @@
 //! Remembers delivery tags that were requeued before the cluster had seen their pops.
 //!
-//! A node may give up on a pop that is still in flight, for example at a deposed leader. The
-//! requeue then overtakes the pop, and the pop must not take anything, because nobody would settle
-//! it.
+//! A *delivery tag* identifies one attempt of a blocking pop. A node *requeues* a tag to ask the
+//! cluster to put the popped elements back. The node may do this while the pop is still in flight,
+//! for example at a deposed leader, so the requeue can arrive first. The late pop must then take
+//! nothing, because no node would ever acknowledge or requeue its elements.
 
 use bytes::Bytes;
 use collections::types::SortedSet;
@@ -15,8 +16,9 @@ use crate::operation::CHANNELS_DB;
 /// time of its requeue in milliseconds.
 static WITHDRAWN: Bytes = Bytes::from_static(b"withdrawn");
 
-/// The maximum number of tags. Beyond this, the oldest are forgotten early, and their pops would
-/// end up in doubt.
+/// The maximum number of tags. Beyond this, the oldest are forgotten early. If the pop of a
+/// forgotten tag still arrives, it takes its elements, and the cluster keeps them as a pop in doubt
+/// (see `unacked.rs`).
 const MOST_TAGS: usize = 64 * 1024;
 
 /// Records `tags` as withdrawn. Also forgets old tags, whose sessions have expired or advanced past

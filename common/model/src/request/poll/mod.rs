@@ -1,15 +1,19 @@
 //! Long polls, which are reads that wait at a server until there is something new or they time out.
 //!
-//! | [`Poll`] | sent for | waits for | answered by |
-//! | --- | --- | --- | --- |
-//! | `Events` | a [watch](super::watch) | a change under some prefixes | any server |
-//! | `Keys` | a [blocking command](super::waiter) | its turn at a key that has an element | the leader |
-//! | `Messages` | a port's [subscribers](super::channels) | a message on any channel | the leader |
-//! | `Changes` | a port's clients with caches | a change of any key | the leader |
+//! - `Events` is sent for a [watch](super::watch), and waits for a change to a key with one of the
+//!   watched prefixes. Any server can answer it.
+//! - `Keys` is sent for a [blocking command](super::waiter), whose connection is called a *waiter*.
+//!   It waits until one of the command's keys has an element and it is this waiter's turn. The
+//!   leader answers it.
+//! - `Messages` is sent by a client port that has [subscribers](super::channels), and waits for a
+//!   message on any channel. The leader answers it.
+//! - `Changes` is sent by a client port whose clients cache keys, and waits for a change to any
+//!   key. The leader answers it.
 //!
-//! A poll changes no data and carries the position from which to resume, so it can safely be lost,
-//! repeated or sent to another server. `codec.rs` defines its encoding between nodes, `released.rs`
-//! the encoding used by earlier releases, and `answers.rs` the encoding of its [`Answer`].
+//! A [`Poll`] changes no data and carries the position from which to resume, so it can safely be
+//! lost, repeated or sent to another server. `codec.rs` defines its encoding between nodes,
+//! `released.rs` the encoding used by earlier releases, and `answers.rs` the encoding of its
+//! [`Answer`].
 
 mod answers;
 mod codec;
@@ -133,7 +137,8 @@ pub struct EventsPoll {
     pub prefixes: Vec<Bytes>,
     /// Only events after this position are returned. The position may be in the future.
     pub after: EventId,
-    /// The answer ends with the transaction in which it reaches this many events. 0 means no limit.
+    /// A soft limit on the number of events, or 0 for no limit. Once the answer has this many
+    /// events, it takes only the remaining events of the same transaction.
     pub count: u32,
     /// How long the server may wait for an event, up to [`MAX_POLL_WAIT`]. The server may answer
     /// earlier.
@@ -230,8 +235,9 @@ impl KeysPoll {
         KeysPoll { words: Vec::new(), ..KeysPoll::waiting(command, Some(ticket), Duration::ZERO) }
     }
 
-    /// Returns the poll to use for repeating this one once `receipt` has arrived, or `None` if this
-    /// is not a first poll.
+    /// Converts a first poll into the poll to send if it has to be repeated after `receipt` has
+    /// arrived. The new poll carries the ticket and the resolved IDs from the receipt. Returns
+    /// `None` if this is not a first poll.
     pub fn after_receipt(&self, receipt: &KeysAnswer) -> Option<Self> {
         self.ticket.is_none().then(|| {
             let mut words = self.words.clone();
@@ -274,7 +280,8 @@ pub struct QueueTicket {
     pub number: u64,
 }
 
-/// The answer to a [`KeysPoll`], or its receipt.
+/// The answer to a [`KeysPoll`]. The same type serves as the *receipt*, which is the early reply
+/// that gives a first poll its ticket.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct KeysAnswer {
     /// The ticket to use in the waiter's later polls.
@@ -314,7 +321,8 @@ pub struct MessagesAnswer {
 }
 
 // The poll with which a client port follows all changed keys in order to invalidate its clients'
-// caches. As in footprints, its positions are log indexes.
+// caches. Its positions are log indexes, so they can be compared with the index in a transaction's
+// `Footprint`.
 //
 // ```text
 // change  index:number is_prefix:u8 key:bytes

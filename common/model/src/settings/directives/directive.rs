@@ -22,8 +22,8 @@ pub struct Directive {
     pub effect: Effect,
     /// The store's equivalent option, which receives the directive's value at startup.
     pub option: Option<&'static str>,
-    /// Whether an invalid value causes only a warning at startup, because some release accepts that
-    /// value.
+    /// Whether an invalid value causes only a warning at startup instead of an error. This is set
+    /// where a value that is invalid here may be accepted by some other release.
     pub is_lenient: bool,
 }
 

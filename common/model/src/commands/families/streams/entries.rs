@@ -127,12 +127,12 @@ impl Options {
     }
 }
 
-/// Returns whether Redis would certainly hold the entry at index `place` in its first node, and
-/// would therefore trim nothing.
+/// Returns whether Redis would certainly hold the entry at index `place` in its first node. With
+/// `~`, Redis removes only entire nodes, so it would then trim nothing.
 ///
-/// Redis's node boundaries depend on entries that have since been removed, so they cannot be
-/// reproduced in general. In all other cases `~` trims exactly, which never leaves more entries
-/// than Redis does.
+/// Redis's node boundaries depend on entries that have since been removed, so this store cannot
+/// reproduce them in general. If this function returns `false`, `~` trims exactly. That never
+/// leaves more entries than Redis would.
 fn is_in_first_node(stream: &Stream, place: usize) -> bool {
     if place >= NODE_ENTRIES.min(stream.len()) || stream.entries_added() != stream.len() as u64 {
         return false;

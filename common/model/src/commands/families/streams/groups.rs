@@ -141,8 +141,9 @@ fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 // A group's progress: its `entries-read` and `lag`, computed as in Redis.
 //
-// Ranks would give the exact lag, but applications expect Redis's numbers. Those are derived from
-// counters, and are unknown while a deleted entry lies ahead of the group.
+// This store could compute the exact lag from the entries' positions, but applications expect
+// Redis's numbers. Redis derives them from counters, and reports them as unknown if an entry that
+// the group has not reached yet was deleted.
 
 /// The properties of a stream from which `entries-read` and `lag` are computed.
 pub(super) struct Progress {
