@@ -115,7 +115,7 @@ pub(super) struct Encoder<'a, F> {
     pub(super) offset_ms: u64,
     /// The maximum size of the effects. Larger effects are rejected anyway, so encoding stops at
     /// this size.
-    pub(super) most_bytes: usize,
+    pub(super) max_bytes: usize,
     /// Client strings longer than this are stored in chunks.
     pub(super) most_flat_bytes: usize,
     /// Whether the cluster's format allows one effect to replace several separate ranges (*hunks*)
@@ -139,7 +139,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         let mut held = 0;
         for (place @ (db, key), changed) in changes.iter() {
             let edit = match changed {
-                _ if out.len() > self.most_bytes => return,
+                _ if out.len() > self.max_bytes => return,
                 None => Edit::Remove,
                 Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
                 Some(changed @ Changed { item: Item { tree: Some(tree), .. }, .. }) => {
@@ -256,7 +256,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
             }
             let is_last = splices.len() == 0;
             put(std::mem::replace(&mut base, Base::Own), is_last, &encoded, out);
-            if is_last || out.len() > self.most_bytes {
+            if is_last || out.len() > self.max_bytes {
                 return;
             }
         }

@@ -18,7 +18,7 @@ use crate::operation::DATABASES;
 
 /// The maximum total size of the keys. Beyond this, the footprint becomes
 /// [partial](Footprint::is_partial).
-const MOST_BYTES: usize = 1024 * 1024;
+const MAX_KEYS_BYTES: usize = 1024 * 1024;
 
 /// The keys that a transaction read and changed. As in Redis's client tracking, keys are not
 /// qualified by database.
@@ -70,7 +70,7 @@ impl Footprint {
     }
 
     fn admits(&mut self, key: &[u8]) -> bool {
-        self.is_partial |= self.read.len() + self.changed.len() + key.len() > MOST_BYTES;
+        self.is_partial |= self.read.len() + self.changed.len() + key.len() > MAX_KEYS_BYTES;
         !self.is_partial
     }
 

@@ -19,7 +19,7 @@ const SEARCHED_FROM: usize = 256;
 const ANCHOR_BYTES: usize = 128;
 
 /// The maximum depth to which a difference is split, which yields up to 64 hunks.
-const MOST_SPLITS: u32 = 6;
+const MAX_SPLIT_DEPTH: u32 = 6;
 
 /// A replacement of one contiguous range of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,7 +94,7 @@ pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Ve
 pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
     (only.middle.len() >= SEARCHED_FROM).then(|| {
         let mut hunks = Vec::new();
-        split_into(only, &old[only.front..old.len() - only.back], MOST_SPLITS, &mut hunks);
+        split_into(only, &old[only.front..old.len() - only.back], MAX_SPLIT_DEPTH, &mut hunks);
         hunks
     })
 }

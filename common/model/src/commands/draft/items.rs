@@ -415,7 +415,7 @@ impl<'a> Draft<'a> {
         let encoder = Encoder {
             flushes: self.flushes.view(),
             offset_ms: self.now.offset_ms,
-            most_bytes: self.budget.effects_bytes,
+            max_bytes: self.budget.effects_bytes,
             most_flat_bytes: self.most_flat_bytes(),
             has_hunks: self.version() >= HUNKS,
             old_value,

@@ -17,7 +17,7 @@ use collections::packing::{put_bytes, take_bytes, take_u8};
 use super::reply::Reply;
 
 /// Longer arguments are truncated.
-const MOST_WORD_BYTES: usize = 1024;
+const MAX_ARGUMENT_BYTES: usize = 1024;
 
 /// Recording stops once the calls reach this size, because they are part of the reply, which is
 /// stored in the log.
@@ -36,7 +36,7 @@ impl ScriptCalls {
     pub const MARK: &[u8] = b"\xff\0calls of scripts\0\xff";
 
     /// An upper bound on the number of bytes that the calls add to a reply.
-    pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MOST_WORD_BYTES;
+    pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MAX_ARGUMENT_BYTES;
 
     #[cold]
     pub(crate) fn add(&mut self, db: u8, words: &[Bytes]) {
@@ -53,7 +53,7 @@ impl ScriptCalls {
                 );
                 break;
             }
-            match word.split_at_checked(MOST_WORD_BYTES) {
+            match word.split_at_checked(MAX_ARGUMENT_BYTES) {
                 None | Some((_, [])) => put_bytes(word, &mut packed),
                 Some((shown, rest)) => {
                     let note = format!("... ({} more bytes)", rest.len());
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn calls_are_truncated_with_notes_on_omissions() {
         let mut calls = ScriptCalls::default();
-        let words = vec![Bytes::from(vec![0; MOST_WORD_BYTES + 5]); 20];
+        let words = vec![Bytes::from(vec![0; MAX_ARGUMENT_BYTES + 5]); 20];
         (0..4).for_each(|db| calls.add(db, &words));
         let reply = calls.around(Reply::Nil);
         assert!(reply.bytes() < ScriptCalls::MOST_BYTES);

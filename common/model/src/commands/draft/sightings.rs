@@ -18,7 +18,7 @@ const STORED_EVERY_MS: u64 = 60_000;
 
 /// The maximum number of consumers tracked in memory. The times of additional consumers are written
 /// to their streams immediately.
-const MOST_CONSUMERS: usize = 64 * 1024;
+const MAX_CONSUMERS: usize = 64 * 1024;
 
 /// The last-seen times that this server has not yet written to their streams. Clones share the same
 /// data.
@@ -49,7 +49,7 @@ impl Sightings {
             all.remove(&place);
             return false;
         }
-        if all.len() >= MOST_CONSUMERS && !all.contains_key(&place) {
+        if all.len() >= MAX_CONSUMERS && !all.contains_key(&place) {
             let Some(oldest) = all.first_entry().filter(|it| !is_recent(it.key().0)) else {
                 return false;
             };
@@ -67,10 +67,10 @@ mod tests {
     #[test]
     fn full_table_evicts_only_stale_consumers() {
         let sightings = Sightings::default();
-        assert!((0..MOST_CONSUMERS as u64).all(|hash| sightings.note((0, hash), 1)));
+        assert!((0..MAX_CONSUMERS as u64).all(|hash| sightings.note((0, hash), 1)));
         assert!(sightings.note((0, 7), 2));
         assert!(!sightings.note((1, 0), 2));
         assert!(sightings.note((1, 0), STORED_EVERY_MS));
-        assert_eq!(sightings.seen_ms.lock().unwrap().len(), MOST_CONSUMERS);
+        assert_eq!(sightings.seen_ms.lock().unwrap().len(), MAX_CONSUMERS);
     }
 }

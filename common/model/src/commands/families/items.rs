@@ -59,7 +59,7 @@ const MAX_ECHO_BYTES: usize = 256 * 1024;
 const FIELD_BYTES: usize = 16;
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let most_bytes = match &words[2..] {
+    let max_bytes = match &words[2..] {
         [] => usize::MAX,
         [most] => count_from(0, most, "ERR the size of a value must not be negative")?,
         _ => return Err(SYNTAX_ERROR),
@@ -68,23 +68,23 @@ fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Item { item_type, flags, expires_ms, .. } = item;
     Ok(Reply::Array(vec![
         Reply::bulk(item_type.name()),
-        value_or_count(draft, item, most_bytes)?,
+        value_or_count(draft, item, max_bytes)?,
         Reply::Integer(flags.into()),
         Reply::Integer(cas.cast_signed()),
         Reply::Integer(expires_ms.unwrap_or(-1)),
     ]))
 }
 
-fn value_or_count(draft: &mut Draft<'_>, item: Item, most_bytes: usize) -> Answer {
+fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Answer {
     Ok(Reply::count(match (item.item_type, &item.tree) {
-        (ItemType::String, _) if item.string().len() > most_bytes => item.string().len(),
+        (ItemType::String, _) if item.string().len() > max_bytes => item.string().len(),
         (ItemType::String, _) => return draft.whole_string(item).map(Reply::Bulk),
         (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
         (ItemType::Hash, Some(journaled)) => {
             let has_deadlines = FieldDeadlines::of(journaled.tree()).is_some();
             let mut hash = Hash::of(item.into_collection());
             hash.hide_expired(draft.passed_ms());
-            if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes().min(most_bytes) {
+            if !has_deadlines && hash.packed_bytes() <= draft.max_value_bytes().min(max_bytes) {
                 draft.spend(hash.packed_bytes() + FIELD_BYTES * hash.len())?;
                 return Ok(Reply::Bulk(hash.to_packed().into()));
             }

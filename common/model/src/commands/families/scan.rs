@@ -101,11 +101,11 @@ impl Found {
         options: &Options<'_>,
     ) -> Result<u64, Reply> {
         let mut work_bytes = 0;
-        let most_bytes = draft.budget().work_bytes;
+        let max_work_bytes = draft.budget().work_bytes;
         let (next, examined) = draft.scan(cursor, &mut |key, item_type| {
             // Skip matching once the budget is exceeded, because the transaction will be aborted
             // anyway.
-            if work_bytes <= most_bytes
+            if work_bytes <= max_work_bytes
                 && options.type_name.is_none_or(|name| is(name, item_type.name()))
                 && glob::matches_counting(options.pattern, key, &mut work_bytes)
             {

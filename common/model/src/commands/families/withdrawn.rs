@@ -19,7 +19,7 @@ static WITHDRAWN: Bytes = Bytes::from_static(b"withdrawn");
 /// The maximum number of tags. Beyond this, the oldest are forgotten early. If the pop of a
 /// forgotten tag still arrives, it takes its elements, and the cluster keeps them as a pop in doubt
 /// (see `unacked.rs`).
-const MOST_TAGS: usize = 64 * 1024;
+const MAX_TAGS: usize = 64 * 1024;
 
 /// Records `tags` as withdrawn. Also forgets old tags, whose sessions have expired or advanced past
 /// their pops.
@@ -32,7 +32,7 @@ pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
             all.insert(&tag.to_be_bytes(), now_ms);
         }
         let old = all.count_below_score(now_ms - 2.0 * SESSION_TTL.as_millis() as f64, false);
-        let forgotten = old.max(all.len().saturating_sub(MOST_TAGS));
+        let forgotten = old.max(all.len().saturating_sub(MAX_TAGS));
         if forgotten > 0 {
             all.remove_range(0..forgotten);
         }
