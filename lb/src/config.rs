@@ -69,7 +69,8 @@ pub struct LbConfig {
     /// The cluster key of a load balancer that runs without files. If this is set, `dir` and
     /// `key_file` are ignored.
     pub key_in_memory: Option<ClusterKey>,
-    /// The number of fresh servers needed to form a new cluster.
+    /// The number of fresh servers (servers that belong to no cluster yet) needed to form a new
+    /// cluster.
     pub expect: usize,
     /// Whether the cluster key was just generated, in which case no existing cluster can be using
     /// it.

@@ -48,7 +48,8 @@ pub struct ServerConfig {
     /// Whether this server, as leader, serves reads under a lease instead of confirming each with a
     /// majority.
     pub lease_reads: bool,
-    /// How long a voter may be silent before the leader removes it. Zero disables removal.
+    /// How long a voter may be silent before the leader removes it from the cluster. Zero disables
+    /// removal.
     pub dead_after: Duration,
     /// The largest accepted value, in bytes.
     pub max_value_bytes: usize,
@@ -77,9 +78,9 @@ pub struct ServerConfig {
     pub clients: PortOptions,
     /// Who may use the HTTP port.
     pub http: HttpAccess,
-    /// Whether the process has restarted itself, and so continues its previous incarnation. If an
-    /// operator has removed the server in the meantime, it stays removed, because nobody started it
-    /// deliberately.
+    /// Whether the process has restarted itself. Such a restart does not count as a new incarnation
+    /// (a new start on the data directory). If an operator has removed the server in the meantime,
+    /// it therefore stays removed. Only a deliberate start makes it rejoin.
     pub goes_on: bool,
     /// Whether the cluster is known to have no other server from which this one could fetch data.
     pub is_alone: bool,
@@ -164,8 +165,11 @@ pub struct FixedCluster {
     /// This server's id.
     pub id: ServerId,
     /// All members. Their directory ids are also derived from the configuration, because no node
-    /// distributes them. A server with a wiped disk therefore has the same directory id as the one
-    /// that voted, but its incarnations differ, so it is permanently rejected.
+    /// distributes them.
+    ///
+    /// A server whose disk was wiped therefore gets the same directory id as before, although it
+    /// has forgotten its votes. The other servers still detect this, because its incarnations (the
+    /// record of its earlier starts) are gone, and they reject it permanently.
     pub members: Vec<MemberRecord>,
     /// The members whose addresses are configured as host names.
     pub named: Vec<NamedMember>,

@@ -109,8 +109,8 @@ pub fn is_newer(incarnation: Incarnation, noted: Option<Incarnation>) -> bool {
 /// The incarnations of one data directory, oldest first.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Incarnations {
-    /// The last incarnations up to the newest one that this server has seen in the committed
-    /// membership; at most [`MAX_CONFIRMED`].
+    /// The most recent confirmed incarnations; at most [`MAX_CONFIRMED`]. An incarnation is
+    /// confirmed once this server has seen it, or a later one, in the committed membership.
     confirmed: Vec<Incarnation>,
     /// The incarnations after the confirmed ones; at most [`MAX_UNCONFIRMED`].
     unconfirmed: Vec<Incarnation>,
@@ -142,9 +142,11 @@ impl Incarnations {
         }
     }
 
-    /// Confirms the newest incarnation, which the cluster recorded when it removed this server.
-    /// This ensures that the next start gets a new incarnation, to which the removal does not
-    /// apply, even if many were unconfirmed. Returns whether anything changed.
+    /// Confirms the newest incarnation. Call this when the cluster has removed this server, because
+    /// the removal records that incarnation. Returns whether anything changed.
+    ///
+    /// Without the confirmation, a directory with too many unconfirmed incarnations would reuse the
+    /// removed one at its next start, and the removal would apply to the new process too.
     pub fn confirm_last(&mut self) -> bool {
         self.last().is_some_and(|incarnation| self.confirm(incarnation))
     }

@@ -144,8 +144,8 @@ where
 fn takes_part(report: &Report) -> Result<(), NotReady> {
     let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
-    // Tolerate a full disk while the server has a leader. Whether it keeps up then shows whether
-    // the disk still accepts deletes.
+    // Tolerate a full disk while the server has a leader. The caller goes on to check that the
+    // server keeps up with the log, which is only possible if the disk still accepts deletes.
     let trouble = trouble.filter(|it| *it != Trouble::DiskFull || report.leader.is_none());
     if let Some(trouble) = trouble.filter(|trouble| !refills(*trouble)) {
         return cannot_write(trouble);

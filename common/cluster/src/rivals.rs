@@ -134,8 +134,11 @@ impl Claim {
     }
 
     /// Returns whether this recovered cluster is known to have accepted a write since it diverged
-    /// from `rival`. A cluster that an earlier release recovered counts as having done so, because
-    /// that release would have kept it running.
+    /// from `rival`.
+    ///
+    /// Earlier releases did not record their recoveries, and always kept the recovered cluster
+    /// running. To get the same result, a cluster without such a record is treated as having
+    /// accepted a write.
     fn has_written_since(&self, rival: &Claim) -> bool {
         let has_more = |fork: &Fork| self.writes > fork.writes.unwrap_or(0);
         self.fork_from(rival).map_or(self.knows_forks, has_more)

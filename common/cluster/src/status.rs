@@ -70,8 +70,9 @@ pub struct Status {
     /// The future voters, while a switchover is in progress.
     #[serde(default)]
     pub switchover: Option<String>,
-    /// The rival clusters that have yielded to this one. They are listed until an operator clears
-    /// them.
+    /// The rival clusters that have yielded to this one by stopping permanently. Two clusters are
+    /// rivals if they descend from the same cluster through `store recover`. They are listed until
+    /// an operator clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_rivals: Vec<StoppedRival>,
 }
@@ -109,7 +110,7 @@ pub struct Balancer {
     pub errors: u64,
     /// The number of servers that must register before a new cluster is formed.
     pub expect: usize,
-    /// A counter that increases whenever the set of servers in rotation changes.
+    /// A counter that increases whenever the list of servers that clients should use changes.
     pub config_version: u64,
     /// The version of the cluster's settings that the load balancer has.
     #[serde(default)]
@@ -554,8 +555,8 @@ pub struct Condition {
     /// Seconds since a write was last refused at the memory limit. `None` if none was, or if memory
     /// has been freed since.
     pub refused_ago_secs: Option<u64>,
-    /// The maximum size of the items for which the disk has space. Only set once the items are
-    /// within 1 GiB of that size.
+    /// The maximum total size of the items for which the disk has space. Only set once the stored
+    /// items are within 1 GiB of that size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit_bytes: Option<u64>,
     /// The cluster's time at the report, in Unix milliseconds.

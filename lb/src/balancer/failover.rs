@@ -21,8 +21,8 @@ use crate::cluster::registry::{Contact, Entry, LinkId};
 pub(super) struct Failover {
     /// The most recent leader for which a successor was told to campaign.
     told: Option<GoneLeader>,
-    /// The most recent leader that was removed from the rotation. If it registers again in the same
-    /// term, it is not removed a second time.
+    /// The most recent leader that was removed from the rotation, the list of servers that clients
+    /// should use. If it registers again in the same term, it is not removed a second time.
     dropped: Option<GoneLeader>,
 }
 

@@ -22,13 +22,16 @@ pub struct Settings {
     pub peer: SocketAddr,
     /// The TCP address of the dashboard and metrics, if they are enabled.
     pub http: Option<SocketAddr>,
-    /// The number of fresh servers needed to form a new cluster.
+    /// The number of fresh servers (servers that belong to no cluster yet) needed to form a new
+    /// cluster.
     pub expect: usize,
     /// The randomly generated id to use if this load balancer forms a cluster.
     pub cluster_to_form: ClusterId,
-    /// The initial version of the rotation. It must not decrease across restarts: clients of
-    /// `config get cluster` accept only higher versions, and they receive this version if the
-    /// cluster runs an earlier release.
+    /// The initial version of the rotation, the list of servers that clients should use.
+    ///
+    /// The version must not decrease across restarts. If the servers run an earlier release,
+    /// `config get cluster` returns this version, and its clients ignore a list unless its version
+    /// is higher than the last one they saw.
     pub config_version: u64,
 }
 

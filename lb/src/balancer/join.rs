@@ -109,7 +109,9 @@ impl Balancer {
         (format > 0).then_some((member.id, format))
     }
 
-    /// Returns whether the server that receives orders (the leader or its relay) supports standbys.
+    /// Returns whether the leader supports standbys. If the leader is only reachable through a
+    /// relaying server, that server is checked instead.
+    ///
     /// An earlier release would drop the standby flag from an admission request, and the new server
     /// would become a voter.
     pub(super) fn knows_standbys(&self) -> bool {
@@ -120,12 +122,13 @@ impl Balancer {
         leading.seen.or_else(|| leading.relay()).is_some_and(is_new)
     }
 
-    /// Returns the initial membership if `place` is one of the initial voters, or an empty list for
-    /// a server that joins later.
+    /// Returns the initial membership if the member `place` is one of the initial voters, or an
+    /// empty list for a server that joins later.
     ///
-    /// A voter that is still fresh must be an initial voter whose `Adopt` message was lost, because
-    /// a server that joins later votes only after it has caught up. If the saved state was lost
-    /// too, the initial voters are taken from the members' reports.
+    /// The initial voters normally come from the saved state. If that was lost, `place` is still
+    /// known to be an initial voter if it votes: a server that joins later becomes a voter only
+    /// after it has caught up, so it cannot be both a voter and fresh. Such a voter has missed its
+    /// `Adopt` message, and is sent the voters from the members' reports.
     fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
         let remembered = self.persistence.known().voter(place.info.folder);
         if remembered.is_some_and(|voter| voter.id == place.id) {
@@ -141,8 +144,9 @@ impl Balancer {
     fn answer_fresh(&mut self, folder: FolderId, need: &Need) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
         let Some(link) = entry.link else { return };
-        // Replying that this load balancer knows no cluster allows another load balancer to form
-        // one. Delay that reply until the members of an existing cluster have had time to report.
+        // A fresh server passes this reply on to the load balancer that may form its cluster. If
+        // the reply says that no cluster is known here, that load balancer may go ahead. So delay
+        // the reply until the members of an existing cluster have had time to report.
         let hears_members = self.persistence.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
         if hears_members && !entry.report.may_found {
             return;
@@ -162,7 +166,7 @@ impl Balancer {
                 Waiting::for_what("its membership assignment, which is in flight")
             }
         };
-        // An upcoming adoption is announced only if the server has not received any reply yet.
+        // If the server is about to be sent `Adopt`, tell it so only if it has had no reply yet.
         let known = match &entry.told {
             Some(_) if matches!(need, Need::Adoption(_)) => true,
             told => told.as_ref() == Some(&Some(waiting_for.clone())),

@@ -93,8 +93,9 @@ impl Balancer {
         self.turn_away(link, who, why, false);
     }
 
-    /// Returns whether the report comes from a rival cluster (one that split from ours in a
-    /// recovery) whose release can negotiate with our servers over which cluster survives.
+    /// Returns whether the report comes from a server of a rival cluster, and that server's release
+    /// can negotiate with our servers over which cluster survives. Two clusters are rivals if they
+    /// descend from the same cluster through `store recover`.
     pub(super) fn is_rival(&self, report: &Report) -> bool {
         let both = self.cluster().zip(report.member);
         report.newest_format >= model::version::RIVALS

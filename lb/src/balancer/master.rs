@@ -121,8 +121,9 @@ impl Balancer {
     pub fn shard(&self) -> Shard {
         let Standing { list, master, .. } = &self.standing;
         let own = self.settings.client;
-        // Some clients refuse to write to a replica, so a load balancer reports that role only if
-        // clients are meant to discover the master through it.
+        // A load balancer that is not the master reports itself as a replica, and some clients
+        // refuse to write to a replica. So unless clients use Sentinel or Redis Cluster to find the
+        // master, report this load balancer as a master without replicas.
         let includes_all = self.serves_cluster_clients();
         if !includes_all && !self.standing.is_sentinel {
             return Shard::alone(own);
@@ -177,8 +178,10 @@ impl Balancer {
     /// Returns whether the other load balancers are also without a leader, as when a majority of
     /// the servers is down. Only meaningful while this load balancer cannot reach a leader.
     ///
-    /// This is assumed if they are all connected to a server that reports here. If a leader had
-    /// marked this load balancer as silent, that server would pass the information on.
+    /// The outage is assumed to be shared if one server is connected both to this load balancer and
+    /// to all the others, and this load balancer is not listed as silent. If the others could reach
+    /// a leader, that leader would mark this load balancer as silent, and the updated list would
+    /// arrive here through the common server.
     pub fn shares_outage(&self) -> bool {
         let own = self.own_listing();
         let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
@@ -256,6 +259,8 @@ impl Balancer {
             && members.iter().any(|member| !member.info.peer.ip().is_loopback())
     }
 
+    /// Updates the master that clients are told about. If the master has been undecided for
+    /// `UNDECIDED_FOR`, this load balancer names itself, so that clients do not wait forever.
     fn name_master(&mut self) {
         let found = self.find_master();
         let own = &mut self.standing;
@@ -275,8 +280,9 @@ impl Balancer {
     fn find_master(&self) -> Master {
         let Standing { list, is_list_kept, had_leader_at, named, gone, .. } = &self.standing;
         let own = self.settings.client;
-        // The leader marks this load balancer as silent after the same timeout, so two masters are
-        // never advertised for long.
+        // After `LB_SILENT_AFTER` without contact, the leader marks this load balancer as silent
+        // and may choose another master. Stop naming a master after the same time, so that
+        // sentinels never name two different masters for long.
         if self.now >= *had_leader_at + LB_SILENT_AFTER && !self.shares_outage() {
             return Master::Unknown;
         }

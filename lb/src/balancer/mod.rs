@@ -349,6 +349,8 @@ impl Balancer {
         });
     }
 
+    /// Recomputes the rotation and the routes from the latest reports, and logs a change of leader.
+    /// A leader that does not report here itself is logged only after `UNSEEN_AFTER`.
     fn publish(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let leading = known_leader(&self.registry, cluster);

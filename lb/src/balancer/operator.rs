@@ -1,7 +1,8 @@
 //! Relays operators' orders to the leader.
 //!
-//! An operator's command authenticates with the cluster key, sends an order that only the leader
-//! can carry out, and receives the leader's reply.
+//! An *order* is an administrative request, such as removing a server, that only the leader can
+//! carry out. An operator's command authenticates with the cluster key, sends the order to a load
+//! balancer, and receives the leader's reply.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -98,8 +99,8 @@ impl Balancer {
             return self.send(from, ToServer::Operated(outcome));
         }
         if let Some(why) = self.unable_to_lead(&wanted) {
-            // A refusal would imply that nothing happens, but the leader continues a switchover
-            // that is already in progress.
+            // If a switchover is already in progress, the leader continues it. Report it as
+            // pending, because a refusal would make the operator believe that nothing is changing.
             let outcome = match matches!(wanted, Order::Switchover { .. }) && self.is_switching() {
                 true => OrderOutcome::Pending(why),
                 false => OrderOutcome::Refused(why),
@@ -261,8 +262,9 @@ impl Balancer {
     }
 }
 
-/// Formats an order as it would be typed on the command line. A removal appears first with the
-/// operator's argument, to look up the server, and then with the server's id.
+/// Formats an order as it would be typed on the command line. `removesrv` sends two orders, which
+/// are formatted differently: the first has the operator's argument and looks up the server, and
+/// the second has the server's id.
 fn in_words(order: &Order) -> String {
     match order {
         Order::Remove { server, force, only_look: _ } => {

@@ -1,9 +1,11 @@
 //! Tracks which cluster this load balancer belongs to, and whether that state is on disk yet.
 //!
-//! A cluster that a member has reported takes effect immediately and is written as soon as the disk
-//! allows. The same applies to another load balancer that is to be introduced to the servers. A
-//! cluster that this load balancer *forms* exists only once it is durable, and no server is told
-//! about it before then.
+//! Most changes take effect immediately and are written as soon as the disk allows. This applies
+//! when a member reports its cluster, and when an operator adds another load balancer for the
+//! servers to register with.
+//!
+//! The exception is a cluster that this load balancer *forms*. It exists only once it is durable,
+//! and no server is told about it before then.
 
 use std::net::SocketAddr;
 use std::time::Duration;

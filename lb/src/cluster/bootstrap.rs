@@ -9,9 +9,10 @@
 //!    cluster key was just generated, because no existing member could have that key.
 //!
 //! Load balancers do not coordinate with each other. Instead, each server lists its load balancers,
-//! and only the one with the smallest address may form a cluster with that server. No load balancer
-//! may form a cluster while a fresh server has learned of a cluster from another load balancer, or
-//! is still waiting for a reply from one of its load balancers.
+//! and only the one with the smallest address may form a cluster with that server.
+//!
+//! A *fresh* server is one that belongs to no cluster yet. It reports what its other load balancers
+//! have told it. No cluster is formed if one of them knows of a cluster, or has not replied yet.
 
 use std::time::Duration;
 

@@ -48,13 +48,14 @@ pub struct Entry {
     pub contact: Contact,
     /// The server's position in the order of first registration.
     pub order: u64,
-    /// What the server was last told on this link that it is waiting for. The outer `None` means
-    /// that it has not received a reply yet.
+    /// What the last `Registered` message on this link said the server is waiting for. `None` means
+    /// that no such message has been sent yet, and `Some(None)` that the server is a member and
+    /// waits for nothing.
     pub(crate) told: Option<Option<Waiting>>,
     /// The last request that was made for this server.
     pub(crate) asked: Option<RepeatedRequest>,
-    /// The address that was probed, and whether the server has replied there. Used only for fresh
-    /// servers.
+    /// The address that was probed, and whether the server has replied there. A probe is a test
+    /// connection to the address that a fresh server advertises. Members are not probed.
     pub(crate) probed: Option<(SocketAddr, bool)>,
     /// The last probe, if it has failed since the server's link was opened.
     pub(crate) failed_probe: Option<FailedProbe>,
@@ -132,9 +133,10 @@ impl Entry {
 
     /// Builds the request that asks the leader to admit this server.
     ///
-    /// A server that rejoins automatically keeps its previous standby status, because a switchover
-    /// may have overridden its option. That does not apply to the servers in `dismissed`, which
-    /// operators have removed.
+    /// A server that rejoins automatically is a standby only if it was one before. Its `--standby`
+    /// option is ignored, because a switchover may have changed its role since it was started. The
+    /// option does apply to new servers, and to the servers in `dismissed`, which operators have
+    /// removed.
     pub(crate) fn admission(&self, dismissed: &[MemberRecord]) -> ToServer {
         let Report { info, incarnations, members, .. } = &self.report;
         let before = members.iter().find(|member| member.info.folder == info.folder);
@@ -312,10 +314,10 @@ pub(crate) enum Change {
 
 // Detection of servers that have lost contact with this load balancer.
 //
-// A server leaves the rotation immediately when its link closes or it announces that it is
-// stopping. Otherwise it leaves after `SILENT_AFTER` without a report. This affects only this load
-// balancer. Whether a silent server remains a voter is decided by the cluster, through a committed
-// membership change.
+// The *rotation* is the list of servers that clients should use. A server leaves it immediately
+// when its link closes or it announces that it is stopping. Otherwise it leaves after
+// `SILENT_AFTER` without a report. This affects only this load balancer. Whether a silent server
+// remains a voter is decided by the cluster, through a committed membership change.
 
 /// A gap between two ticks that is longer than this means that this process stalled, because it was
 /// stopped, swapped out or starved of CPU.

@@ -25,7 +25,8 @@ pub struct Job {
     deadline: Duration,
     /// The time until which the client is willing to wait out an outage.
     paused_until: Duration,
-    /// See [`Batch::lapses_at`].
+    /// The time after which a blocked client's request stops waiting for a leader. See
+    /// [`Batch::lapses_at`].
     lapses_at: Duration,
     /// The ids of the slice's requests, and whether the slice has been sent before.
     pub(super) attempt: Attempt,
@@ -42,7 +43,8 @@ pub struct Job {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Way {
     Usual,
-    /// The load balancer must confirm the leader before it accepts the reply to these reads.
+    /// The reads were sent under a mandate: the load balancer must have a majority confirm that the
+    /// leader still leads before it accepts the reply.
     Mandated(u64),
     /// These reads need no confirmation by the load balancer, or have already been confirmed.
     Unmandated(u64),
@@ -178,9 +180,11 @@ impl Job {
         !self.is_write && self.slice().iter().all(is_plain)
     }
 
-    /// Returns whether the slice must not overtake parked jobs. This applies to the poll with which
-    /// a blocked client leaves its queue: if that poll overtook the client's pop, the leader would
-    /// offer the element to the next waiter.
+    /// Returns whether the slice must not overtake parked jobs.
+    ///
+    /// This applies to the poll that removes a blocked client from the leader's queue of waiters.
+    /// The same client's pop may still be parked. If the poll arrived first, the leader would offer
+    /// the element to the next waiter before the pop could take it.
     pub(super) fn keeps_its_place(&self) -> bool {
         self.poll().and_then(Poll::waiter_stage) == Some(WaiterStage::Leaves)
     }

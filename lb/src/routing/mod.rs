@@ -144,8 +144,8 @@ impl<W: Wire> Router<W> {
             job.attempt = Attempt::named(self.session.name_reads());
         }
         if self.bytes + bytes > MAX_ROUTED_BYTES {
-            // The client may have sent these writes before, so let the attempt decide whether the
-            // outcome is known.
+            // The client may be resending writes that were already executed. `give_up` then reports
+            // an unknown outcome instead of `Busy`.
             let failure = job.attempt.give_up(Refusal::Busy);
             job.fail(failure);
             return self.ready.push(job);
@@ -319,9 +319,11 @@ impl<W: Wire> Router<W> {
         }
     }
 
-    /// Stops sending writes to `server`, a follower that failed to forward them to the leader. The
-    /// next follower is not tried immediately, because that would cycle through all followers
-    /// without a pause.
+    /// Stops sending writes to `server`, a follower that failed to forward them to the leader.
+    /// Later writes go to the next follower.
+    ///
+    /// This does not resend anything. If no follower can reach a leader, immediate retries would
+    /// cycle through all of them in a busy loop.
     fn leave(&mut self, server: LinkId) {
         if self.routes.leader.is_none() && self.for_writes() == Some(server) {
             self.followers_skipped += 1;

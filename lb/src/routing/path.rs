@@ -30,7 +30,8 @@ impl<S> Path<S> {
             batch.is_direct = true;
             return Path::Direct(server, batch);
         }
-        // The router could retry this batch ahead of the batch that it must follow.
+        // This batch must run after an earlier batch of its connection. The router's retries could
+        // reorder the two, so return the batch to its connection.
         if batch.follows.is_some() {
             batch.give_back();
             return Path::Back;

@@ -80,8 +80,9 @@ impl Reads {
             Some(mandate) => forward::encode_reads_head(number, &ids, mandate, out),
             None => forward::encode_requests_head(number, &ids, out),
         };
-        // Nothing is in flight for the first read of a burst either, so a read counts as lone only
-        // if the previous read was also alone.
+        // The first read of a burst also finds nothing in flight, but more reads are about to
+        // follow it. So a read counts as lone only if the previous read found nothing in flight
+        // too.
         let is_lone = std::mem::replace(&mut self.was_alone, is_alone) && is_alone;
         let frame = &mut self.lone_frame;
         let mut fits = || {

@@ -20,11 +20,13 @@ pub struct Routes {
     pub(crate) servers: Vec<LinkId>,
     /// The newest version that all of these servers support.
     pub(crate) version: u32,
-    /// Set if the leader's own link is open and the leader supports mandates.
+    /// The servers that can confirm the leader for a read. Set if the leader's own link is open and
+    /// its release supports such confirmations.
     pub(crate) quorum: Option<Quorum>,
 }
 
-/// The servers that can confirm the leader's mandate.
+/// The servers that can confirm the leader's mandate (its term and set of voters), which shows that
+/// it is still the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Quorum {
     pub(super) mandate: Mandate,

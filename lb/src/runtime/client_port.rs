@@ -401,8 +401,9 @@ impl ReachWatch {
         match self.others {
             Others::Sentinels if is_cut_off => Reach::OthersMay,
             Others::Plain if is_cut_off => Reach::Nothing,
-            // If clients were sent away earlier, they would only reconnect here, and a subscriber
-            // could miss messages in between.
+            // Clients have no better load balancer to go to, so keep them until `MAX_PAUSE` has
+            // passed. If they were disconnected earlier, they would only reconnect here, and a
+            // subscriber could miss messages in between.
             _ if without_leader >= MAX_PAUSE => Reach::Nothing,
             Others::Sentinels | Others::Plain | Others::None => Reach::Leader,
         }

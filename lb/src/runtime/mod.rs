@@ -55,9 +55,11 @@ use sentinel::Sentinel;
 /// counts as silent.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The tick interval while the client port [may rest](ClientPort::may_rest). The balancer then
-/// ticks on each report from the server, or after this long without one, so that both nodes wake
-/// their shared process at the same time.
+/// The tick interval while the client port [may rest](ClientPort::may_rest), that is, while the
+/// only server runs in this process and no request is parked.
+///
+/// The balancer then ticks whenever the server reports, and this timer fires only if a report is
+/// late. The idle process thus wakes up once for both nodes, instead of once for each.
 const RESTING_TICK: Duration = REPORT_INTERVAL.saturating_add(TICK);
 
 /// The capacity of the balancer's input queue. Messages that do not fit are dropped, which is safe
@@ -139,8 +141,9 @@ async fn serve(
         http: sockets.http_address,
         expect: config.expect,
         cluster_to_form: ClusterId(rand::random()),
-        // This exceeds the versions of all earlier runs, unless the rotation changed more than once
-        // per second on average during a run.
+        // Start from the Unix time in seconds, so that the version does not decrease across
+        // restarts. This holds unless the list of servers changed more than once per second on
+        // average during an earlier run.
         config_version: unix_ms() / 1000,
     };
     let balancer =

@@ -111,8 +111,9 @@ impl Sentinel {
             _ if self.is_draining => {}
             Master::At(_) => self.tell(false, false),
             Master::Undecided => self.hold(),
-            // Lettuce ignores `s_down`, and moves on to the next sentinel only if this one turns it
-            // away.
+            // The Lettuce client ignores the `s_down` flag, which marks the master as down. It only
+            // asks the next sentinel if this one turns it away, so do that if there is another
+            // sentinel.
             Master::Unknown => self.tell(true, !self.others.is_empty()),
         }
     }

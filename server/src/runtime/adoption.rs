@@ -62,8 +62,8 @@ pub(super) async fn wait_for_adoption(
         if adopted.is_some() {
             return Ok(adopted);
         }
-        // Register again only after handling the events, so that replies from the old links are not
-        // attributed to the new ones.
+        // Register again only after handling the events. Otherwise, queued replies that arrived on
+        // the old links would count as replies to the new registrations.
         for lb in moved {
             resources.register_again(&lb);
             pending = PendingMember::new(resources.reports.borrow().clone());

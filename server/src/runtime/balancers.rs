@@ -1,5 +1,8 @@
 //! The load balancers of a server: which ones it registers with, and which may found a cluster.
 //!
+//! A load balancer is either *listed* in the server's options, or *introduced* by another load
+//! balancer at run time.
+//!
 //! Within the server, each load balancer is identified by the address that it had when the
 //! registration began. Its DNS name may resolve to another address later.
 
@@ -66,11 +69,14 @@ impl Resources {
     }
 
     /// Restarts all registrations of a server that is not a member yet, because the name `moved`
-    /// now resolves to another address. Servers only agree on the founding load balancer if they
-    /// all use current addresses.
+    /// now resolves to another address.
     ///
-    /// As after a restart, the new founder waits until all other load balancers have replied on the
-    /// new links, so it learns of any cluster that the previous founder has formed.
+    /// Only the load balancer with the lowest address, the *founder*, may form a cluster. The new
+    /// address may change which one that is, and all servers must agree on it.
+    ///
+    /// The previous founder may already have formed a cluster. The new founder learns of that
+    /// cluster, because it waits until all other load balancers have replied on the new links, as
+    /// it does after a restart.
     pub(super) fn register_again(&mut self, moved: &Remote) {
         tracing::info!(lb = %moved, address = %moved.address(), "a load balancer has a new address");
         // Drop the introduced load balancers, which are last in the list. They will be introduced

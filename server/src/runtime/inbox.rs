@@ -59,7 +59,7 @@ pub(crate) enum Arrival {
     /// The named load balancer has replied from a new address. Only sent before the server is a
     /// member.
     LbMoved(Box<Remote>),
-    /// An order from the operator on this link.
+    /// An administrative request from the operator on this link.
     Order(Link, Order),
     /// The operator on this link requests the server's description of its cluster (its `Claim`).
     Survey(Link),

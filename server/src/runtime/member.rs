@@ -1,4 +1,5 @@
-//! The event loop of a cluster member, which connects the replica to its devices.
+//! The event loop of a cluster member. It connects the replica, which makes all decisions, to its
+//! *devices*: the links, files and threads that perform its I/O.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -98,9 +99,9 @@ impl Member {
     pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, Ending)> {
         let is_shared = self.devices.resources.config.direct.is_some();
         let serving = Box::pin(async move {
-            // Register only after the disk is loaded. Otherwise the loading time would count
-            // against the wait for the load balancers' answers, and they would get the report of a
-            // fresh server.
+            // Register only after the disk is loaded. Otherwise, the loading time would count
+            // toward the timeout for the load balancers' replies, and this server's first report
+            // would say that it belongs to no cluster.
             self.devices.resources.register();
             let ending = self.serve().await;
             (self, ending)
@@ -283,8 +284,12 @@ impl Member {
         replica.handle_input(now, input, devices);
     }
 
-    /// Exchanges claims with a server of a rival cluster. If that server runs a release without
-    /// claims, the cluster ids in the greetings decide which cluster yields.
+    /// Handles a link from a server of a rival cluster, one that descends from the same cluster
+    /// through `store recover`.
+    ///
+    /// The two servers exchange *claims*, which describe their clusters and determine which cluster
+    /// must stop. If the other server's release does not support claims, the cluster ids in the
+    /// greetings decide.
     fn meet_rival(
         &mut self,
         now: Now,

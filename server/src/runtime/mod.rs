@@ -312,8 +312,8 @@ impl Resources {
         self.tasks.clear();
         self.to_lbs.clear();
         self.endpoint.close().await;
-        // Wait for the client port, which finishes by saving the acks that it could not send. It
-        // enforces its own timeouts.
+        // Wait for the client port to finish. Its last step is to save the delivery
+        // acknowledgements that it could not send. It enforces its own timeouts.
         while self.port.as_ref().is_some_and(|port| !port.is_finished()) {
             self.refuse_routed().await;
         }
@@ -371,12 +371,12 @@ pub struct Removed(String);
 
 /// Returns whether a node should be restarted after `error`, because the cause may be transient.
 ///
-/// | Cause | Restart |
-/// | --- | --- |
-/// | [`NeedsRestart`] | yes |
-/// | a transient OS error | yes |
-/// | an OS error that needs an operator | if `has_served`; otherwise, the operator is still present |
-/// | anything else | no |
+/// A restart is worthwhile after [`NeedsRestart`] and after a transient OS error.
+///
+/// After an OS error that needs an operator, the node is restarted only if it `has_served`. If it
+/// never got that far, the operator who started it is still present and should see the error.
+///
+/// Other errors never cause a restart.
 pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
     error.chain().any(|cause| match cause.downcast_ref::<io::Error>() {
         Some(error) => has_served || judge(error).meaning != Meaning::Refuse,

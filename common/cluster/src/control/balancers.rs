@@ -30,9 +30,12 @@ pub struct ListedLb {
     pub client: SocketAddr,
     /// The current state of the load balancer.
     pub state: LbState,
-    /// Whether this load balancer can become the master. In a cluster on several hosts, it must not
-    /// listen only on loopback. It normally must be a sentinel, but if no sentinel can be the
-    /// master, one that serves Redis Cluster clients also qualifies, as they still need a master.
+    /// Whether this load balancer can become the master.
+    ///
+    /// In a cluster on several hosts, a load balancer that listens only on loopback cannot.
+    /// Normally, the master must also be a sentinel, which means that it speaks the Sentinel
+    /// protocol. If no sentinel can be the master, a load balancer that serves Redis Cluster
+    /// clients qualifies too, because those clients still need a master.
     pub may_be_master: bool,
     /// Whether sentinels report this load balancer as the master.
     pub is_master: bool,

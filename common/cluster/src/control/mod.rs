@@ -160,7 +160,8 @@ pub struct MemberRecord {
 }
 
 impl MemberRecord {
-    /// Returns whether `process` is the process that was removed with this record.
+    /// Returns whether `process` is the process that was removed, given that `self` is the record
+    /// of a removed member.
     ///
     /// That is the case if it has the same data directory and its incarnation is not later than the
     /// removed one. A later incarnation was started deliberately after the removal.
@@ -207,8 +208,8 @@ pub enum Trouble {
     /// The server's data differs from that of the other servers. It serves nothing while it fetches
     /// the data again.
     DataDiffer,
-    /// The disk has no space for the log. A leader refuses writes while it has this problem or any
-    /// of those from `OverQuota` to `DiskFails`.
+    /// The disk has no space for the log. A leader refuses writes while it has this problem. The
+    /// same applies to the following variants, up to and including `DiskFails`.
     DiskFull,
     /// The disk quota of the server's user is exhausted.
     OverQuota,
@@ -294,7 +295,7 @@ pub enum ToLb {
         /// The id of the admitted server, or the reason for the refusal.
         result: Result<ServerId, String>,
     },
-    /// An operator's order for the leader.
+    /// An operator's administrative request, for the leader to carry out.
     Operate(Order),
     /// Asks about the receiver's cluster on behalf of `store recover`. A server replies with
     /// [`ToServer::Claim`], and a load balancer with [`ToServer::Meet`]. Since version 7.
@@ -455,7 +456,8 @@ pub enum ToServer {
     },
     /// The outcome of an order, sent to the operator's command.
     Operated(OrderOutcome),
-    /// A server's description of its cluster, sent to a rival cluster or to `store recover`. Since
+    /// A server's description of its cluster, sent to a rival cluster or to `store recover`. Two
+    /// clusters are rivals if they descend from the same cluster through `store recover`. Since
     /// version 7.
     Claim(Box<Claim>),
     /// Sent instead of a refusal to a server of a rival cluster, so that it can contact this
@@ -477,8 +479,9 @@ pub enum ToServer {
         /// The address at which that load balancer accepts servers.
         lb: SocketAddr,
     },
-    /// The leader of `term` has exited, and the receiver has the longest log among the servers that
-    /// reported this. The receiver campaigns immediately if it still has no leader in that term.
+    /// Tells the receiver to start an election. Servers have reported that the leader of `term` has
+    /// exited, and the receiver has the longest log among those servers. The receiver campaigns
+    /// immediately if it still has no leader in that term.
     Campaign {
         /// The term of the leader that exited.
         term: u64,

@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::{Backups, LbList, LbReport, ToLb, ToServer, Trouble};
 use crate::rivals::{Claim, StoppedRival};
 
-/// Control messages between servers, covering settings, backups, pings, clocks, and the orders of
-/// load balancers that cannot reach the leader. A follower relays such an order to the leader, and
-/// an order is never relayed more than once.
+/// Control messages between servers, covering settings, backups, pings, clocks and relayed orders.
+///
+/// An *order* is an administrative request that a load balancer sends to the leader. A load
+/// balancer that cannot reach the leader sends the order to a follower, which relays it. An order
+/// is never relayed more than once.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
 pub enum ToPeer {
@@ -75,8 +77,9 @@ pub enum ToPeer {
         /// The leader's term.
         term: u64,
     },
-    /// Reports that the sender has met a rival cluster to which this cluster may have to yield.
-    /// Since version 7.
+    /// Reports that the sender has met a rival: another cluster that descends from the same cluster
+    /// through `store recover`. This cluster may have to yield to the rival, which means stopping
+    /// permanently. Since version 7.
     Rival {
         /// The rival's description of itself.
         claim: Box<Claim>,

@@ -79,14 +79,15 @@ pub struct Report {
     pub pid: u32,
     /// The version of the server's executable.
     pub version: String,
-    /// Whether the receiver has the lowest address among the server's load balancers. Only that
-    /// load balancer may form a new cluster with the server.
+    /// Whether the load balancer that receives this report may form a new cluster with the server.
+    /// Of all the server's load balancers, only the one with the lowest address may do so.
     pub may_found: bool,
     /// For a server that is not a member yet, the cluster that another load balancer has told it
     /// about.
     pub heard_of: Option<ClusterId>,
-    /// For a server that is not a member yet, its other load balancers that have not yet replied
-    /// whether they know of a cluster. No cluster is formed until all of them have replied.
+    /// The server's other load balancers that have not yet told it whether they know of a cluster.
+    /// Only used while the server is not a member. No cluster is formed until all of them have
+    /// replied.
     pub unheard: Vec<SocketAddr>,
     /// The server's current problem, if any.
     pub trouble: Option<Trouble>,
@@ -210,7 +211,8 @@ pub struct WrittenToDisk {
     pub checkpoint_bytes: u64,
 }
 
-/// The counters and gauges of a server's driver. The counters start at zero in each process.
+/// The counters and gauges of a server's driver, the state machine that runs Raft and executes
+/// requests. The counters start at zero in each process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DriverCounts {
@@ -235,8 +237,8 @@ pub struct DriverCounts {
     /// Seconds since a write was last refused at the memory limit. `None` if none was, or if memory
     /// has been freed since.
     pub refused_ago_secs: Option<u64>,
-    /// The maximum size of the items for which the disk has space. Only set once the items are
-    /// within 1 GiB of that size.
+    /// The maximum total size of the items for which the disk has space. Only set once the stored
+    /// items are within 1 GiB of that size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit_bytes: Option<u64>,
     /// The commit index as of five to ten seconds ago.
@@ -445,9 +447,9 @@ pub struct WrittenBackup {
     pub bytes: u64,
 }
 
-// The longest and the public queues in a server's report. Reports are readable by every user and by
-// anyone who can reach an HTTP port, so they only include keys that match the `public-queues`
-// setting.
+// Summaries of queues (lists, streams and sorted sets) for a server's report. Reports are readable
+// by every user and by anyone who can reach an HTTP port. A summary therefore includes the queue's
+// key only if the key is *public*, which means that it matches the `public-queues` setting.
 
 /// The maximum length of a reported key, which bounds the size of reports and metric labels.
 const MAX_KEY_BYTES: usize = 200;

@@ -1,4 +1,5 @@
-//! Decides what a forwarder does with a batch after each attempt to send it.
+//! Decides what a forwarder does with a batch after each attempt to send it. A *forwarder* is a
+//! load balancer, a server that is not the leader, or the client library.
 //!
 //! For example, a load balancer sends `incr n 1` to the leader, and the link breaks before the
 //! reply arrives. The write may have been executed. Because the load balancer assigned ids to the
@@ -6,8 +7,10 @@
 //! executed*. That leader either applies the write or finds it already applied, and the reply is
 //! the same in both cases.
 //!
-//! This table lists all cases of [`Attempt::on`]. The columns distinguish who assigned the ids to
-//! the writes:
+//! This table lists all cases of [`Attempt::on`]. Each row is a way in which an attempt can end,
+//! and each cell is the next step. The column "only reads" applies to batches without writes. The
+//! last three columns apply to batches with writes, depending on who assigned the write ids: this
+//! forwarder, the sender from which it received the batch, or nobody.
 //!
 //! | how the attempt ended | only reads | this forwarder | the sender | no ids |
 //! | --- | --- | --- | --- | --- |

@@ -70,18 +70,21 @@ pub enum ForwardFrame {
         /// The requests, encoded by [`encode_requests`].
         requests: Bytes,
     },
-    /// Reads for which the sender itself confirms the receiver's leadership.
+    /// Reads that the leader may answer without first asking a majority whether it still leads. The
+    /// sender asks the other servers itself, with `Question` frames.
     Reads {
         /// The number that the sender gave this attempt.
         number: u64,
         /// The id under which the reads appear in logs. Reads have no session.
         ids: WriteIds,
-        /// The mandate that the receiver must hold. Otherwise, it refuses the reads.
+        /// The term and the voters that the sender expects. The receiver refuses the reads unless
+        /// it is the leader of that term and has those voters.
         mandate: Mandate,
         /// The requests, encoded by [`encode_requests`].
         requests: Bytes,
     },
-    /// Asks whether a mandate still holds. The receiver replies only if it does.
+    /// Asks whether a mandate (a leader's term and voters) is still current. The receiver replies
+    /// only if it is.
     Question {
         /// The number of the last `Reads` frame that the sender has sent.
         number: u64,

@@ -1,4 +1,6 @@
-//! The session in which a forwarder numbers its writes. This module performs no I/O.
+//! The session in which a forwarder numbers its writes, so that a resent write takes effect only
+//! once. A *forwarder* is a load balancer, a server that is not the leader, or the client library.
+//! This module performs no I/O.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,9 +13,12 @@ use super::{Attempt, Ended, Next, WriteIds};
 /// The initial time after which an unanswered request to open a session is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// The limit up to which the retry delay doubles with each unanswered request to open a session.
-/// Only the reply to the latest request counts, so with a fixed delay, a cluster that takes longer
-/// to commit would never receive a write.
+/// The maximum delay before a request to open a session is repeated. The delay doubles with each
+/// unanswered request.
+///
+/// The delay must grow because only the reply to the latest request counts. If a commit took longer
+/// than a fixed delay, every reply would arrive after the next request had been sent. No session
+/// would ever open, so no write could be sent.
 const MAX_REPEAT_AFTER: Duration = Duration::from_secs(4);
 
 /// A forwarder's session and the sequence numbers that it has assigned. `L` identifies the link or
@@ -32,7 +37,7 @@ pub struct Session<L> {
     next_sequence: u64,
     /// The first sequence number of each unanswered batch.
     unanswered: BTreeSet<u64>,
-    /// The batches that have completed since the last call to `note_answered`.
+    /// The batches that have completed since the last call to `remove_answered`.
     answered: Answered,
     used: Duration,
 }

@@ -58,7 +58,9 @@ fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
             (is_late, "there is no backup yet".to_owned())
         }
     };
-    // The leader prefers servers that have not failed, so a single server's failure may be old.
+    // The leader assigns backups to servers that have not failed, so a server that failed once may
+    // keep reporting that old failure. It only shows a current problem if all servers report one,
+    // or if the backup is late or missing.
     let all_fail = scheduled().all(|(_, own)| own.failed.is_some());
     let cause = format!("{state}, and one is due every {every}");
     match &backups.failed {

@@ -6,8 +6,9 @@ use super::finding::{Finding, Kind};
 use crate::control::{LbState, ListedLb, Trouble};
 use crate::status::{Said, Server, State, Status, Vote};
 
-/// The lag at which a server counts as behind if the leader runs an earlier release that does not
-/// report its earlier commit index. This is more than is written between two reports.
+/// The number of entries by which a server must lag to count as behind. This is only a fallback for
+/// leaders of earlier releases, which do not report `earlier_commit_index`. Reports are made at
+/// different times, so the number is larger than the number of entries written between two reports.
 const FAR_BEHIND_ENTRIES: u64 = 100_000;
 
 /// The time without a commit after which writes count as stalled. By then, they have missed their
@@ -157,9 +158,11 @@ fn away(status: &Status, name: &str, how: &str) -> Finding {
     Finding::new(Kind::ServerAway, cause, advice)
 }
 
-/// Returns how many entries a server is behind, if it has not applied what was committed several
-/// seconds ago. The current lag alone would be misleading, because the two reports were made at
-/// different times.
+/// Returns how many entries a server is behind the leader, or `None` if it is keeping up.
+///
+/// A server counts as behind if it has not applied what the leader had committed several seconds
+/// ago. Comparing the two current indexes would be misleading, because the server and the leader
+/// made their reports at different times.
 fn behind(said: &Said, leader: &Said) -> Option<u64> {
     let entries = leader.commit_index.saturating_sub(said.applied_index);
     let is_behind = match leader.condition.earlier_commit_index {
@@ -190,8 +193,9 @@ fn remedy(trouble: Trouble) -> &'static str {
     }
 }
 
-/// Returns advice for adding a server. In a multi-host cluster, no single command is right on every
-/// host, because a second voter on the same host would fail together with the first.
+/// Returns advice for adding a server. In a multi-host cluster, the advice is not a ready-made
+/// command, because the operator must first choose a host without a server. Two voters on the same
+/// host would fail together.
 fn add_a_server(status: &Status) -> String {
     if !status.is_on_several_hosts() {
         return "add a server with `store addsrv`".to_owned();

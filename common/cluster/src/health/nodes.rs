@@ -81,7 +81,8 @@ fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
 }
 
 /// Reports a client certificate that has expired or will soon. This is only a hint, because anyone
-/// can present an expired certificate.
+/// can present an expired certificate, and a warning would let them make the cluster appear
+/// unhealthy.
 fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
     let ClientCertificate { from, expires_ms } = node.vitals.expiring_client_cert?;
     let time = in_words(expires_ms.abs_diff(now_ms) / 1000);

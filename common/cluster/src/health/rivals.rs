@@ -1,4 +1,7 @@
 //! Reports writes left behind in a rival cluster that has yielded to this one.
+//!
+//! Two clusters are *rivals* if they descend from the same cluster through `store recover`. When
+//! they meet, one of them *yields*: it stops permanently.
 
 use super::finding::{Finding, Kind};
 use crate::rivals::StoppedRival;

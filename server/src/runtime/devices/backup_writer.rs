@@ -2,8 +2,8 @@
 //! repository of scheduled backups when the leader asks.
 //!
 //! A backup is linearizable: it contains every write that was acknowledged before the request. To
-//! ensure this, the request is submitted to the driver as a read barrier, and the keystore is
-//! frozen when the barrier is reached.
+//! ensure this, the request is submitted as a *read barrier*: an empty batch that completes once
+//! this server has applied all those writes. The keystore is frozen at that point.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
@@ -57,9 +57,12 @@ pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<
 /// Starts a background search for the newest scheduled backup of `cluster`, whose result arrives as
 /// [`Input::BackedUp`]. Returns the state to report until then.
 ///
-/// If `is_new` is set, the search reports no backup. When all servers are new, any backups with
-/// their cluster id belong to a fixed cluster that was wiped, and a new backup must mark the new
-/// generation before its log is stored.
+/// `is_new` is set for a server of a fixed cluster whose log is empty. The search then reports no
+/// backup.
+///
+/// A fixed cluster derives its id from its configuration, so it keeps that id when it is wiped. If
+/// all servers are new, any backups with this id belong to the data from before the wipe. Ignoring
+/// them makes the cluster write a new backup, which must exist before its new log is stored.
 pub(crate) fn look(
     plan: &BackupPlan,
     cluster: ClusterId,
@@ -159,7 +162,7 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     };
     match asker {
         Asker::Operator(asked) => {
-            // Settling may scan all items, so keep it off the event loop.
+            // `Frozen::settled` may scan all items, so keep it off the event loop.
             let settled = tokio::task::spawn_blocking(|| frozen.settled());
             tokio::spawn(async move {
                 let Ok(frozen) = settled.await else { return };

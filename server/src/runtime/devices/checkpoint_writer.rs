@@ -34,8 +34,9 @@ pub(crate) struct CheckpointWriter {
     stops: Arc<AtomicBool>,
     /// Set to lift the rate limit of the current checkpoint.
     hurries: Arc<AtomicBool>,
-    /// Set when the next checkpoint has started, and so needs the space of the old file that the
-    /// current thread is slowly freeing.
+    /// Set when the next checkpoint starts. The current thread may still be freeing the old
+    /// checkpoint file gradually. It must then free the rest at once, because the next checkpoint
+    /// needs the space.
     has_successor: Arc<AtomicBool>,
     gauge: Arc<DiskGauge>,
     thread: Option<JoinHandle<()>>,

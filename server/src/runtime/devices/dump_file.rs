@@ -3,6 +3,9 @@
 //!
 //! This module also maintains the *guard*, a placeholder for the AOF that keeps a Redis with
 //! `appendonly` from starting with stale or missing data.
+//!
+//! The *ledger* is the file `redis-files.json`, which records the Redis files that the store has
+//! loaded or written.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +42,8 @@ struct LastSave {
     /// Whether this process has written the file. Until then the file may lack any number of
     /// writes.
     is_written: bool,
-    /// Whether `LASTSAVE` has skipped the last written file, because another save was waiting.
+    /// Whether `LASTSAVE` was left unchanged after the last save, because another save was already
+    /// queued.
     is_unannounced: bool,
     /// Whether there was no RDB file at startup, in which case a Redis would start empty.
     is_missing: bool,
@@ -127,9 +131,10 @@ impl DumpFile {
         } else {
             last.writes = dump.writes;
             last.is_written = true;
-            // A client that sent `BGSAVE` during this save could mistake a new `LASTSAVE` for the
-            // end of its own save. Never skip two updates in a row, or continuous saves would keep
-            // `LASTSAVE` from advancing.
+            // A client that sent `BGSAVE` during this save is waiting for `LASTSAVE` to change, and
+            // would mistake this save for its own. So skip the update if another save is queued.
+            // Never skip two updates in a row, or continuous saves would keep `LASTSAVE` from
+            // advancing.
             last.is_unannounced = self.saves.has_queued_save() && !last.is_unannounced;
             if !last.is_unannounced {
                 self.status(|it| it.saved_at_s = last.tried_at_s);
@@ -138,13 +143,17 @@ impl DumpFile {
         }
     }
 
-    /// Waits for a check of Redis's files that is in progress, and prevents further ones. A late
-    /// check would replace the AOF that the host writes at its stop with a guard.
+    /// Waits for any running check of Redis's files to finish, and prevents further checks. At
+    /// shutdown, the process writes a real AOF, and a later check would replace that AOF with a
+    /// guard.
     pub(super) fn close(&self) {
         let _last = locked(&self.last);
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
+    /// Runs the periodic check. It warns about unknown Redis files and about data that the replaced
+    /// Redis could not load. Unless this server is a follower, it then requests a save if one is
+    /// due, and keeps the AOF guard in place.
     fn look(&self) -> anyhow::Result<()> {
         let mut last = locked(&self.last);
         if self.is_closed.load(Ordering::Relaxed) {

@@ -188,9 +188,9 @@ fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Wor
 /// compact the log or to change the segment size are carried out between attempts, because they may
 /// free the space.
 ///
-/// Any other work taken from the queue here would be discarded. There is none, because the replica
-/// queues no batch, snapshot or commit index until the current batch has been written or the
-/// current snapshot has been placed.
+/// This function would discard any other kind of work that it took from the queue, but no other
+/// kind can be queued. The replica sends no further batch, snapshot or commit index until the
+/// current batch has been written or the current snapshot has been installed.
 fn retry_until_space(
     log: &Mutex<LogFile>,
     queue: &mpsc::Receiver<Work>,

@@ -43,8 +43,8 @@ impl Reserve {
                 }
                 length_of(&path)
             });
-            // Report the reserve as used right away, so that other writes are refused before the
-            // log gets the space.
+            // Report the reserve as released before the job has freed the space. Writes other than
+            // deletes are then already refused, and cannot use up that space.
             if has_started && is_needed {
                 self.length = Some(0);
             }

@@ -357,9 +357,11 @@ impl Side {
         read.map(|(keystore, _)| keystore).map_err(|error| error.to_string())
     }
 
-    /// Frees the items of the old state on the event loop's thread, one group at a time. The
-    /// allocator only makes a page available to other threads once the thread that filled it finds
-    /// it empty.
+    /// Frees the items of the old state on the event loop's thread, one group at a time.
+    ///
+    /// That thread allocated the items, and the allocator only releases a page to other threads
+    /// once the allocating thread finds it empty. If the items were freed here, this thread could
+    /// not reuse their memory to load the snapshot.
     fn free(&self, old: Keystore) {
         let Some(runtime) = self.runtime.as_ref().filter(|_| !old.is_half_applied()) else {
             return;

@@ -92,8 +92,9 @@ impl LbReceiver {
         self.inbox.push(Arrival::Routed { link: Arc::clone(&self.link), frame });
     }
 
-    /// Handles a load balancer's mandate question or lone read. A lone read is executed only once,
-    /// even if it is retransmitted.
+    /// Handles a frame that a load balancer may send as a datagram. This is either a question about
+    /// who the leader is, or a *lone read*: a read sent while nothing else was in flight. A lone
+    /// read is executed only once, even if it is retransmitted.
     fn route_once(&self, frame: Bytes, is_repetition: bool) {
         let Some(number) = number_of_requests(&frame) else { return self.route(frame) };
         let treatment = locked(&self.link.lone_read).arrives(number, is_repetition);
@@ -148,8 +149,8 @@ pub(crate) struct Lb {
     pub(crate) remote: Remote,
     /// The load balancer's current addresses, in the order in which they are dialled.
     pub(crate) addresses: watch::Sender<Vec<SocketAddr>>,
-    /// If this load balancer was introduced by another: the current addresses of the load balancers
-    /// in the server's own list. Otherwise empty.
+    /// The current addresses of the load balancers in the server's own list. Only set if this load
+    /// balancer is not in that list, but was introduced by another load balancer.
     pub(crate) listed: Vec<watch::Receiver<Vec<SocketAddr>>>,
     /// Whether this is the one load balancer in the server's list that may found a cluster. See
     /// [`crate::config::founder`].
@@ -224,8 +225,9 @@ pub(crate) async fn keep_registered(
     let mut lookups = Lookups::default();
     // Since when this name has resolved to a load balancer that already has another link.
     let mut duplicate_since = None;
-    // Stop once a listed name resolves to this address. That name's task will also follow the load
-    // balancer to its next address.
+    // The task for an introduced load balancer stops once a name in the server's own list resolves
+    // to the same address. The task for that name takes over, and can also follow the load balancer
+    // to a new address.
     while !listed.iter().any(|addresses| addresses.borrow().first() == Some(&listed_at)) {
         if let Some(mut found) = lookups.poll(&remote).await {
             found.sort_by_key(|at| *at != listed_at);
@@ -253,9 +255,10 @@ pub(crate) async fn keep_registered(
                 remote.note(at);
                 inbox.push(Arrival::LbMoved(Box::new(remote.clone())));
             }
-            // This load balancer already has a link. A registration by address yields to that link.
-            // A registration by name replaces it after a while, because the other name may be stale
-            // and is only resolved again for a new link.
+            // This load balancer already has a link under another name or address. If this
+            // registration is for a bare address, keep the existing link. If it is for a name,
+            // replace the existing link after a while: that link may belong to a stale name, which
+            // is only resolved again once its link has closed.
             Ok((_, link, Hello { from: Party::LoadBalancer { process, .. }, .. }))
                 if linked.has(process)
                     && (remote.host().is_empty()

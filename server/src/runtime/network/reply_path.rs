@@ -1,4 +1,5 @@
-//! Sends replies to forwarded batches, and rejects batches while a server shuts down.
+//! Sends replies to forwarded batches, and rejects batches while a server shuts down. The
+//! *forwarder* is the load balancer or the other server that sent a batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

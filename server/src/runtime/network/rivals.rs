@@ -1,5 +1,8 @@
-//! Links between servers of [rival](cluster::rivals) clusters. Each carries one claim in each
-//! direction.
+//! Links between servers of [rival](cluster::rivals) clusters, which descend from the same cluster
+//! through `store recover`.
+//!
+//! Over such a link, each server sends one *claim*, a description of its cluster. The claims
+//! determine which of the two clusters yields, which means that it stops permanently.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -33,8 +33,8 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 /// The maximum delay before redialing an address at which a different node was found.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long after its transmission on a working link an unacknowledged snapshot chunk may be
-/// resent.
+/// How long to wait for a snapshot chunk's acknowledgement before the chunk may be resent on the
+/// same link. The time counts from when the chunk has been fully sent.
 const REPEAT_CHUNK_AFTER: Duration = Duration::from_secs(2);
 
 /// The counter from which links get their numbers. It is process-wide, so that late frames from a
@@ -84,10 +84,11 @@ struct Peer {
 struct SentChunk {
     /// The link, the snapshot's index and the chunk's offset.
     what: (u64, Index, u64),
-    /// The value of the link's sent-bytes counter below which the chunk cannot have been fully
-    /// sent.
+    /// The link's sent-bytes counter must reach at least this value before the chunk can have been
+    /// fully sent.
     leaves_at: u64,
-    /// The last time at which the chunk was known to be not yet fully sent.
+    /// The last time at which the chunk was known to be still waiting, at least in part, to be
+    /// sent.
     waits_since: Instant,
 }
 
@@ -265,9 +266,12 @@ impl Transport {
         Some((from, old.is_some()))
     }
 
-    /// Returns the address of an existing open link with the caller's id, if it differs from the
-    /// remote address of `link`. That indicates a second process, since two processes never share
-    /// an address. A link closes when its process exits, or after a second of silence.
+    /// Checks whether a second process is using the caller's id. If an open link with that id has a
+    /// different remote address than `link`, returns that address.
+    ///
+    /// A link from the same address can only be a replacement, because two processes never share an
+    /// address. An open link shows that its process is alive, because a link closes when its
+    /// process exits or after a second of silence.
     fn other_live_address(&self, caller: &Party, link: &Link) -> Option<String> {
         let Party::Member { id, .. } = caller else { return None };
         let (_, last) = self.link(NodeId(id.0))?;

@@ -1,7 +1,7 @@
 //! Converts the directory of an embedded replica that was written in [format 0](storage::format0).
 //!
-//! Such a directory has no identity file. Its log holds the program's commands without a stamp, and
-//! the file `snapshot` holds the program's state:
+//! Such a directory has no identity file. Its log holds the program's commands as they are, without
+//! the header that entries have today. The file `snapshot` holds the program's state:
 //!
 //! ```text
 //! snapshot  "STORESNA" version:u32 (1) CRC32C of the rest:u32
@@ -127,7 +127,8 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
     for (_, membership) in found.stretches.iter().flat_map(|log| &log.memberships) {
         ensure_same_members(path, membership, state)?;
     }
-    // Discard a log that does not lead up to the snapshot, which then came from the leader.
+    // Discard a log that does not contain the snapshot's last entry. In that case, the snapshot
+    // came from the leader and supersedes the log.
     found.stretches.retain(|log| index == 0 || log.term_at(index) == Some(term));
     Ok(found)
 }
@@ -163,9 +164,12 @@ fn write(
     })?)
 }
 
-/// Converts an entry to the current format. The program receives the value of each storage command.
-/// This uses a `replace` of a missing key, which has no effect, so the keystore is the same
-/// regardless of where each replica took its snapshot.
+/// Converts an entry to the current format, in which a program's command is the value of a storage
+/// command.
+///
+/// The storage command used here is a `replace` of a missing key, which passes the value to the
+/// program but stores nothing. This matters because replicas took their snapshots at different
+/// entries, and so convert different parts of the log. Their keystores must still end up identical.
 fn stamped(entry: &Entry<Payload>) -> Entry<Payload> {
     let Body::Command(Payload(value)) = &entry.body else {
         // Old membership entries have no addresses. They can be dropped, because the members were

@@ -45,9 +45,9 @@ pub(super) fn adopt(
     id: ServerId,
     voters: &[MemberRecord],
 ) -> anyhow::Result<()> {
-    // Create the log now, so that a missing log later is known to have been lost. A server that
-    // lost its log must not vote. Do this first, so that nothing is changed if the log is already
-    // in use.
+    // Create the log now. If the log of a member is ever missing, it must then have been lost, and
+    // a server that lost its log must not vote. Do this first, so that nothing is changed if the
+    // log is already in use.
     LogFile::open(&resources.config.log_file, resources.config.log_options(), 0)?;
     let membership = Membership::of_voters(
         voters.iter().map(|voter| (NodeId(voter.id.0), info_bytes(&voter.info))),
@@ -91,8 +91,8 @@ pub(super) struct Disk {
 /// The result of opening the server's directory.
 pub(super) enum Opened {
     Disk(Box<Disk>),
-    /// The server has lost its votes or acknowledgements for this reason, and must not rejoin under
-    /// its id.
+    /// The server has lost the record of its votes or acknowledgements, and must not rejoin under
+    /// its id. The string explains why.
     Amnesia(String),
 }
 
@@ -111,14 +111,16 @@ pub(crate) struct Start {
 #[derive(Debug)]
 pub(crate) enum Read {
     Start(Box<Start>),
-    /// The server has lost its votes or acknowledgements for this reason, and must not rejoin under
-    /// its id.
+    /// The server has lost the record of its votes or acknowledgements, and must not rejoin under
+    /// its id. The string explains why.
     Amnesia(String),
 }
 
-/// Reads the disk and creates a Raft node from it. Of the committed entries after the checkpoint,
-/// the newest `newest_bytes` are passed to the node, and older ones are applied to the keystore
-/// while reading.
+/// Reads the disk and creates a Raft node from it.
+///
+/// To bound memory use, most committed entries after the checkpoint are applied to the keystore
+/// while they are read. Only the newest ones, up to `newest_bytes` in size, are kept in memory and
+/// passed to the node.
 pub(super) fn open(
     resources: &Resources,
     id: ServerId,

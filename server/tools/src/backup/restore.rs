@@ -1,7 +1,8 @@
-//! Creates new clusters from a state, or from the last server of a lost cluster.
+//! Creates a new cluster, either from saved data such as a backup, or from the last server of a
+//! lost cluster.
 //!
-//! - [`found`] creates a server directory from a state. That server is the only voter of a cluster
-//!   with a new id.
+//! - [`found`] creates a server directory from saved data. That server is the only voter of a
+//!   cluster with a new id.
 //! - [`Survivor`] turns a server whose cluster has lost its majority into the only voter of a new
 //!   cluster. It keeps everything in the server's log. The other members still belong to the old
 //!   cluster, so they are refused from then on.
@@ -359,8 +360,8 @@ impl Survivor {
         members.filter_map(|member| serde_json::from_slice(&member.info).ok()).collect()
     }
 
-    /// Returns whether the server's log ever reached the entry that admitted it to the cluster, and
-    /// so has received all earlier writes.
+    /// Returns whether the server's log ever reached the entry that admitted it to the cluster. If
+    /// so, the server has received all writes from before it joined.
     pub fn has_caught_up(&self) -> bool {
         let is_admitted = self.identity.server.is_some_and(|id| id.0 < self.membership().next_id);
         // The membership may have been lost with the checkpoint.
@@ -464,12 +465,13 @@ fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckp
     }
 }
 
-// A restored or recovered cluster gets revisions that no earlier one has used.
+// A restored or recovered cluster gets revisions that no earlier cluster has used. A revision
+// identifies a change in the event history, and watchers resume from the last one they saw.
 //
-// The new cluster continues the log of the old one, but lacks the old one's last writes. If it
-// reused their revisions, a watcher that has seen those writes would resume, and skip changes. So
-// the first entry of the new cluster raises `REVISION_OFFSET`, which makes every old event id too
-// old to resume from.
+// The new cluster continues the log of the old one, but lacks the old one's last writes. Suppose
+// that it reused the revisions of those writes. A watcher that had seen them would resume after
+// them, and miss the new cluster's changes with the same revisions. So the first entry of the new
+// cluster raises `REVISION_OFFSET`, which makes every old event id too old to resume from.
 //
 // The offset is the time in microseconds, which advances faster than any cluster writes. So two
 // restores of one backup get different revisions, too.
@@ -477,8 +479,8 @@ fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckp
 /// The number of revisions to skip if the clock, in microseconds, is behind the last revision.
 const FALLBACK_REVISIONS: u64 = 1_000_000_000_000;
 
-/// The first entry of a new cluster that starts with `keystore`. A recovered cluster records its
-/// `fork` in this entry.
+/// Builds the first entry of a new cluster that starts with `keystore`. For a recovered cluster,
+/// the entry also records `fork`, the point at which it diverged from the lost cluster.
 pub fn first_entry(
     keystore: &Keystore,
     fork: Option<Fork>,
@@ -496,11 +498,13 @@ pub fn first_entry(
         let cluster = fork.to;
         let mut forks: Vec<Fork> = rivals::decode(settings.get(FORKS));
         forks.push(fork);
-        // A cluster with an unrelated id has no rivals.
+        // Keep only the forks of clusters that share an ancestor with the new one. A restore
+        // creates an unrelated cluster id, so forks from before a restore no longer matter.
         forks.retain(|it| it.from.is_rival_of(cluster));
         let json = serde_json::to_string(&forks).expect("they are plain data");
         change.values.insert(FORKS.to_owned(), Some(json));
-        // Every write from here on must be counted.
+        // Raise the format to one that counts client writes. If this cluster meets the one that it
+        // replaced, those counts decide which of them keeps running.
         stamp.version = stamp.version.max(RIVALS);
     }
     let change = &serde_json::to_vec(&change).expect("a change is plain data");

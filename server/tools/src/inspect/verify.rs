@@ -64,12 +64,13 @@ pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) 
     let mut findings = identities(dir);
     let identity = Folder::look(dir).ok().flatten();
     let told = identity.as_ref().and_then(|identity| identity.log);
-    // Check the log first. A checkpoint that is written in the meantime can only be newer, so no
-    // false gap appears.
+    // Check the log before the checkpoint. If the server writes a checkpoint and compacts its log
+    // in between, the newer checkpoint still connects to the log that was read. In the other order,
+    // this would look like a gap.
     let (mut found, range) = log(log_file, told, running);
     if identity.is_some_and(|identity| identity.is_from_format0()) {
-        // Format 0 has no high-water files. They are only required once the identity records a real
-        // log position.
+        // Format 0 has no high-water files, which record the end of the log. A converted directory
+        // only needs them once its identity records a position after the start of the log.
         let is_due = told.is_some_and(LogEnd::is_behind_records);
         found.retain(|finding| is_due || !is_missing_mark(finding));
     }
@@ -83,8 +84,9 @@ fn identities(dir: &Path) -> Vec<Finding> {
     let [(first_file, first), (second_file, second)] = Folder::look_at_copies(dir);
     let intact = [&second, &first].into_iter().flatten().flatten();
     let newer = intact.max_by_key(|(writes, _)| writes).map(|(_, identity)| identity.clone());
-    // These states are not damage: a crash between the writes of the two copies leaves them, and a
-    // running server passes through them.
+    // Two states are not damage: the second copy is older than the first, or it is missing
+    // after the very first write. A crash between the writes of the two copies leaves these states,
+    // and a running server passes through them.
     let second = match (&first, second) {
         (Ok(Some((ahead, _))), Ok(Some((behind, _)))) if behind < *ahead => {
             unfinished(&second_file)

@@ -15,7 +15,8 @@ pub enum Choice {
     Same,
     /// Use the store's data. The file holds an earlier state of it.
     Older,
-    /// Use the store's data, and tolerate a foreign file next to it.
+    /// Use the store's data. The file is foreign (the store has neither loaded nor written it), but
+    /// does not prevent a start.
     Beside,
     /// Load the file, because an operator has restored it or a Redis has run.
     File,

@@ -94,7 +94,9 @@ impl Layout {
     pub fn aof(&self) -> Option<Source> {
         let [manifest, single, _] = self.places();
         let moved = self.dir.join(&self.appenddirname).join(&self.appendfilename);
-        // Redis 7 writes the manifest before it moves the single file.
+        // When Redis 7 converts a single-file AOF, it writes the manifest first and then moves the
+        // file into the manifest's directory. If it was interrupted in between, ignore the manifest
+        // and use the single file.
         let is_unused = |parts: Vec<PathBuf>| {
             parts.is_empty() || exists(&single) && !moved.exists() && parts == [moved]
         };

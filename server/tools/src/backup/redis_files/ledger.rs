@@ -1,8 +1,8 @@
 //! The *ledger*, which records which of Redis's files the store has loaded or written, and how the
-//! store last stopped.
+//! store last stopped. A file that the store has neither loaded nor written is called *foreign*.
 //!
-//! A file is identified by its fingerprint, which is recorded durably before the file is renamed
-//! into place.
+//! A file is identified by its fingerprint, a hash of its length and both of its ends. The
+//! fingerprint is recorded durably before the file is renamed into place.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,8 +32,8 @@ const SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 pub struct Ledger {
     #[serde(skip)]
     pub(super) data_dir: PathBuf,
-    /// The layout at the last start. On disk, its `dir` is relative if it is the data directory or
-    /// the parent of that.
+    /// The layout at the last start. If its `dir` is the data directory or the data directory's
+    /// parent, it is stored as `.` or `..`.
     pub layout: Layout,
     /// Whether the last start had one server, and no other host.
     pub is_single: bool,
@@ -59,8 +59,9 @@ pub struct Ledger {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) progress: Progress,
-    /// The fingerprint of each file that Redis's directives named at the stop, by its path within
-    /// `dir`. `None` for a file that was absent.
+    /// The fingerprints of Redis's files at the shutdown, keyed by their paths within `dir`. There
+    /// is an entry for each path at which Redis would look for data, with `None` if no file was
+    /// there.
     pub(super) files: BTreeMap<PathBuf, Option<u64>>,
 }
 
@@ -134,9 +135,10 @@ impl Ledger {
         if ledger != before
             && let Err(error) = ledger.record()
         {
-            // Saves take the layout from the recorded ledger. With an outdated one, they would
-            // report success without writing the file that Redis loads. Apart from that, a full
-            // disk must not keep nodes from starting.
+            // Saves read the layout from the ledger on disk. If that layout is outdated, a save
+            // would report success without writing the file that Redis now loads, so refuse to
+            // start. In all other cases, only warn, because a full disk must not keep nodes from
+            // starting.
             if is_single && !ledger.layout.names_same_files(&before.layout) {
                 bail!(
                     "{error:#}. That file records where Redis's files are saved: make space on the \
@@ -187,7 +189,8 @@ impl Ledger {
     /// since.
     pub fn is_final_file(&self, source: &Source) -> bool {
         let is_written = source.fingerprint().is_some_and(|it| self.written.contains(&it));
-        // A stop may write only one of the two files.
+        // A shutdown may write only the snapshot or only the AOF, so the other file can be from an
+        // earlier save. Check that this file was written at the index of the shutdown.
         let is_last = source
             .origin()
             .zip(self.stop.as_ref())
@@ -252,8 +255,8 @@ impl Ledger {
         self.record()
     }
 
-    /// Forgets which files the store has written, so that a save keeps a copy of the file that it
-    /// replaces.
+    /// Forgets which files the store has written. The next save then treats the existing file as
+    /// unknown, and keeps a copy of it before replacing it.
     pub fn forget_written_files(&mut self) {
         self.written.clear();
     }

@@ -273,8 +273,9 @@ impl Loader {
                 match aof::next_command(input) {
                     Ok(Some(mut words)) => {
                         renames.restore(&mut words[0]);
-                        // Scripts from clients call commands by their new names, unlike the
-                        // translator's own scripts.
+                        // Scripts from clients call commands by the names that `rename-command` has
+                        // given them, so they need a scope that knows those names. Scripts that the
+                        // translator generates use the original names.
                         let is_script = [&b"eval"[..], b"evalsha"]
                             .iter()
                             .any(|name| words[0].eq_ignore_ascii_case(name));

@@ -80,9 +80,11 @@ impl Predecessor {
     }
 }
 
-/// Returns the newest RDB version that the predecessor reads, according to `source`. Redis and
-/// Valkey write the newest version that they can read. A store writes the oldest version possible,
-/// so its own files record the answer in `FIELD`.
+/// Returns the newest RDB version that the predecessor can read, according to `source`.
+///
+/// If Redis or Valkey wrote the file, this is the file's own version, because they write the newest
+/// version that they can read. A store writes the oldest version possible, so its files record the
+/// predecessor's version separately, in `FIELD`.
 fn version_of(source: &Source) -> Option<u16> {
     let (version, fields) = source.header()?;
     fields.iter().find_map(|[name, value]| match &**name {

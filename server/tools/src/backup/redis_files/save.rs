@@ -189,9 +189,11 @@ impl Saver<'_> {
     }
 }
 
-/// Replaces the AOF with a guard, because the AOF would go stale while the store runs. A foreign
-/// AOF is left in place, unless `appendonly` was enabled only by a client, in which case Redis
-/// would replace it too.
+/// Replaces the AOF with a guard, because the AOF would go stale while the store runs.
+///
+/// A *foreign* AOF, which the store has neither loaded nor written, is left in place if Redis's
+/// directives enable `appendonly`. If only a client has enabled it, Redis would overwrite that AOF.
+/// It is then replaced here too, after a copy has been made.
 ///
 /// # Errors
 /// Fails if a file cannot be written or renamed.

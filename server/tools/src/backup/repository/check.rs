@@ -1,4 +1,7 @@
 //! Verifies every byte in a repository, and checks that its log has no gaps.
+//!
+//! The log is stored in files called *excerpts*. A *generation* is the set of files that one
+//! cluster wrote between its start and being wiped.
 
 use raft::Index;
 use storage::keystore_file::KeystoreFileError;
@@ -126,7 +129,8 @@ fn ranges(excerpts: &[&Excerpt]) -> String {
 /// Returns the first and last index of each gap between the oldest backup and the end of the log.
 fn gaps(generation: &Generation) -> Vec<(Index, Index)> {
     let mut backups = generation.by_index();
-    // Skip the backup that marks the start of the generation, which is kept longer than its log.
+    // Skip the backup that marks the start of the generation. It is never removed, but the log
+    // after it is pruned as usual, which would look like a gap.
     if backups.len() > 1 {
         backups.retain(|(kept, _)| Some(*kept) != generation.proof());
     }

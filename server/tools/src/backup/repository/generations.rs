@@ -106,7 +106,9 @@ impl Generation {
 /// log.
 fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
     match later.index.cmp(&earlier.index) {
-        // A cluster's clock is 0 until its first write.
+        // The later backup has fewer entries. That is only possible in the same log if its clock
+        // and term are not later either. A clock of 0 also indicates a new start, because a
+        // cluster's clock is 0 until its first write.
         std::cmp::Ordering::Less => {
             later.clock_ms > earlier.clock_ms || later.clock_ms == 0 || later.term > earlier.term
         }

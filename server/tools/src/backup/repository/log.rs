@@ -105,12 +105,14 @@ impl Repository {
     /// Like [`Repository::ship`], but for a server that is stopping. Calls `progress` after each
     /// excerpt.
     ///
-    /// This server may be lagging while others keep running. The excerpts are therefore dated
-    /// `clock_ms`, the time of its last entry, because a later date would tell a restore that
-    /// nothing was written until then.
+    /// A restore takes an excerpt's date to mean that the cluster had no further entries at that
+    /// time. This server cannot know that, because it may be lagging while the others keep running.
+    /// Its excerpts are therefore dated `clock_ms`, the time of its last entry, instead of the
+    /// current time.
     ///
     /// # Errors
-    /// Fails like `ship`, and also if it would leave a gap, which the next leader would not notice.
+    /// Fails like `ship`. Also fails if the new excerpts would leave a gap in the stored log,
+    /// because the next leader would continue after them without noticing the gap.
     pub fn ship_rest(
         &self,
         scratch: &Path,

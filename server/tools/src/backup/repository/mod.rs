@@ -296,8 +296,8 @@ impl Repository {
     fn prune_generation(&self, own: &Generation, newest: &Kept, keep: usize) -> anyhow::Result<()> {
         let newest_second = newest.taken_ms / 1000;
         let mut old = own.by_index();
-        // Among backups of the same entry, one dated after `newest` has a wrong clock, so rank it
-        // as older.
+        // If several backups end at the same entry, one whose date is later than that of `newest`
+        // was written with a wrong clock. Rank it as older than the others.
         old.sort_by_key(|(kept, about)| (about.index, kept.taken_ms / 1000 <= newest_second));
         let rest = old.split_off(old.len().saturating_sub(keep));
         let mut old: Vec<_> = old.into_iter().map(|(kept, _)| kept).collect();

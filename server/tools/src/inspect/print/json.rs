@@ -106,8 +106,11 @@ struct Line<'a> {
     splices: Option<Vec<ShownSplice<'a>>>,
 }
 
-/// Maps a database number to the number that is printed. Consumers of the output know the internal
-/// databases as 16 and 17, so these swap numbers with the client databases 16 and 17.
+/// Maps a database number to the number that is printed.
+///
+/// Programs that read the output expect the internal databases for scripts and channels to be 16
+/// and 17. Clients can use those numbers too, so the client databases 16 and 17 are printed with
+/// the real numbers of the internal databases, 256 and 257.
 fn shown_db(db: Db) -> Db {
     match db {
         SCRIPTS_DB => 16,
@@ -265,8 +268,11 @@ fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
     changes(effects).filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
 }
 
-/// Builds the line for one effect. Returns `None` for `Edit::Hold`, because the line of the item
-/// that receives the tree names the held item.
+/// Builds the line for one effect.
+///
+/// Returns `None` for `Edit::Hold`, which only sets an item's collection aside so that a later
+/// effect can give it to another item, as in `RENAME`. The line of that later effect names the
+/// source item.
 fn change_line<'a>(
     stamp: Stamp,
     Effect { db, key, edit }: Effect<'a>,

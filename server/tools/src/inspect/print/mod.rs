@@ -270,8 +270,9 @@ pub fn print_keystore_file(
     Ok(out.flush()?)
 }
 
-/// Returns `item` with the deadline that clients see. A hash whose fields all expire is stored with
-/// the latest field deadline instead of its own.
+/// Returns `item` with the deadline that clients see. This only differs for a hash whose fields all
+/// expire. Such a hash is stored with the latest deadline of its fields, but clients must see the
+/// deadline that was set on the key itself.
 pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_> {
     let deadlines =
         item.tree.filter(|_| item.item_type == ItemType::Hash).and_then(FieldDeadlines::of);

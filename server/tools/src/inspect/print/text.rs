@@ -137,7 +137,8 @@ fn effect_lines(
                 continue;
             }
             Edit::Hold => {
-                // Print nothing. The line of the item that receives the tree names this item.
+                // This only sets the item's collection aside for a later effect, as in `RENAME`.
+                // Print nothing, because the line of that effect names this item.
                 trees.hold(db, key);
                 out.truncate(start);
                 continue;
