@@ -51,12 +51,12 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
         ago: now.saturating_sub(entry.last_heard),
     });
     let heard: Vec<_> = heard.collect();
-    let told = status::newest_settings(&heard);
+    let reported = status::newest_settings(&heard);
     Status {
-        settings: told.shown,
-        wanted_voters: told.wanted_voters,
-        switchover: told.switchover,
-        stopped_rivals: cluster::rivals::decode(told.stopped_rivals),
+        settings: reported.shown,
+        wanted_voters: reported.wanted_voters,
+        switchover: reported.switchover,
+        stopped_rivals: cluster::rivals::decode(reported.stopped_rivals),
         cluster,
         at_ms: unix_ms(),
         leader: leading.as_ref().map(KnownLeader::name),

@@ -20,7 +20,7 @@ use crate::cluster::registry::{Contact, Entry, LinkId};
 #[derive(Default, Debug)]
 pub(super) struct Failover {
     /// The most recent leader for which a successor was told to campaign.
-    told: Option<GoneLeader>,
+    campaign_sent_for: Option<GoneLeader>,
     /// The most recent leader that was removed from the rotation, the list of servers that clients
     /// should use. If it registers again in the same term, it is not removed a second time.
     dropped: Option<GoneLeader>,
@@ -40,20 +40,20 @@ impl Balancer {
     /// leader and term.
     pub(super) fn replace_gone_leader(&mut self) {
         let Some(cluster) = self.cluster() else { return };
-        let said: Vec<GoneLeader> = self
+        let reported_leaders: Vec<GoneLeader> = self
             .voters(cluster)
             .filter_map(|(_, report, _)| {
                 let (leader, term) = report.gone_leader?;
                 Some(GoneLeader { cluster, leader, term })
             })
             .collect();
-        for gone in said {
+        for gone in reported_leaders {
             self.drop_abandoned_leader(gone);
-            if self.failover.told == Some(gone) {
+            if self.failover.campaign_sent_for == Some(gone) {
                 continue;
             }
             if let Some((link, name)) = self.successor(gone) {
-                self.failover.told = Some(gone);
+                self.failover.campaign_sent_for = Some(gone);
                 let members = self.registry.membership(cluster);
                 let leader = members.iter().find(|member| member.id == gone.leader);
                 let leader = leader.map_or("the leader", |leader| &leader.info.name);

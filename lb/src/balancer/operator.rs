@@ -135,12 +135,12 @@ impl Balancer {
     fn introduce(&mut self, lb: SocketAddr) -> OrderOutcome {
         self.persistence.introduce(self.now, lb);
         let live = self.registry.iter().filter(|entry| entry.is_live());
-        let told: Vec<_> =
+        let connected: Vec<_> =
             live.filter_map(|entry| Some((entry.link?, entry.name().to_owned()))).collect();
-        for (link, _) in &told {
+        for (link, _) in &connected {
             self.send(*link, ToServer::RegisterWith { lb });
         }
-        let mut names: Vec<_> = told.into_iter().map(|(_, name)| name).collect();
+        let mut names: Vec<_> = connected.into_iter().map(|(_, name)| name).collect();
         names.sort_unstable();
         OrderOutcome::Done(names.join(", "))
     }

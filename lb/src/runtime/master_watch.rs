@@ -44,7 +44,7 @@ impl MasterWatch {
 
 async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
     // Sending fails only when the load balancer is stopping.
-    let tell = |is_gone| inputs.send(Input::MasterWatched { client: master.client, is_gone });
+    let report = |is_gone| inputs.send(Input::MasterWatched { client: master.client, is_gone });
     // A firewall can also refuse connections, so a refusal counts only after an established
     // connection has closed.
     let mut has_connected = false;
@@ -57,7 +57,7 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
         let is_refused = has_connected
             && matches!(&dialled, Ok(Err(it)) if matches!(it.kind(), ConnectionRefused | ConnectionReset));
         if std::mem::replace(&mut is_gone, is_refused) != is_refused {
-            let _ = tell(is_gone).await;
+            let _ = report(is_gone).await;
         }
         if let Ok(Ok(mut socket)) = dialled {
             // A sentinel never sends unsolicited data, so this read waits until the connection
@@ -68,7 +68,7 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
             // connection counts.
             if master.sentinel != master.client {
                 is_gone = true;
-                let _ = tell(true).await;
+                let _ = report(true).await;
             }
         }
         sleep_until(began + REDIAL_PAUSE).await;
@@ -86,12 +86,12 @@ mod tests {
     async fn a_master_stays_gone_if_its_port_closes_during_a_dial() {
         let port = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = port.local_addr().unwrap();
-        let (inputs, mut told) = mpsc::channel(8);
+        let (inputs, mut received) = mpsc::channel(8);
         let client = SocketAddr::new(at.ip(), 0);
         let mut watch = Box::pin(watch_master(SentinelInfo { client, sentinel: at }, inputs));
         let first = tokio::select! {
             () = &mut watch => unreachable!(),
-            first = async { drop(port.accept().await); told.recv().await } => first,
+            first = async { drop(port.accept().await); received.recv().await } => first,
         };
         assert!(matches!(first, Some(Input::MasterWatched { is_gone: true, .. })));
         tokio::time::sleep(2 * REDIAL_PAUSE).await;
@@ -99,7 +99,7 @@ mod tests {
         assert!(poll_fn(|cx| Poll::Ready(watch.as_mut().poll(cx))).await.is_pending());
         drop(port);
         assert!(timeout(4 * REDIAL_PAUSE, watch).await.is_err());
-        let last = std::iter::from_fn(|| told.try_recv().ok()).last();
+        let last = std::iter::from_fn(|| received.try_recv().ok()).last();
         assert!(matches!(last, None | Some(Input::MasterWatched { is_gone: true, .. })));
     }
 }

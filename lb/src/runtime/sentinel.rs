@@ -55,8 +55,8 @@ impl Sentinel {
         socket.set_nonblocking(true)?;
         let sentinel = SocketAddr::new(client.ip(), socket.local_addr()?.port());
         tracing::info!(%sentinel, "serving Sentinel's protocol");
-        let (views, told) = watch::channel(None);
-        let serving = serve_sentinel(socket.try_into()?, config.clone(), told);
+        let (views, view_receiver) = watch::channel(None);
+        let serving = serve_sentinel(socket.try_into()?, config.clone(), view_receiver);
         Ok(Sentinel {
             own: SentinelInfo { client, sentinel },
             views,
@@ -109,12 +109,12 @@ impl Sentinel {
         }
         match balancer.master() {
             _ if self.is_draining => {}
-            Master::At(_) => self.tell(false, false),
+            Master::At(_) => self.publish_view(false, false),
             Master::Undecided => self.hold(),
             // The Lettuce client ignores the `s_down` flag, which marks the master as down. It only
             // asks the next sentinel if this one turns it away, so do that if there is another
             // sentinel.
-            Master::Unknown => self.tell(true, !self.others.is_empty()),
+            Master::Unknown => self.publish_view(true, !self.others.is_empty()),
         }
     }
 
@@ -128,7 +128,7 @@ impl Sentinel {
     /// master, unless a successor process takes over the port.
     pub(super) async fn end(mut self) {
         if handover::stays_open(self.own.client.port()) {
-            self.tell(false, false);
+            self.publish_view(false, false);
         } else {
             self.shard.replicas.remove(&self.own.client);
             // No leader has chosen a new master, so pick the first of the others, as the leader
@@ -139,7 +139,7 @@ impl Sentinel {
             // Redisson does not react to a closed connection: it waits for its timeout before it
             // asks another sentinel. So keep replying while the port is open, provided that a
             // master is known.
-            self.tell(false, self.shard.is_down || self.named == self.own.client);
+            self.publish_view(false, self.shard.is_down || self.named == self.own.client);
             tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);
@@ -152,7 +152,7 @@ impl Sentinel {
         self.views.send_if_modified(|view| view.take().is_some());
     }
 
-    fn tell(&self, is_down: bool, turns_away: bool) {
+    fn publish_view(&self, is_down: bool, turns_away: bool) {
         let mut shard = Shard { master: self.named, is_down, ..self.shard.clone() };
         shard.replicas.remove(&self.named);
         let view = Some(SentinelView {

@@ -174,7 +174,7 @@ impl<L: Copy + PartialEq> Session<L> {
         attempt: &mut Attempt,
         requests: usize,
     ) -> Result<WriteIds, Unnamed> {
-        self.note_answered();
+        self.remove_answered();
         let is_of_sender = attempt.is_named() && !attempt.is_named_here();
         if !is_of_sender && !attempt.is_exposed() && !self.owns_ids(&attempt.ids) {
             if !self.is_open(now) {
@@ -238,7 +238,7 @@ impl<L: Copy + PartialEq> Session<L> {
         Some(Attempt { ids, reservation })
     }
 
-    fn note_answered(&mut self) {
+    fn remove_answered(&mut self) {
         for (session, first) in
             self.answered.lock().unwrap_or_else(PoisonError::into_inner).drain(..)
         {

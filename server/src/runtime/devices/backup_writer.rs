@@ -239,17 +239,17 @@ impl LogShipper {
         let LogShipper { cluster, log, busy } = self.clone();
         let dir = resources.config.dir.clone();
         let end = (driver.node().status().commit, driver.keystore().stamp().unix_ms());
-        let (tell, told) = channel();
+        let (progress_sender, progress_receiver) = channel();
         tokio::task::spawn_blocking(move || {
             let _busy = locked(&busy);
-            let progress = || drop(tell.send(Ok(())));
+            let progress = || drop(progress_sender.send(Ok(())));
             let shipped = Repository::open(&plan.to)
                 .and_then(|repository| repository.ship_rest(&dir, cluster, &log, end, progress));
             // The stopping server may have given up waiting.
-            let _ = tell.send(shipped);
+            let _ = progress_sender.send(shipped);
         });
         let why = loop {
-            match told.recv_timeout(STALLED_AFTER) {
+            match progress_receiver.recv_timeout(STALLED_AFTER) {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => break format!("{error:#}"),
                 Err(RecvTimeoutError::Timeout) => {

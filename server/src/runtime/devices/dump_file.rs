@@ -154,7 +154,7 @@ impl DumpFile {
     /// Runs the periodic check. It warns about unknown Redis files and about data that the replaced
     /// Redis could not load. Unless this server is a follower, it then requests a save if one is
     /// due, and keeps the AOF guard in place.
-    fn look(&self) -> anyhow::Result<()> {
+    fn check_files(&self) -> anyhow::Result<()> {
         let mut last = locked(&self.last);
         if self.is_closed.load(Ordering::Relaxed) {
             return Ok(());
@@ -225,7 +225,7 @@ fn guard(ledger: &mut Ledger, cluster: ClusterId, by_client: Option<bool>) -> an
 /// own thread.
 fn watch(file: &Weak<DumpFile>) {
     let mut has_failed = false;
-    while let Some(result) = file.upgrade().map(|file| file.look()) {
+    while let Some(result) = file.upgrade().map(|file| file.check_files()) {
         if !std::mem::replace(&mut has_failed, result.is_err())
             && let Err(error) = result
         {

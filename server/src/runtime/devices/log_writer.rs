@@ -160,7 +160,7 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
             Work::Compact(first) => compact(log, first),
             Work::LimitSegments(bytes) => limit_segments(log, bytes),
             Work::Place { side, path, meta } => {
-                note_members(&path, &meta);
+                record_members(&path, &meta);
                 let end = Position { index: meta.index, term: meta.term };
                 retry_until_space(log, queue, inbox, || place(&side, &path))
                     .and_then(|()| files::sync_dir(folder_of(&path)).context("cannot sync", &path))
@@ -243,7 +243,7 @@ fn limit_segments(log: &Mutex<LogFile>, bytes: usize) -> Result<(), LogError> {
 
 /// Records the members next to the checkpoint. A failure is only logged, because the snapshot
 /// itself also contains them.
-fn note_members(path: &Path, meta: &SnapshotMeta) {
+fn record_members(path: &Path, meta: &SnapshotMeta) {
     if let Err(error) = storage::keystore_file::write_members(path, &meta.membership) {
         tracing::warn!(%error, "the members could not be recorded");
     }
@@ -298,7 +298,7 @@ mod tests {
         let inbox = Arc::<Inbox>::default();
         let (orders, queue) = mpsc::channel();
         orders.send(Work::Write(batch(full, 280), full)).unwrap();
-        let heard = std::thread::scope(|scope| {
+        let inputs = std::thread::scope(|scope| {
             let log = &log;
             let inbox = &inbox;
             scope.spawn(move || run(log, &queue, inbox));
@@ -310,8 +310,8 @@ mod tests {
             drop(orders);
             [Some(waits), then]
         });
-        let [Some(Input::NotLogged { .. }), Some(Input::Synced { .. })] = heard else {
-            panic!("{heard:?}");
+        let [Some(Input::NotLogged { .. }), Some(Input::Synced { .. })] = inputs else {
+            panic!("{inputs:?}");
         };
     }
 
@@ -336,12 +336,12 @@ mod tests {
                 syncers.begin(sync.unwrap(), mark, Instant::now());
             }
             drop(syncers);
-            let mut heard = Vec::new();
-            inbox.take(&mut heard);
+            let mut inputs = Vec::new();
+            inbox.take(&mut inputs);
             let is_synced = |(it, index): &(&Arrival, Index)| matches!(it, Arrival::Replica(Input::Synced { mark, .. }) if mark.index == *index);
-            let synced = heard.iter().zip(2..).take_while(is_synced).count();
+            let synced = inputs.iter().zip(2..).take_while(is_synced).count();
             assert!(
-                heard[synced..]
+                inputs[synced..]
                     .iter()
                     .all(|it| matches!(it, Arrival::Replica(Input::LogFailed(_))))
             );
@@ -352,12 +352,12 @@ mod tests {
     /// Waits for the next input from the log thread.
     fn next(inbox: &Inbox) -> Input {
         let began = Instant::now();
-        let mut heard = Vec::new();
-        while heard.is_empty() && began.elapsed() < Duration::from_secs(60) {
+        let mut inputs = Vec::new();
+        while inputs.is_empty() && began.elapsed() < Duration::from_secs(60) {
             std::thread::sleep(Duration::from_millis(5));
-            inbox.take(&mut heard);
+            inbox.take(&mut inputs);
         }
-        match heard.pop() {
+        match inputs.pop() {
             Some(Arrival::Replica(input)) => input,
             _ => panic!("the thread says nothing"),
         }

@@ -93,7 +93,7 @@ struct Arrival {
 }
 
 impl Arrival {
-    fn note(&self, bytes: u64, permille: u16) {
+    fn set_progress(&self, bytes: u64, permille: u16) {
         self.permille.store(permille, Ordering::Relaxed);
         self.bytes.store(bytes, Ordering::Relaxed);
     }
@@ -315,7 +315,7 @@ impl Side {
             open.file.sync_data()?;
             open.synced = open.length;
         }
-        self.arrival.note(open.length, open.growth.look(&self.path, open.length));
+        self.arrival.set_progress(open.length, open.growth.look(&self.path, open.length));
         Ok(open.length)
     }
 
@@ -339,7 +339,7 @@ impl Side {
     /// This does not replace the checkpoint yet.
     fn load(&mut self, meta: &SnapshotMeta, inbox: &Inbox) -> Result<Keystore, String> {
         let Some(open) = self.open.take() else { return Err("nothing has arrived".to_owned()) };
-        self.arrival.note(0, 0);
+        self.arrival.set_progress(0, 0);
         let file = || match File::open(&self.path) {
             Ok(file) => Ok(Reading { file, stops: &self.stops }),
             Err(error) => Err(error.to_string()),
@@ -399,7 +399,7 @@ impl Side {
             );
         }
         self.open = None;
-        self.arrival.note(0, 0);
+        self.arrival.set_progress(0, 0);
         // Free the space, in case the snapshot filled the disk.
         let _ = files::remove_file(&self.path);
         std::thread::sleep(pause);

@@ -27,7 +27,7 @@ const SLOW: Duration = Duration::from_micros(800);
 /// than 3,000 operations per second.
 const SPACING: (Duration, Duration) = (Duration::from_micros(350), Duration::from_millis(5));
 
-struct Order {
+struct SyncJob {
     sync: PendingSync,
     mark: DurableMark,
     began: Instant,
@@ -45,7 +45,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn finish(&self, order: &Order) {
+    fn finish(&self, order: &SyncJob) {
         let result = order.sync.run();
         let took = order.began.elapsed();
         let _ = order.previous.recv();
@@ -66,7 +66,7 @@ impl Shared {
 /// The sync threads. They start when they are first needed, and take batches round-robin.
 pub(super) struct Syncers {
     shared: Arc<Shared>,
-    threads: Vec<(SyncSender<Order>, JoinHandle<()>)>,
+    threads: Vec<(SyncSender<SyncJob>, JoinHandle<()>)>,
     begun: usize,
     /// This channel closes once the newest batch is reported.
     newest: Receiver<()>,
@@ -90,7 +90,7 @@ impl Syncers {
     pub(super) fn begin(&mut self, sync: PendingSync, mark: DurableMark, began: Instant) {
         let (_next, newest) = mpsc::channel();
         let previous = std::mem::replace(&mut self.newest, newest);
-        let order = Order { sync, mark, began, previous, _next };
+        let order = SyncJob { sync, mark, began, previous, _next };
         if self.threads.len() < THREADS {
             let (orders, queue) = mpsc::sync_channel(0);
             let shared = Arc::clone(&self.shared);

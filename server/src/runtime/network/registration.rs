@@ -50,7 +50,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// How long a load balancer may be unreachable before this is reported to the command that started
 /// the server. This is slightly less than the five seconds after which `addsrv` gives up.
-const TELL_AFTER: Duration = Duration::from_millis(4000);
+const REPORT_FAILURE_AFTER: Duration = Duration::from_millis(4000);
 
 /// How late the replica's periodic report may be before the previous report is resent.
 const LATE: Duration = Duration::from_millis(10);
@@ -221,7 +221,7 @@ pub(crate) async fn keep_registered(
     let listed_at = remote.address();
     let started = Instant::now();
     let mut answered = started;
-    let mut told = false;
+    let mut is_reported = false;
     let mut lookups = Lookups::default();
     // Since when this name has resolved to a load balancer that already has another link.
     let mut duplicate_since = None;
@@ -245,7 +245,7 @@ pub(crate) async fn keep_registered(
                 let why = format!(
                     "load balancer {remote} runs a release without standbys: upgrade it first"
                 );
-                tell(&progress, &mut told, lb, true, why);
+                report_failure_once(&progress, &mut is_reported, lb, true, why);
                 pause = KNOWN_PAUSE;
             }
             Ok((at, link, Hello { from: Party::LoadBalancer { .. }, .. }))
@@ -266,7 +266,7 @@ pub(crate) async fn keep_registered(
                             .is_none_or(|at: Instant| at.elapsed() < KNOWN_PAUSE)) =>
             {
                 link.close("this server knows the load balancer by another address");
-                told = true;
+                is_reported = true;
                 duplicate_since.get_or_insert_with(Instant::now);
                 pause = if remote.host().is_empty() { KNOWN_PAUSE } else { REFUSED_PAUSE };
             }
@@ -275,7 +275,7 @@ pub(crate) async fn keep_registered(
                 link,
                 Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, versions },
             )) => {
-                told = true;
+                is_reported = true;
                 duplicate_since = None;
                 let sentinel = sentinel.map(|sentinel| SentinelInfo { client, sentinel });
                 linked
@@ -304,19 +304,25 @@ pub(crate) async fn keep_registered(
             Ok((_, link, _)) => {
                 pause = REFUSED_PAUSE;
                 link.close("a load balancer was expected at this address");
-                tell(&progress, &mut told, lb, true, format!("{lb} is not a load balancer"));
+                report_failure_once(
+                    &progress,
+                    &mut is_reported,
+                    lb,
+                    true,
+                    format!("{lb} is not a load balancer"),
+                );
             }
             Err(errors) => {
                 tracing::debug!(%lb, ?errors, "load balancer not reached");
                 let soonest = errors.iter().map(ConnectError::retry_after).min();
                 pause = soonest.unwrap_or_default().clamp(REDIAL_PAUSE, REFUSED_PAUSE);
                 if let Some(why) = errors.iter().find_map(|error| refusal(error, &key_file)) {
-                    tell(&progress, &mut told, lb, true, why);
-                } else if started.elapsed() > TELL_AFTER {
+                    report_failure_once(&progress, &mut is_reported, lb, true, why);
+                } else if started.elapsed() > REPORT_FAILURE_AFTER {
                     let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
                     let why =
                         format!("load balancer {remote} did not answer: {}", errors.join("; "));
-                    tell(&progress, &mut told, lb, false, why);
+                    report_failure_once(&progress, &mut is_reported, lb, false, why);
                 }
             }
         }
@@ -369,9 +375,15 @@ fn refusal(error: &ConnectError, key_file: &Path) -> Option<String> {
     }
 }
 
-fn tell(progress: &ProgressFn, told: &mut bool, lb: SocketAddr, refuses: bool, why: String) {
-    if !*told {
-        *told = true;
+fn report_failure_once(
+    progress: &ProgressFn,
+    is_reported: &mut bool,
+    lb: SocketAddr,
+    refuses: bool,
+    why: String,
+) {
+    if !*is_reported {
+        *is_reported = true;
         tracing::warn!(why, "not registered");
         progress(Progress::NotRegistered { lb, refuses, why });
     }

@@ -76,12 +76,12 @@ async fn dial(address: SocketAddr) -> Dialled {
 /// Waits for the connection to close, and identifies itself if the leader is at its connection
 /// limit.
 async fn until_closed(mut connection: TcpStream) {
-    let mut said = [0; 256];
-    while let Ok(1..) = connection.read(&mut said).await {
-        if said.starts_with(OVER_LIMIT.as_bytes()) {
+    let mut received = [0; 256];
+    while let Ok(1..) = connection.read(&mut received).await {
+        if received.starts_with(OVER_LIMIT.as_bytes()) {
             // The message is short and the first one sent, so it fits into the socket buffer.
             let _ = connection.try_write(WATCHING);
-            said = [0; 256];
+            received = [0; 256];
         }
     }
 }

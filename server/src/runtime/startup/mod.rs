@@ -127,9 +127,9 @@ pub(super) fn open(
     newest_bytes: u64,
 ) -> anyhow::Result<Opened> {
     let options = resources.config.log_options();
-    let told = resources.folder.identity().and_then(|identity| identity.log);
+    let log_end = resources.folder.identity().and_then(|identity| identity.log);
     let start =
-        match read(&resources.config, id, told, (options, newest_bytes), &*resources.progress)? {
+        match read(&resources.config, id, log_end, (options, newest_bytes), &*resources.progress)? {
             Read::Start(start) => *start,
             Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
         };
@@ -155,20 +155,20 @@ pub(super) fn open(
 }
 
 /// Reads the checkpoint and the log after it, and repairs any damage that can be repaired safely
-/// (see [`recovery`]). `told` is a position that the log is known to have reached. `newest_bytes`
-/// is as in [`open`].
+/// (see [`recovery`]). `log_end` is a position that the log is known to have reached.
+/// `newest_bytes` is as in [`open`].
 pub(crate) fn read(
     config: &ServerConfig,
     id: ServerId,
-    told: Option<LogEnd>,
+    log_end: Option<LogEnd>,
     (options, newest_bytes): (LogOptions, u64),
-    say: &dyn Fn(Progress),
+    report_progress: &dyn Fn(Progress),
 ) -> anyhow::Result<Read> {
     let (state, mut checkpoint) = read_checkpoint(config)?;
     let lost = state.is_none();
     let log_file = &config.log_file;
     let mut state = state.map(|state| Replaying::new(state, newest_bytes));
-    let (scan, opener) = replay::read_log(&mut state, &mut checkpoint, log_file, told)?;
+    let (scan, opener) = replay::read_log(&mut state, &mut checkpoint, log_file, log_end)?;
     let log = match opener.is_missing() {
         true => FoundLog::Missing(log_file.clone()),
         false => FoundLog::Read(scan),
@@ -206,7 +206,7 @@ pub(crate) fn read(
         for note in &found.notes {
             tracing::warn!("repairing the server's files: {note}");
         }
-        say(Progress::Repairing { what: found.notes.join("; ") });
+        report_progress(Progress::Repairing { what: found.notes.join("; ") });
     }
     if let Some(state) = &mut state {
         state.prepare(&config.keystore_file, &mut found)?;

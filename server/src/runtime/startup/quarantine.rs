@@ -58,30 +58,30 @@ fn move_into(aside: &Path, path: &Path) -> io::Result<()> {
 // The `refetch` marker file records that the directory's data must not be used, because it differs
 // from that of the other servers. The next start fetches all data from them.
 
-fn note(dir: &Path) -> PathBuf {
+fn marker(dir: &Path) -> PathBuf {
     dir.join("refetch")
 }
 
 /// Durably records that the next start must fetch all data, and why.
 pub(crate) fn want_refetch(dir: &Path, why: &str) -> io::Result<()> {
-    Disk::replace(&note(dir), why.as_bytes())
+    Disk::replace(&marker(dir), why.as_bytes())
 }
 
 /// Returns the recorded reason for fetching all data, if the marker exists.
 pub(crate) fn wanted_refetch(dir: &Path) -> anyhow::Result<Option<String>> {
-    match files::read(&note(dir)) {
+    match files::read(&marker(dir)) {
         Ok(why) => Ok(Some(String::from_utf8_lossy(&why).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", note(dir).display())),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", marker(dir).display())),
     }
 }
 
 /// Removes the marker. From then on, the log itself records what is missing.
 pub(crate) fn refetched(dir: &Path) -> anyhow::Result<()> {
-    let removed = files::remove_file(&note(dir)).and_then(|()| files::sync_dir(dir));
+    let removed = files::remove_file(&marker(dir)).and_then(|()| files::sync_dir(dir));
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", note(dir).display()))
+            Err(error).with_context(|| format!("cannot remove {}", marker(dir).display()))
         }
         _ => Ok(()),
     }

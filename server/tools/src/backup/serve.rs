@@ -54,7 +54,7 @@ pub fn listen(
     let receiver = OperatorReceiver {
         asked: BackupRequest { link: link.clone(), wanted: Wanted::Backup, room, began },
         who: who.to_owned(),
-        tell: Box::new(asked),
+        on_request: Box::new(asked),
         other: Box::new(other),
     };
     link.start(Arc::new(receiver));
@@ -63,7 +63,7 @@ pub fn listen(
 struct OperatorReceiver {
     asked: BackupRequest,
     who: String,
-    tell: Box<dyn Fn(BackupRequest) + Send + Sync>,
+    on_request: Box<dyn Fn(BackupRequest) + Send + Sync>,
     other: Box<Other>,
 }
 
@@ -97,7 +97,7 @@ impl OperatorReceiver {
             && !self.asked.began.swap(true, Ordering::Relaxed)
         {
             audit::note(&self.who, self.asked.link.remote(), "backup");
-            (self.tell)(BackupRequest { wanted, ..self.asked.clone() });
+            (self.on_request)(BackupRequest { wanted, ..self.asked.clone() });
         }
         Ok(())
     }
@@ -125,10 +125,10 @@ impl BackupRequest {
     /// Refuses the backup for the reason `why`. `again` tells the operator whether to retry.
     pub fn refuse(&self, why: &str, again: bool) {
         self.began.store(false, Ordering::Relaxed);
-        self.say(&ToOperator::Refused { why: why.to_owned(), again });
+        self.send_message(&ToOperator::Refused { why: why.to_owned(), again });
     }
 
-    fn say(&self, message: &ToOperator<BackupMeta>) {
+    fn send_message(&self, message: &ToOperator<BackupMeta>) {
         let json = serde_json::to_vec(message).unwrap_or_default();
         let sent = self.link.send_with(Lane::Bulk, |out| {
             out.put_u8(MESSAGE);
@@ -155,7 +155,7 @@ impl BackupRequest {
                 Err(error) => return self.refuse(&error.to_string(), false),
             },
         };
-        self.say(&ToOperator::Begins {
+        self.send_message(&ToOperator::Begins {
             about: about.clone(),
             rdb: outline.as_ref().map(rdb::about),
         });
@@ -181,7 +181,7 @@ impl BackupRequest {
         match encoding.await {
             Ok(Ok(())) => {
                 tracing::info!(operator = %self.link.remote(), bytes, "a backup was sent");
-                self.say(&ToOperator::Done { bytes, crc32c });
+                self.send_message(&ToOperator::Done { bytes, crc32c });
             }
             Ok(Err(error)) => self.refuse(&format!("it cannot be encoded: {error}"), false),
             Err(error) => self.refuse(&format!("it cannot be encoded: {error}"), false),
@@ -200,7 +200,7 @@ impl BackupRequest {
         loop {
             match tokio::time::timeout(MEASURING_EVERY, &mut measuring).await {
                 Ok(measured) => return measured?,
-                Err(_) => self.say(&ToOperator::Measuring),
+                Err(_) => self.send_message(&ToOperator::Measuring),
             }
         }
     }

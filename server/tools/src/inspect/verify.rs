@@ -63,15 +63,15 @@ impl Finding {
 pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) -> Vec<Finding> {
     let mut findings = identities(dir);
     let identity = Folder::look(dir).ok().flatten();
-    let told = identity.as_ref().and_then(|identity| identity.log);
+    let known_end = identity.as_ref().and_then(|identity| identity.log);
     // Check the log before the checkpoint. If the server writes a checkpoint and compacts its log
     // in between, the newer checkpoint still connects to the log that was read. In the other order,
     // this would look like a gap.
-    let (mut found, range) = log(log_file, told, running);
+    let (mut found, range) = log(log_file, known_end, running);
     if identity.is_some_and(|identity| identity.is_from_format0()) {
         // Format 0 has no high-water files, which record the end of the log. A converted directory
         // only needs them once its identity records a position after the start of the log.
-        let is_due = told.is_some_and(LogEnd::is_behind_records);
+        let is_due = known_end.is_some_and(LogEnd::is_behind_records);
         found.retain(|finding| is_due || !is_missing_mark(finding));
     }
     findings.extend(found);
@@ -151,13 +151,13 @@ struct Range {
 
 /// Checks the log. If the server is `running`, a concurrent write can look like damage, so only
 /// problems that a second pass finds again are reported.
-fn log(path: &Path, told: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
+fn log(path: &Path, known_end: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
     if !path.exists() {
         return (vec![Finding::new(path, Health::Missing, "it is missing")], None);
     }
-    let (mut findings, range) = log_once(path, told);
+    let (mut findings, range) = log_once(path, known_end);
     if running && findings.iter().any(|finding| finding.health != Health::Well) {
-        let (again, range) = log_once(path, told);
+        let (again, range) = log_once(path, known_end);
         findings.retain(|finding| again.contains(finding));
         if findings.is_empty() {
             let what = "the server wrote to it during the check";
@@ -168,8 +168,8 @@ fn log(path: &Path, told: Option<LogEnd>, running: bool) -> (Vec<Finding>, Optio
     (findings, range)
 }
 
-fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) {
-    let (scan, torn) = match log_file::verify(path, told) {
+fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) {
+    let (scan, torn) = match log_file::verify(path, known_end) {
         Ok(found) => found,
         Err(error) => return (vec![log_finding(path, &error)], None),
     };

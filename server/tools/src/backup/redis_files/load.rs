@@ -44,7 +44,7 @@ const STEP: u64 = 1024;
 
 /// The prefixes of the errors that Redis would also return for the same command and data. Commands
 /// that fail with these errors are skipped.
-const MISFITS: &[&str] = &[
+const SKIPPED_ERRORS: &[&str] = &[
     "WRONGTYPE",
     "NOGROUP",
     "BUSYGROUP",
@@ -98,7 +98,7 @@ pub fn load(
     if loader.is_aof {
         loader.release_expiries()?;
     }
-    if let Some((first, count)) = loader.misfits.take() {
+    if let Some((first, count)) = loader.skipped_commands.take() {
         loader.loaded.warnings.push(match count {
             1 => first,
             _ => format!("{first}. In all, {count} such commands are skipped, as Redis skips them"),
@@ -164,8 +164,9 @@ struct Loader {
     skips_checksum: bool,
     renames: Renames,
     scripts: Scripts,
-    /// The error of the first skipped command (see `MISFITS`), and the number of skipped commands.
-    misfits: Option<(String, u64)>,
+    /// The error of the first skipped command (see `SKIPPED_ERRORS`), and the number of skipped
+    /// commands.
+    skipped_commands: Option<(String, u64)>,
 }
 
 impl Loader {
@@ -180,7 +181,7 @@ impl Loader {
             skips_checksum: layout.skips_checksum,
             renames: layout.renames(),
             scripts: Scripts::new(Limits::whole(Duration::from_secs(60))),
-            misfits: None,
+            skipped_commands: None,
         }
     }
 
@@ -339,8 +340,8 @@ impl Loader {
             let name = transaction.parts().commands().flatten().next().unwrap_or_default();
             let failure =
                 format!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
-            ensure!(MISFITS.iter().any(|it| why.starts_with(it.as_bytes())), failure);
-            self.misfits.get_or_insert((failure, 0)).1 += 1;
+            ensure!(SKIPPED_ERRORS.iter().any(|it| why.starts_with(it.as_bytes())), failure);
+            self.skipped_commands.get_or_insert((failure, 0)).1 += 1;
         }
         self.store(done.effects(None, Reply::ENCODED_OK));
         Ok(())
