@@ -87,7 +87,8 @@ impl Starter {
             let config = Arg::new("config").long("config").value_name("FILE").help(help);
             flags
                 .push(config.value_hint(ValueHint::FilePath).value_parser(value_parser!(OsString)));
-            // The hidden flag `--note` carries the notes of a record: see `Record::flags`.
+            // The hidden flag `--note` passes metadata about the options, such as their origins, to
+            // a child process. See `Record::flags`.
             flags.push(Arg::new("note").long("note").hide(true).action(ArgAction::Append));
         }
         flags

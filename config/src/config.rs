@@ -30,18 +30,19 @@ pub struct Config {
     pub(crate) file_path: Option<String>,
     /// The TOML file's contents, if this process has read it.
     pub(crate) file: Option<Arc<ConfigFile>>,
-    /// Whether the [exclusive](Definition::is_exclusive) options at the top of the file belong to
-    /// another node.
+    /// Whether this node shares the TOML file with another node that uses the file's top-level
+    /// [exclusive](Definition::is_exclusive) options, such as ports. This node then ignores them.
     pub(crate) shares_file: bool,
     /// Whether to ignore recorded values that came from environment variables. This is set under a
-    /// supervisor, which passes the complete environment at every start.
+    /// supervisor, which passes the complete environment at every start. A variable that is missing
+    /// there has been removed, so its old value must not return.
     pub(crate) has_all_variables: bool,
     /// The options whose values from earlier starts are discarded.
     pub(crate) resets: Vec<&'static str>,
     /// The origins of the address options that were given at earlier starts.
     pub(crate) earlier_addresses: BTreeMap<&'static str, Origin>,
-    /// Whether these nodes are unknown to other hosts, in which case ports that the user did not
-    /// choose may change.
+    /// Whether no other host knows the addresses of these nodes. If so, a node may move to another
+    /// port, unless the user chose its port.
     pub is_alone: bool,
 }
 
@@ -241,8 +242,8 @@ impl Config {
             settings::REQUIRE_TLS => {
                 self.has(TLS_CERT).then(|| self.access_files().required_tls().to_string())
             }
-            // Only an empty `--auth-file` is recorded here. If a file is given, the node adds its
-            // users to the settings later.
+            // An empty `--auth-file` clears the users from an earlier file, so it is reported as an
+            // empty setting. If a file is given, the node adds its users to the settings later.
             settings::AUTH_FILE => (self.given(AUTH_FILE) == Some(None)).then(String::new),
             name => self.values.get(name).map(stored),
         };

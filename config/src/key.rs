@@ -130,8 +130,9 @@ pub struct Definition {
     /// Whether only one node of a host can use the value, as with a port. `store up` gives such
     /// options to the load balancer.
     pub is_exclusive: bool,
-    /// Whether removing its directive resets the option, as in Redis. The options for a password
-    /// and TLS are never reset this way.
+    /// Whether the option returns to its default when the corresponding Redis directive is removed
+    /// from the configuration, as it would in Redis. Other options keep their recorded value. The
+    /// options for a password and TLS are never reset this way.
     pub(crate) follows_redis: bool,
     /// Whether the option is internal. A hidden option is left out of the help, and cannot be set
     /// by an environment variable or in the file.

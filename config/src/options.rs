@@ -52,29 +52,32 @@ pub fn find(name: &str) -> Option<&'static Definition> {
 }
 
 options! {
-    /// Number of servers in the cluster [default: those in the directory, at least 3; with --join,
-    /// 1 on this host]
+    /// Number of servers in the cluster [default: as many as the data directory has, but at least
+    /// 3; with --join, 1 on this host]
     SERVERS: usize = values::servers, row("servers", Command, Value("N"));
     /// Name of the server and of its directory [default: the next free srv-N]
     NAME: String = values::node_name, row("name", Command, Value("NAME"));
     /// Data directory, which has a subdirectory for each node [default: the variable STORE_DIR, or
     /// store-data]
     DIR: PathBuf = parsed, row("dir", Command, DataDir);
-    /// IP address that all nodes listen on [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address that all nodes listen on [default: the address of the existing nodes in the data
+    /// directory, or 127.0.0.1]
     IP: IpAddr = values::ip, row("ip", Command, Value("IP"));
-    /// IP address for client connections [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for client connections [default: the address of the existing nodes in the data
+    /// directory, or 127.0.0.1]
     CIP: IpAddr = values::ip, row("cip", Address, Value("IP"));
     /// Port for clients (TCP) [default: 7000 + N for srv-N, or the next free one]
     CPORT: u16 = values::port, row("cport", Address, Value("PORT")).exclusive();
-    /// IP address for traffic between nodes [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for traffic between nodes [default: the address of the existing nodes in the data
+    /// directory, or 127.0.0.1]
     SIP: IpAddr = values::ip, row("sip", Address, Value("IP"));
     /// Port for traffic between nodes (UDP) [default: 6000 + N for srv-N, or the next free one]
     SPORT: u16 = values::port, row("sport", Address, Value("PORT")).exclusive();
     /// Stay in the foreground, for systemd and containers
     FOREGROUND: bool = boolean, row("foreground", Command, Flag);
-    /// Load balancers to register with, given by the addresses where they listen for servers, e.g.
-    /// `a:5001,b` [default: those that the data directory knows, those of the variable STORE_LB, or
-    /// 127.0.0.1:5001]
+    /// Load balancers to register with. Give the address at which each one listens for servers,
+    /// e.g. `a:5001,b` [default: the load balancers known to the data directory, otherwise the
+    /// variable STORE_LB, otherwise 127.0.0.1:5001]
     JOIN: Vec<Remote> = values::load_balancers, row("join", Address, List("HOST[:PORT]"));
     /// Name new nodes srv-NAME and lb-NAME [default: with --join, this host's address]
     HOST_NAME: String = values::host_name, row("host-name", Command, Value("NAME"));
@@ -132,8 +135,9 @@ options! {
     /// is larger
     CHECKPOINT_AFTER: u64 = values::checkpoint_after,
         row("checkpoint-after", SERVER, Value("SIZE")).default("64m");
-    /// Keep the log for `store restore --until`. It is stored with the scheduled backups or, if
-    /// there are none, in full in the server's directory; `=false` turns this off
+    /// Keep old log entries for `store restore --until`. They are stored with the scheduled
+    /// backups. Without scheduled backups, the entire log stays in the server's directory; `=false`
+    /// turns this off
     KEEP_LOG: bool = boolean, row("keep-log", SERVER, Switch);
     /// Write scheduled backups to this directory or to s3://BUCKET/PREFIX. Each backup is written
     /// by one server; empty: no scheduled backups
@@ -186,20 +190,21 @@ options! {
     /// Total memory limit for all clients' unread replies and partly received requests; auto: a
     /// quarter of the memory available to the process, up to 1g
     CLIENT_BUFFERS: u64 = values::buffers, row("client-buffers", Node, Value("SIZE")).default("auto");
-    /// Reply to clients within this time (100ms to 10s), with an error if necessary, unless they
-    /// are queued behind a long-running request; auto: 2300ms, but Redis clients wait out an outage
-    /// of up to 50s
+    /// Reply to each request within this time (100ms to 10s), with an error if necessary. A request
+    /// that is queued behind a long-running one may take longer; auto: 2300ms, but during an
+    /// outage, requests of Redis clients wait for up to 50s instead of failing
     ANSWER_WITHIN: values::AnswerWithin = values::answer_within,
         row("answer-within", Node, Value("TIME")).default("auto");
     /// Log requests that take longer than this, with their keys; 0: never
     LOG_SLOW: Duration = duration, row("log-slow", Node, Value("TIME")).default("100ms");
-    /// Also serve clients on this Unix socket. With `up`, the load balancer serves it
+    /// Also serve clients on this Unix socket. With `store up`, the socket belongs to the load
+    /// balancer
     UNIX_SOCKET: Option<PathBuf> = file,
         row("unix-socket", Node, Path("PATH")).short('s').exclusive().follows_redis();
     /// Permissions of the Unix socket in octal, e.g. 770 to give the group access
     UNIX_MASK: u32 = values::mode,
         row("unix-mask", Node, Value("MODE")).short('a').default("700").follows_redis();
-    /// Group of the Unix socket, by name or ID [default: that of the process]
+    /// Group of the Unix socket, by name or ID [default: the group of the process]
     UNIX_GROUP: u32 = values::group, row("unix-group", Node, Value("GROUP")).follows_redis();
     /// Do not require TLS on the Unix socket
     UNIX_PLAIN: bool = boolean, row("unix-plain", Node, Switch).follows_redis();

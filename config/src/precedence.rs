@@ -27,8 +27,8 @@ use crate::record::Record;
 /// Fails if the file is unreadable or invalid, or if a recorded value is no longer valid.
 pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config, Vec<String>)> {
     let mut given = now.clone();
-    // Drop values from the file: a command that starts several nodes has read it for only one kind
-    // of node.
+    // Drop the values that came from the file, and look them up again below. A command that starts
+    // several nodes has read the file for only one kind of node, which may not be `kind`.
     for option in options_of(kind) {
         given.values.retain(|name, value| *name != option.name || value.origin != Origin::File);
     }
@@ -73,7 +73,8 @@ pub fn resume(now: &Config, before: &Record, kind: NodeKind) -> Result<Config> {
     merge_recorded(now, before, kind, |_| true)
 }
 
-/// Returns `now` extended by the recorded options whose origin satisfies `counts`.
+/// Returns a copy of `now` in which unset options are filled in from the record `before`. A
+/// recorded value is used only if `counts` returns true for its origin.
 fn merge_recorded(
     now: &Config,
     before: &Record,
@@ -84,8 +85,9 @@ fn merge_recorded(
     for option in options_of(kind).filter(|it| !now.values.contains_key(it.name)) {
         let Some(origin) = before.origin(option.name).filter(|it| counts(*it)) else { continue };
         let text = match now.resets.contains(&option.name) {
-            // Set the default explicitly, because the cluster keeps an adopted setting until its
-            // servers report a different value.
+            // The option is being reset. If it is also a cluster setting, leaving it unset is not
+            // enough: the cluster keeps the value that it adopted until its servers report a
+            // different one. So set the default explicitly.
             true => {
                 option.default.filter(|_| settings::ALL.iter().any(|it| it.name == option.name))
             }
@@ -109,7 +111,7 @@ fn merge_recorded(
 }
 
 /// Returns the options that a node of this kind inherits from earlier starts. A load balancer needs
-/// `--join` only to introduce itself, so it does not inherit that option.
+/// `--join` only once, to announce itself to a running cluster, so it does not inherit that option.
 fn options_of(kind: NodeKind) -> impl Iterator<Item = &'static Definition> {
     let is_address = move |it: &Definition| {
         it.scope == Scope::Address && (kind == NodeKind::Server || it.name != JOIN.name)

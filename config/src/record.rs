@@ -38,9 +38,11 @@ fn field(name: &str) -> String {
 }
 
 /// Returns the name of the field that holds an option's real value while the option's own field
-/// holds a substitute. The name has no dot, because earlier releases keep unknown notes but drop
-/// unknown options. The field therefore cannot override a value that the user gives to an earlier
-/// release after a rollback.
+/// holds a substitute.
+///
+/// The name has no dot, so an earlier release treats the field as an unknown option and drops it.
+/// (It would keep an unknown note.) This matters after a rollback: if the user gives the earlier
+/// release a new value, no stale field survives to override that value after the next upgrade.
 fn exact_field(name: &str) -> String {
     format!("exact_{}", field(name))
 }
@@ -66,10 +68,12 @@ impl Record {
         record
     }
 
-    /// Returns a record with which every release that speaks the cluster's `format` can start.
+    /// Returns a version of this record that every release supporting the cluster's `format` can
+    /// start from, so that a rollback remains possible.
     ///
-    /// Earlier releases read the nearest value that they support, and this program still reads the
-    /// original one. When an option gains a value that a release would refuse, substitute it here.
+    /// A value that an earlier release would refuse is replaced by the nearest value that it
+    /// supports. The original moves to a separate field, where this release still finds it. When
+    /// you add a new value to an option, add its substitute here.
     #[must_use]
     pub fn readable_in(mut self, format: u32) -> Record {
         if let Some(policy) = self.given(EVICT) {

@@ -117,8 +117,9 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
 /// The default data directory.
 pub const DEFAULT_DIR: &str = "store-data";
 
-/// Returns the data directory for `dir`, which may be the data directory itself or Redis's `dir`,
-/// which contains it.
+/// Returns the data directory that the user means by `dir`. Users may name either the data
+/// directory itself, or Redis's `dir`, which has the data directory as its subdirectory
+/// `store-data`.
 pub fn data_folder(dir: PathBuf) -> PathBuf {
     let inner = dir.join(DEFAULT_DIR);
     if has_nodes(&inner) && !has_nodes(&dir) { inner } else { dir }
@@ -373,7 +374,8 @@ pub fn host_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// Parses the port of an optional listener on the IP address for clients, or `off`.
+/// Parses the port of an optional listener, or `off`. The listener uses the node's IP address for
+/// clients, so an address is not accepted.
 pub(crate) fn optional(text: &str) -> Result<HttpAddress, String> {
     let place = http(text).ok().filter(|it| !matches!(it, HttpAddress::At(_)));
     place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))

@@ -118,14 +118,16 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 
 // Rejection of requests from other sites' pages.
 //
-// A browser lets a page read only from its own site, which is its host name. But the owner of a
-// name can make it resolve to this port's address (DNS rebinding), which only the `Host` header
-// reveals. The dashboard must therefore be opened by an IP address, by a name without dots, which
-// no site on the internet has, or by a name that the operator has allowed. The `Origin` header
-// names the site of a page that sends data.
+// A browser lets a page read only from its own site, which it identifies by host name. An attacker
+// can get around this by making their own name resolve to this port's address (DNS rebinding). The
+// only sign of that is the attacker's name in the `Host` header. The dashboard must therefore be
+// opened by an IP address, by a name that the operator has allowed, or by a name without dots,
+// which no site on the internet has.
 //
-// A proxy may terminate TLS at a different port, and may rewrite the `Host` header. For pages from
-// allowed names, only the name is therefore compared.
+// A page can also send data to another site. The `Origin` header then names the page's site, which
+// must be this one. A proxy may terminate TLS at a different port, and may rewrite the `Host`
+// header. An origin with an allowed name is therefore accepted regardless of its port and of
+// `Host`.
 
 /// Middleware that rejects requests from pages served by another site. `allowed` lists the
 /// additional names of this site.

@@ -38,8 +38,8 @@ pub struct HttpAccess {
     pub token_file: Option<PathBuf>,
     /// Host names with dots under which browsers may access the port, such as that of a proxy.
     pub hosts: Vec<String>,
-    /// Whether other machines may see the dashboard and the metrics only while clients need no
-    /// login.
+    /// If true, the dashboard and the metrics are restricted to this machine whenever clients of
+    /// the store must log in.
     pub follows_clients: bool,
 }
 

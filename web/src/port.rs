@@ -51,7 +51,8 @@ const PACE: Duration = Duration::from_millis(2);
 /// The pause after a failed accept. The most likely reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a connection from another machine checks whether the node has become private.
+/// How often an open connection from another machine checks whether the node has become *private*.
+/// A private node serves its dashboard and metrics only to its own machine.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
 
 const PRIVATE: &str = "Clients of this cluster must log in, so this page is only served to the load balancer's \
@@ -176,6 +177,8 @@ async fn add_security_headers(mut answer: Response) -> Response {
     answer
 }
 
+/// Accepts connections forever, and serves each on its own task. While the node is private, clients
+/// on other machines get only `public_paths`.
 async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
     let public = public_paths(node)
         .fallback((StatusCode::FORBIDDEN, PRIVATE))

@@ -2,15 +2,17 @@
 //! afterwards.
 //!
 //! `systemctl restart` then returns only once the node is ready, so that the next server may be
-//! stopped. A node must not, however, wait for others that are started only after it:
+//! stopped. A node must not, however, wait for others that are started only after it. The rules
+//! are:
 //!
-//! | the node | is its start complete? |
-//! | --- | --- |
-//! | is ready, as `/ready` reports | yes |
-//! | is reading its disk or catching up | not yet, however long that takes |
-//! | is new and has not heard of a cluster | after two seconds, since the other nodes may not exist yet |
-//! | cannot reach a leader | after ten seconds of that, since the others may be down too |
-//! | cannot write, or serves no clients | no, so the start fails when the supervisor times out |
+//! - The start is complete as soon as the node is ready, as `/ready` reports.
+//! - While the node reads its disk or catches up, the start continues, however long that takes.
+//! - If the node is new and has not heard of a cluster, the start is complete after two seconds,
+//!   because the other nodes may not exist yet.
+//! - If the node cannot reach a leader, the start is complete after ten seconds in that state,
+//!   because the other nodes may be down too.
+//! - If the node cannot write, or serves no clients, the start never completes. It fails when the
+//!   supervisor times out.
 
 use std::time::{Duration, Instant};
 

@@ -14,8 +14,8 @@ use crate::error::Result;
 /// Those versions had no channel rules.
 const BEFORE_CHANNELS: &str = "default on nopass ~* +@all";
 
-/// Commands that cannot be renamed. New names are part of a user's permissions, and clients need
-/// these commands before they have logged in as a user.
+/// Commands that cannot be renamed. Renames are stored as part of a user's permissions, so they
+/// apply only after a login. Clients need these commands in order to log in.
 const LOGIN_COMMANDS: [&str; 2] = ["auth", "hello"];
 
 impl Directives {

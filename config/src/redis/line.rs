@@ -28,7 +28,8 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Returns `None` if `name` is unknown and has none of the prefixes in `TUNING_PREFIXES`.
+    /// Creates a line for the directive `name`. Returns `None` if `name` is unknown and has none of
+    /// the prefixes in `TUNING_PREFIXES`.
     pub(super) fn new(name: &str, values: Vec<String>, place: Option<String>) -> Option<Line> {
         let name = name.to_ascii_lowercase();
         let row = directives::find(&name);

@@ -42,8 +42,9 @@ pub struct RedisConfig {
     pub piped: Option<OsString>,
     /// The value of `requirepass`. An empty value removes the previous password.
     pub password: Option<String>,
-    /// The RDB and AOF files that Redis would use. `None` unless the directives are a complete
-    /// configuration, that is, they come from `redis-server` or a file.
+    /// The RDB and AOF files that Redis would use. This is `None` unless the directives form a
+    /// complete Redis configuration, which they do if the command is `redis-server` or a redis.conf
+    /// was given.
     pub files: Option<Layout>,
     /// The directives for the nodes, as a [`RedisConf`](model::settings::RedisConf).
     pub directives: Option<String>,

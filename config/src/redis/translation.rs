@@ -82,9 +82,9 @@ impl Directives {
 }
 
 impl Translation<'_> {
-    /// Sets an option from a directive. A value from the store's own sources takes precedence,
-    /// except that a directive on the command line overrides environment variables and the TOML
-    /// file.
+    /// Sets an option from the directive `from`. If a flag of `store` has already set the option,
+    /// the flag wins. If an environment variable or the TOML file has set it, the directive wins
+    /// only if it was given on the command line.
     fn set(&mut self, from: &Line, option: &Definition, value: impl AsRef<OsStr>) -> Result {
         let value = option.parse(value.as_ref(), Origin::Redis).map_err(|why| from.error(&why))?;
         match self.options.values.get(option.name) {
@@ -154,6 +154,8 @@ impl Translation<'_> {
         Ok(())
     }
 
+    /// Chooses the data directory from Redis's `dir`. For a complete configuration, also records
+    /// which RDB and AOF files Redis would use.
     fn files(&mut self) -> Result {
         let all = self.all;
         // Collecting the components drops a trailing `.`, which would show in messages.
@@ -214,6 +216,8 @@ impl Translation<'_> {
             && !has_key(default_data_dir)
     }
 
+    /// Translates the directives about the process itself: whether it moves into the background,
+    /// its pid file and its log.
     fn process(&mut self, is_demo: bool) -> Result {
         let all = self.all;
         let detaches = all.is_yes("daemonize");
@@ -348,6 +352,9 @@ impl Translation<'_> {
         }
     }
 
+    /// Translates `bind` and `protected-mode` into the addresses to listen on. In protected mode, a
+    /// host that requires no login listens only on loopback, unless an option of `store` gives its
+    /// address.
     fn addresses(&mut self) -> Result {
         let bind = self.all.get("bind");
         let is_protected = self.all.is_yes("protected-mode").unwrap_or(true);

@@ -173,8 +173,8 @@ impl Sources<'_> {
         Ok(options)
     }
 
-    /// Returns the configuration file that `--config` names, or `None` if `store run` uses that
-    /// flag for the cluster's config.json instead.
+    /// Returns the file of options that `--config` names, if any. `store run` also accepts that
+    /// flag for the cluster's config.json, in which case this returns `None`.
     fn named_file(&self) -> Option<&Path> {
         let path = Path::new(self.typed("config")?);
         let follows_all_paths = || {

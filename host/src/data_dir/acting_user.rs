@@ -1,15 +1,17 @@
 //! Lets root run commands on a data directory that belongs to a service's user.
 //!
-//! The store creates its files for their owner only, so the service could not read a file that root
-//! has created. Before a command writes anything, it therefore calls [`become_owner`].
+//! The store makes its files readable only by their owner, so the service could not read a file
+//! that root has created. Before a command writes anything, it therefore calls [`become_owner`],
+//! which chooses a user as follows.
 //!
-//! | the directory | the command runs as |
-//! | --- | --- |
-//! | has nodes whose files all belong to other users than root | the owner of the nodes |
-//! | has nodes with files of root | root, which has run them before and may need its privileges |
-//! | has no nodes, and is within the `dir` of the package's unit | the owner of that place |
-//! | has no nodes, and gets a restored cluster | its owner, or the system account that owns the directory above it |
-//! | otherwise | root |
+//! If the directory has nodes, the command runs as their owner. But if any of their files belongs
+//! to root, the command stays root: root has run these nodes before, and they may need its
+//! privileges.
+//!
+//! If the directory has no nodes, the command stays root, with two exceptions. Inside the `dir` of
+//! the package's systemd unit, it runs as the owner of the nearest existing directory. A restore
+//! runs as the owner of the target directory or, if that does not exist yet, as the system account
+//! that owns the directory above it.
 
 use std::ffi::CString;
 use std::fs::{self, Metadata};
@@ -92,8 +94,8 @@ pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
     })
 }
 
-/// Applies the table at the top of this file. `existing` is `dir`, or its nearest ancestor that
-/// exists. Returns `None` if the command stays root.
+/// Chooses the user by the rules at the top of this file. `existing` is `dir`, or its nearest
+/// ancestor that exists. Returns `None` if the command stays root.
 fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     let place = existing.metadata().ok()?;
     let store = if intent == Intent::WriteFile { data_folder(dir.to_owned()) } else { dir.into() };
@@ -210,8 +212,9 @@ impl Owner {
         Ok(set_capabilities(None, sets)?)
     }
 
-    /// Becomes the owner permanently. Stays root if the owner cannot access `dir`, because it must
-    /// then be a copy or a container's volume that none of the owner's processes uses by this path.
+    /// Becomes the owner permanently, unless the owner cannot access `dir`. In that case, none of
+    /// the owner's processes can be using the directory by this path. It must be a copy or a
+    /// container's volume, so the process stays root.
     fn assume_permanently(&self, dir: &Path) -> io::Result<()> {
         let groups_of_root = getgroups()?;
         self.assume()?;

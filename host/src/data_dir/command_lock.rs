@@ -101,7 +101,8 @@ impl CommandLock {
         Some(CommandLock { file, data_dir: data_dir.clone(), clears_note: false })
     }
 
-    /// Releases this process's share of the lock, if its standard input is the lock file.
+    /// Closes this process's inherited descriptor of the lock file, if its standard input is that
+    /// file. The lock is released once all processes have closed their descriptors.
     pub(crate) fn release_share(data_dir: &DataDir) {
         let input =
             io::stdin().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
@@ -244,7 +245,7 @@ impl Note {
         }))
     }
 
-    /// Reports the killed command, and the running nodes that it did not get to report.
+    /// Warns that the command in this note was killed, and lists the nodes that are still running.
     fn report_killed(&self, data_dir: &DataDir) -> CommandResult {
         let nodes = data_dir.nodes()?;
         let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));

@@ -85,8 +85,9 @@ impl Launcher {
         Some(Launcher::Unit { name: name.to_owned(), is_of_user: above.contains("/user@") })
     }
 
-    /// Returns the launcher that is expected to start a data directory that has never run, if its
-    /// location implies one.
+    /// Predicts how a data directory that has never run will be started: by the container image if
+    /// this process runs in it, or by the package's systemd unit if the directory is that unit's.
+    /// Returns `None` otherwise.
     pub fn expected(data_dir: &DataDir) -> Option<Launcher> {
         if container::is_image() {
             return Some(Launcher::Container);

@@ -223,9 +223,9 @@ impl DataDir {
         }))
     }
 
-    /// Returns the name for a new server: the first srv-N that is not in `reserved`, and whose
-    /// directory either does not exist or holds a stopped server that no load balancer has ever
-    /// accepted.
+    /// Returns the name for a new server: the first free srv-N that is not in `reserved`. A name is
+    /// free if its directory does not exist. It is also free if the directory holds a stopped
+    /// server that no load balancer has ever accepted.
     pub fn next_server_name(&self, reserved: &[String]) -> CommandResult<String> {
         for number in 1.. {
             let node = self.node(&format!("srv-{number}"));
@@ -262,9 +262,9 @@ impl Node {
         }
     }
 
-    /// Returns an explanation if the node's lock names `pid`, but is held by a process in a
-    /// container or on another host. Returns `None` if the process is local, as far as can be
-    /// determined.
+    /// Checks whether the node really runs as the local process `pid`, which its lock file names.
+    /// If a process in a container or on another host holds the lock instead, returns a message
+    /// that explains this. Returns `None` if the process is local, or if that cannot be determined.
     pub fn elsewhere(&self, pid: u32) -> Option<String> {
         let is_here = folder_lock::is_held_by(&self.dir, pid).unwrap_or(true);
         // Check the lock again, because the process may have exited in the meantime.
@@ -324,8 +324,8 @@ fn canonical(dir: &Path) -> PathBuf {
     dir.canonicalize().ok().or_else(beside).unwrap_or_else(|| dir.to_owned())
 }
 
-/// Returns the name of the deleted node directory in `dir` whose lock file the process has open, if
-/// any.
+/// Checks whether process `pid` still has the lock file of a deleted node directory in `dir` open.
+/// If so, returns that node's name.
 fn deleted_node_name(dir: &Path, pid: u32) -> Option<String> {
     let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
     files.flatten().find_map(|file| {

@@ -236,9 +236,9 @@ impl Node {
     }
 }
 
-/// Appends the unit `m` to a recorded memory limit that would now be rejected. Earlier releases
-/// read every plain number as MiB, whereas large ones are now assumed to be meant as bytes and
-/// refused. The unit lets the node start with the limit that it had.
+/// Appends the unit `m` to a recorded memory limit that this release would reject. Earlier releases
+/// read every plain number as MiB. This release rejects a large plain number, because the user
+/// probably meant bytes. With the unit, the node can still start with the limit that it had.
 fn keep_memory_limit(settings: &mut serde_json::Value) {
     if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
         && limit.parse::<u32>().is_ok()

@@ -18,9 +18,12 @@ use crate::output::CommandResult;
 /// The pause before a name without an address is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
 
-/// Waits until the names in `hosts` resolve: a container has no address before it starts. A server
-/// that has run before supplies the addresses that it recorded. Only a new cluster needs all its
-/// hosts; otherwise unresolved hosts are left out, and introduce themselves when they start.
+/// Waits until enough of the names in `hosts` resolve. A name may not resolve yet because, for
+/// example, its container has not started.
+///
+/// If a server has run here before, the addresses that it recorded stand in for unresolved names. A
+/// new cluster waits for all its hosts. If the cluster already exists, unresolved hosts are removed
+/// from `hosts` instead. They announce themselves to the cluster when they start.
 pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> CommandResult {
     let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
     for host in hosts.iter_mut().filter(|host| !host.is_found()) {
@@ -41,8 +44,8 @@ pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> Com
     Ok(())
 }
 
-/// Returns whether this host can start with only the resolved hosts, which is the case if the
-/// cluster already exists in this data directory or on one of them.
+/// Returns whether this host can start without waiting for the unresolved hosts. It can if the
+/// cluster already exists, either in this data directory or on one of the resolved hosts.
 fn can_start_with_found(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<bool> {
     if location::brings_cluster(data_dir)? {
         // Only the first host of --join may contribute an existing cluster, so its address must be
@@ -87,7 +90,7 @@ impl JoinList {
         })
     }
 
-    /// Returns the hosts, with this host at the address `own`.
+    /// Converts the list to `Remote`s, making sure that this host appears with the address `own`.
     ///
     /// A host's own name often resolves differently on that host than elsewhere: to 127.0.1.1 on
     /// Debian, or to all its interfaces. Such a name is replaced by `own`.

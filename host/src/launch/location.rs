@@ -1,8 +1,9 @@
 //! Determines a host's own address and its relation to the other hosts of its cluster.
 //!
-//! Each host has a load balancer, and its servers register with that one and with those of
-//! `--join`. The rules for several load balancers therefore apply: only one of them forms the
-//! cluster, and only after all have replied that they know of no existing cluster.
+//! Each host has a load balancer. The host's servers register with it, and with the load balancers
+//! of all hosts in `--join`. A cluster of several hosts therefore has several load balancers. Only
+//! one of them forms the cluster, and only after all have replied that they know of no existing
+//! cluster.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -106,10 +107,14 @@ pub(crate) fn is_local(ip: IpAddr) -> bool {
         || external_addresses().contains(&ip)
 }
 
-/// Chooses the address by which other hosts know this one: the `given` one, else this host's own
-/// address in `--join`, else the one from which it reaches those hosts. Nodes that listen on all
-/// addresses get one of the host's current addresses. `None` means that the nodes keep their
-/// recorded addresses.
+/// Chooses the address by which other hosts know this one. In order of preference, that is:
+///
+/// 1. the `given` address;
+/// 2. an address in `--join` that belongs to this host;
+/// 3. the local address from which this host reaches the hosts of `--join`;
+/// 4. one of the host's current addresses, if the nodes listen on all of them.
+///
+/// `None` means that the nodes keep their recorded addresses.
 fn address(
     given: Option<IpAddr>,
     hosts: &JoinList,
@@ -176,8 +181,9 @@ pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResu
     }
 }
 
-/// Fails unless this host may create a cluster key, which only the first host of `--join` may. Any
-/// other host would lock itself out with a new key.
+/// Fails unless this host may create a cluster key. With `--join`, only the first host in the list
+/// may do so. A key created on any other host would differ from the cluster's key, so that host
+/// could never connect.
 pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResult {
     match options.join().first().filter(|first| Some(first.address()) != own(options)) {
         Some(first) => Err(Failure::usage(format!(
@@ -189,8 +195,9 @@ pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResul
 }
 
 /// Returns the value of `--join` for a server: the given hosts, this host at its current address,
-/// and the other hosts that the server has recorded. `new_lbs` are the load balancers that have
-/// just started, which a host without a disk has no record of.
+/// and the other hosts that the server has recorded. `new_lbs` are the addresses of the load
+/// balancers that have just started. They are passed in because a host without a disk cannot read
+/// them from a data directory.
 pub(crate) fn load_balancers(
     options: &Config,
     data_dir: &DataDir,
@@ -227,10 +234,12 @@ pub(crate) fn load_balancers(
     Ok(all)
 }
 
-/// Removes stale load balancer addresses from `known`. A host that is given by name introduces
-/// itself at each new address, and servers would dial all of those forever. Once there are many,
-/// only the `answering` ones are kept. This is safe because a host that is merely down introduces
-/// itself again when it starts.
+/// Removes stale load balancer addresses from `known`.
+///
+/// A host that `--join` lists by name may change its address. It announces each new address to the
+/// servers, which would keep dialing all the old ones forever. Once there are many addresses, only
+/// those that `answering` returns are kept. This is safe because a host that is merely down
+/// announces itself again when it starts.
 fn prune_stale_addresses(
     known: &mut Vec<Remote>,
     join: &[Remote],
@@ -267,8 +276,9 @@ pub(crate) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<Clus
     Ok(members.find_map(|(node, _)| Folder::look(&node.dir).ok()??.cluster))
 }
 
-/// Returns whether the directory has a cluster that has never known a load balancer of another
-/// host.
+/// Returns whether this host would bring an existing cluster of its own into a `--join`. That is
+/// the case if its servers belong to a cluster, but it has never known another host's load
+/// balancer: it was restored, or has run alone.
 pub(crate) fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
     Ok(cluster_of_folder(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
 }
@@ -305,8 +315,8 @@ pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResul
         if needs_key && hosts::has_other_key(data_dir, other) {
             return Some(format!("{other} in --join has another cluster key than this host"));
         }
-        // A rival cluster is not an error: after a recovery, the servers decide among themselves
-        // which cluster survives.
+        // A rival cluster, which `store recover` split off from the same original cluster, is not
+        // an error. The servers decide among themselves which of the two survives.
         let is_foreign = |it: &ClusterId| *it != own && !own.is_rival_of(*it);
         let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_foreign)?;
         Some(format!("{other} in --join has the cluster {theirs}, but this host has {own}"))

@@ -64,8 +64,9 @@ pub struct Launch<'a> {
     pub servers: Vec<String>,
 }
 
-/// Returns whether the data directory holds only part of its cluster, and no option asks for more
-/// nodes.
+/// Returns whether the rest of the cluster should be assumed to run on other hosts, so that no
+/// nodes are added here. That is the case if the cluster may span several hosts, and neither
+/// `--servers` nor `--ip` is given.
 pub fn is_part(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
     Ok(!options.has(SERVERS) && !options.has(IP) && operator::is_spread(data_dir)?)
 }
@@ -101,8 +102,8 @@ impl<'a> Launch<'a> {
         let wanted = match options.given(SERVERS) {
             Some(wanted) if !options.get(FOREGROUND) && !options.has(JOIN) => wanted,
             None if is_part => 0,
-            // In the foreground or with --join, every start has the same command line, so --servers
-            // does not count as such a request.
+            // In the foreground or with --join, every start repeats the same command line.
+            // --servers is then not a request to replace removed servers, so subtract them.
             wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
         };
         // A server with damaged settings still counts toward the requested number.
@@ -173,8 +174,9 @@ impl<'a> Launch<'a> {
         {
             location::may_make_key(&options, data_dir)?;
             ClusterKey::load_or_create(&data_dir.place_for_key()).map_err(Failure::usage_of)?;
-            // The key counts as new only in an empty directory, because existing servers would get
-            // it too.
+            // A new key tells the load balancer that no existing cluster can be using it. That
+            // holds only if the directory has no nodes yet, because existing servers would get this
+            // key too.
             options.set(NEW_KEY, data_dir.nodes()?.is_empty());
         }
         let mut nodes =

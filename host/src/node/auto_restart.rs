@@ -82,9 +82,9 @@ fn restart_on_panic(name: String, restart: impl Fn(&str) + Send + Sync + 'static
     }));
 }
 
-/// Makes a host's process re-execute after a panic, after which its watchdog starts the nodes
-/// again. If this process is such a restart, it first sleeps for a time that grows with the number
-/// of panics.
+/// Installs a panic hook that re-executes the host's process. The new process has no nodes, so its
+/// watchdog starts them again. If the current process is itself the result of such a re-exec, this
+/// first sleeps for a time that grows with the number of consecutive panics.
 pub(crate) fn guard_host() {
     let panics = reexec::began_empty().unwrap_or(0);
     if let Some(earlier) = panics.checked_sub(1) {

@@ -43,6 +43,8 @@ pub fn run(
     lifecycle::report_end(node, &result, placement);
 }
 
+/// Calls `serve`, and calls it again after each transient failure, with a growing pause. Returns
+/// the failure if it is permanent, or if the node has never served.
 fn keep_running(
     node: &Node,
     hosting: &Hosting,

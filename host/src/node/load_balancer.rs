@@ -1,4 +1,7 @@
 //! Runs a load balancer.
+//!
+//! A load balancer that is added to a running cluster must be *introduced*: an existing load
+//! balancer tells its servers to register with the new one as well.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -142,9 +145,10 @@ fn bind_others(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets>
     Ok(sockets.with_http(http))
 }
 
-/// Returns the load balancers that can introduce `node` to the servers of a running cluster, by
-/// their addresses for servers. They are those in `join` or, if that is empty, the others running
-/// in the data directory. `own` is the IP address of `node`.
+/// Returns the existing load balancers that can introduce `node` to the servers of a running
+/// cluster. Each is given by the address at which it listens for servers. They come from `join` or,
+/// if that is empty, are the other running load balancers in the data directory. `own` is the IP
+/// address of `node`.
 pub fn others(
     join: &[Remote],
     node: &Node,
@@ -170,9 +174,11 @@ pub fn others(
     Ok(others)
 }
 
-/// Introduces this load balancer and each of the `others` to one another. A server may have a
-/// different `--join` list, as on the first host of a cluster that has grown. It learns of the rest
-/// from the load balancers that it knows, so each load balancer must know all others.
+/// Introduces this load balancer to each of the `others`, and each of them to this one.
+///
+/// A server's own `--join` list may be incomplete, as on the first host of a cluster that has grown
+/// since. Such a server learns about the remaining load balancers from the ones that it knows, so
+/// every load balancer must know all the others.
 fn introduce_to_each(
     mut others: Vec<SocketAddr>,
     node: &Node,

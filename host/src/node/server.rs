@@ -64,8 +64,8 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
     Ok(Plan { place, lbs, options, registered: recorded.is_some() })
 }
 
-/// Returns default settings for a single host whose server has lost its own. The server starts on
-/// the default ports, or moves to others if they are taken.
+/// Returns default settings for the server of a single host, for use when its recorded settings are
+/// lost. The server starts on the default ports, or moves to others if they are taken.
 pub(crate) fn lone_settings(data_dir: &DataDir, name: &str) -> ServerSettings {
     let ports = [sockets::LONE_SERVER_PORT, Port::of_server(name)[1]];
     let place = ListenAddresses::choose(&Config::default(), None, data_dir, ports);
@@ -76,9 +76,14 @@ pub(crate) fn lone_settings(data_dir: &DataDir, name: &str) -> ServerSettings {
     ServerSettings::new(address(place.client), address(place.peer), Vec::new())
 }
 
-/// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
-/// the same data directory or its servers; otherwise those of the environment variable, or the
-/// default.
+/// Chooses the load balancers that a server registers with, from the first of these sources that
+/// has any:
+///
+/// 1. `--join`;
+/// 2. the server's recorded load balancers, together with those in the same data directory. A
+///    server without recorded ones also adopts those that the directory's running servers use;
+/// 3. the environment variable `STORE_LB`;
+/// 4. the default address.
 pub fn load_balancers(
     options: &Config,
     data_dir: &DataDir,
@@ -186,9 +191,10 @@ pub(super) fn serve(
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };
     if let Some(direct) = &config.direct {
-        // On a single host without `--cport`, require the cluster key from other machines at the
-        // server's own client port, because a firewall that was set up for Redis does not cover
-        // that port.
+        // Besides the load balancer's port, which replaces Redis's, the server has a client port of
+        // its own. A firewall that was set up for Redis does not cover that port. On a single host,
+        // therefore, other machines must present the cluster key there, unless the user chose the
+        // port with `--cport`.
         let is_single =
             plan.lbs.iter().all(|lb| [LOOPBACK, plan.place.peer.0].contains(&lb.address().ip()));
         let is_internal = is_single && !listen.is_loopback() && !plan.options.has(CPORT);

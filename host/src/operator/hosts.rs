@@ -28,9 +28,9 @@ pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     all.into_iter().filter(|peer| own.iter().all(|(_, own)| own.server != *peer)).collect()
 }
 
-/// Returns whether the only load balancer that the server has recorded is this single host's own.
-/// That load balancer may since have moved to another address or lost its directory, and the
-/// recorded address must not then be mistaken for another host's.
+/// Returns whether this is a single host whose server has recorded only the host's own load
+/// balancer. That load balancer may since have moved to another address or lost its directory. The
+/// recorded address would then match no local node, and would be mistaken for another host's.
 fn has_joined_only_own_lb(data_dir: &DataDir) -> bool {
     let servers = data_dir.servers().unwrap_or_default();
     let [(_, server)] = &servers[..] else { return false };
@@ -55,9 +55,9 @@ pub(crate) fn is_single(data_dir: &DataDir) -> CommandResult<bool> {
         && other_lbs(data_dir).is_empty())
 }
 
-/// Returns the remote load balancers that the directory's running servers use, or an empty list if
-/// a local one is running. A new node finds the cluster through them. Stopped servers are ignored,
-/// because they may belong to an abandoned cluster.
+/// Returns the load balancers on other hosts that the directory's running servers use, so that a
+/// new node can find the cluster through them. Returns an empty list if a local load balancer is
+/// running. Stopped servers are ignored, because they may belong to an abandoned cluster.
 pub fn lbs_in_use(data_dir: &DataDir) -> CommandResult<Vec<Remote>> {
     let runs = |node: &Node| node.running().is_some();
     match data_dir.load_balancers()?.iter().any(|(node, _)| runs(node)) {
@@ -89,7 +89,7 @@ pub(super) fn client_addresses(
     dial_all(data_dir, peers, most).into_iter().filter_map(|(_, client)| client).collect()
 }
 
-/// Returns those of the peer addresses `peers` at which a load balancer replies.
+/// Dials all `peers`, and returns the addresses at which a load balancer replies.
 pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
     dial_all(data_dir, peers, peers.len()).into_iter().map(|(peer, _)| peer).collect()
 }

@@ -217,8 +217,8 @@ impl Cluster {
             Lbs::OfServers(peers) => Ok(peers.clone()),
             Lbs::Named(addresses) => match self.status() {
                 Ok(status) => Ok(vec![peer(&status).map_err(Failure::unreachable)?]),
-                // In release b67f1a9, `--lb` took addresses for servers in commands that send
-                // orders, so try that too.
+                // Try the addresses as addresses for servers too. In release b67f1a9, that is what
+                // `--lb` meant for commands that send orders.
                 Err(why) => match self.dial(addresses) {
                     Ok((peer, _)) => Ok(vec![peer]),
                     Err(_) => Err(Failure::unreachable(why)),
@@ -289,8 +289,9 @@ fn peer(status: &Status) -> Result<SocketAddr, String> {
     reached(lb.peer, lb.client)
 }
 
-/// Returns whether other hosts may have nodes of this directory's cluster, because they can reach
-/// the local nodes.
+/// Returns whether this directory's cluster may have nodes on other hosts. That is assumed if a
+/// local node serves clients at a non-loopback address, or if the nodes have recorded an IP address
+/// that no local node has.
 pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     let lbs = data_dir.load_balancers()?;
     // A restored server knows no load balancer before its first start, and is the entire cluster.
@@ -310,6 +311,8 @@ pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     Ok(!joined.chain(founders).all(is_here))
 }
 
+/// Finds the load balancers from the nodes in a data directory. Returns `None` if it has no nodes
+/// with readable settings.
 fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
     let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb).collect();
     if !own.is_empty() {

@@ -1,5 +1,6 @@
-//! Sends operator orders to the leader through a load balancer, and introduces new load balancers.
-//! Both require the cluster key.
+//! Sends *orders* to the leader through a load balancer. An order is an operator's request, such as
+//! removing a server. This module also introduces a new load balancer to the servers, so that they
+//! register with it. Both require the cluster key.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -71,8 +72,9 @@ pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
     key(data_dir).and_then(|key| with_order_channel(&key, &[lb], "", ask)).is_ok()
 }
 
-/// Tells the servers that are registered with one of the load balancers `others` to also register
-/// with `lb`. All addresses are peer addresses. Returns the servers' names.
+/// Introduces the new load balancer `lb`: asks one of the existing load balancers `others` to tell
+/// its servers to register with `lb` as well. All addresses are peer addresses. Returns the names
+/// of those servers.
 pub fn introduce(
     data_dir: &DataDir,
     lb: SocketAddr,

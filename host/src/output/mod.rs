@@ -159,8 +159,8 @@ pub fn wait_for_enter(text: &str) -> anyhow::Result<()> {
     is_answered_yes(text).map(|_| ())
 }
 
-/// Asks `question`, and returns whether the answer is `yes`. The caller must not have changed
-/// anything yet, because the error says so.
+/// Asks `question`, and returns whether the answer is `yes`. Call this before changing anything: if
+/// the terminal fails, the error tells the user that nothing was changed.
 pub fn is_answered_yes(question: &str) -> anyhow::Result<bool> {
     let mut answer = String::new();
     let mut out = io::stdout();

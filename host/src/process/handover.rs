@@ -78,6 +78,8 @@ impl Drop for Keeper {
     }
 }
 
+/// Runs the keeper's thread: collects the sockets that the old process gives, and sends them all to
+/// the next process that asks for them.
 fn keep(listener: &UnixListener) -> io::Result<()> {
     let mut kept = Vec::new();
     loop {
@@ -109,9 +111,11 @@ pub(crate) fn take_kept(dir: &Path) {
     }
 }
 
-/// Takes over the sockets from systemd's socket activation by sending them to this process itself.
-/// That yields owned copies without unsafe code, and leaves the originals open for a re-exec after
-/// a failure.
+/// Takes over the sockets from systemd's socket activation.
+///
+/// They arrive as raw descriptors, and taking ownership of one would need unsafe code. The process
+/// therefore sends each descriptor to itself over a socket pair, which yields an owned copy. The
+/// originals stay open for a re-exec after a failure.
 fn take_activated() -> io::Result<()> {
     let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
     let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));

@@ -1,14 +1,14 @@
 //! Chooses the user that this program runs as in the container image.
 //!
 //! Like Redis's image, ours starts as root, so that it can take ownership of any volume. If the
-//! container was given a user, that user is kept. For root, the first matching row applies:
+//! container was given a user, that user is kept. Otherwise, the first matching rule applies:
 //!
-//! | condition | the process continues as |
-//! | --- | --- |
-//! | this program is already running in the container | the user of that process |
-//! | the store on the volume, or else the mounted key, does not belong to root | that owner |
-//! | the command creates no nodes, or was invoked under Redis's name | root, as Redis does if its entry point is bypassed |
-//! | otherwise | the user of Redis's image, who can read what was mounted for Redis |
+//! 1. If this program is already running in the container, use the user of that process.
+//! 2. If the store on the volume, or else the mounted key, belongs to a user other than root, use
+//!    that owner.
+//! 3. If the command creates no nodes, or was invoked under Redis's name, stay root. Redis also
+//!    stays root if its image's entry point is bypassed.
+//! 4. Use the user of Redis's image, who can read the files that were mounted for Redis.
 
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
@@ -45,8 +45,8 @@ impl User {
     }
 }
 
-/// Switches from root to the user chosen by the table above. If the command `makes_nodes`, the
-/// volume is first handed over to that user.
+/// Switches from root to the user chosen by the rules above. If `makes_nodes` is true, that user
+/// first becomes the owner of the volume.
 ///
 /// # Errors
 /// Fails if the system refuses one of the steps of the switch.
@@ -101,7 +101,8 @@ fn of_running_process() -> Option<User> {
         let line = read("cmdline");
         let program =
             Path::new(OsStr::from_bytes(line.split(|byte| *byte == 0).next().unwrap_or_default()));
-        // Ignore health checks, which may run before an entry point that an init process starts.
+        // Ignore health checks. If the container has an init process, a health check may start
+        // before the entry point does, and would be mistaken for the container's main process.
         (program.ends_with("store") || is_name_of_redis(program))
             && !line.ends_with(b"\0healthcheck\0")
             && read("mountinfo") == mounts

@@ -40,8 +40,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 static LISTENS: AtomicBool = AtomicBool::new(false);
 
-/// The first line on a connection, encoded as JSON. For a request, closing the connection confirms
-/// it.
+/// The first line on a connection, encoded as JSON. If it is a request, the foreground process
+/// confirms it by closing the connection.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Greeting {
@@ -63,8 +63,8 @@ pub enum Greeting {
     },
     /// Requests that the named hosted node stop, as it would on SIGTERM.
     End(String),
-    /// Requests that the process re-execute as the program at this path. Ignored if any node would
-    /// be stopped by that.
+    /// Requests that the process re-execute itself as the program at this path. The request is
+    /// ignored while any node is running, because the re-exec would stop that node.
     Become(OsString),
     /// Requests an empty line as a sign of life.
     Ping,
@@ -82,8 +82,9 @@ pub fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Returns the environment variable to set for spawned nodes, if this process is the listener. It
-/// makes them exit if this process is killed before they connect.
+/// Returns the environment variable to set for spawned nodes, if this process listens on the
+/// lifeline socket. A node with this variable exits if it cannot connect. It is therefore not left
+/// behind if this process is killed before the node has connected.
 pub fn variable() -> Option<(&'static str, &'static str)> {
     LISTENS.load(Ordering::Relaxed).then_some((REQUIRED, "1"))
 }

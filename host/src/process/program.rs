@@ -63,8 +63,9 @@ pub fn installed_at(link: &Path) -> io::Result<PathBuf> {
     Ok(OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes)).into())
 }
 
-/// Returns `installed`, or the `open` path in /proc if the installed file has changed. `installed`
-/// is preferred because a process is named after the path that started it.
+/// Chooses the path by which to start a program. Returns `installed` if it is still the same file
+/// as `open`, the program's path in /proc. Otherwise returns `open`. `installed` is preferred
+/// because a process is named after the path that started it.
 fn prefer_installed(installed: PathBuf, open: PathBuf) -> PathBuf {
     if identity(&open).is_none_or(|it| Some(it) == identity(&installed)) { installed } else { open }
 }

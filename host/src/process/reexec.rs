@@ -28,8 +28,9 @@ pub(crate) static PIPED: OnceLock<OsString> = OnceLock::new();
 /// The time at which this process's node began to serve.
 pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
 
-/// The environment variable that tells `store redis-server` to leave starting its nodes to a
-/// command or to its watchdog. The value is the number of consecutive panics.
+/// The environment variable that tells a re-executed `store redis-server` not to start its nodes
+/// itself. Another command or the watchdog starts them instead. The value is the number of
+/// consecutive panics.
 const EMPTY: &str = "STORE_BEGAN_EMPTY";
 
 thread_local! {

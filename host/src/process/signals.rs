@@ -20,8 +20,8 @@ use tracing::{info, warn};
 use super::logging::writer;
 use super::{handover, state};
 
-/// The time limit for a graceful stop. A leader needs half of it to hand over and wait for its last
-/// replies.
+/// The time limit for a graceful stop. A leader needs half of this time to transfer leadership and
+/// to finish its outstanding requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for a graceful stop during `store restart`, in which a load balancer first waits
@@ -130,8 +130,9 @@ where
     result
 }
 
-/// Runs `body` as a spawned task. Use this inside [`block_on`] for futures that are woken often,
-/// because the runtime asks the kernel for more events each time before it polls the main future.
+/// Runs `body` as a spawned task. Use this inside [`block_on`] for futures that are woken often.
+/// Before each poll of its main future, tokio makes a system call to check for I/O events. A
+/// spawned task avoids that cost.
 pub(crate) async fn as_task<T: Send + 'static>(
     body: impl Future<Output = T> + Send + 'static,
 ) -> T {

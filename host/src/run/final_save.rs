@@ -30,7 +30,8 @@ pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool
         wait_for_server(data_dir)?;
     }
     if Ledger::read(data_dir.dir())?.is_none() {
-        // The ledger was lost while the host ran. Without one, no file would be written.
+        // The ledger, which records the Redis files that the store has loaded or written, was lost
+        // while the host ran. Create a new one, because `save_final` writes nothing without it.
         Ledger::open(data_dir.dir(), layout, is_single, true)?;
     }
     redis_files::save_final(data_dir, true)

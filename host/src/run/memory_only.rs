@@ -45,9 +45,11 @@ pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResu
     Ok(setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot turn core dumps off")?)
 }
 
-/// Returns whether Redis's directives imply `--memory-only`. Users with `save ""` and `appendonly
-/// no` can still rely on durable writes, so these directives imply it only where the start would
-/// otherwise fail.
+/// Returns whether Redis's directives imply `--memory-only`.
+///
+/// `save ""` with `appendonly no` turns off persistence in Redis, but this store normally keeps
+/// writes durable even then. The two directives imply `--memory-only` only if the data directory is
+/// not writable, so that the start would otherwise fail.
 fn is_implied(config: &HostConfig, data_dir: &DataDir) -> CommandResult<bool> {
     let layout = config.redis.files.as_ref();
     if !layout.is_some_and(|it| !it.appendonly && it.save.as_ref().is_some_and(Vec::is_empty)) {

@@ -41,9 +41,9 @@ pub(super) fn serves_at(
     status.lb.filter(|_| has_roles).map(|lb| lb.client)
 }
 
-/// Returns whether all of this host's running servers are voters or standbys. Operators stop the
-/// next host once this one is ready, so reporting readiness before a replacement server votes could
-/// leave no majority.
+/// Returns whether all of this host's running servers are voters or standbys. In a rolling restart,
+/// operators stop the next host as soon as this one is ready. If this host's server could not vote
+/// yet, stopping the next one could cost the cluster its majority.
 fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
     let has_role = |peer| {
         let mut live =

@@ -164,8 +164,9 @@ impl<'a> Host<'a> {
             });
         }
         if !has_disk {
-            // Write the pidfile only now. Without a disk, only the bound port proves that no other
-            // instance owns that file.
+            // Write the pidfile only now that the port is bound. A host without a disk has no
+            // directory lock, so only the bound port proves that no other instance is using that
+            // pidfile.
             redis.pidfile.iter().for_each(|path| PidFile::write(path));
             return Ok(State::Joining);
         }
@@ -211,8 +212,9 @@ impl<'a> Host<'a> {
             }
             if let Some(reason) = self.reason_to_move() {
                 warn!("{reason}");
-                // If the host is not in a cluster yet, stop the server first. If the server joined
-                // one now, it would seem ready behind a closed port.
+                // If the host is not in a cluster yet, stop the server first. Otherwise the server
+                // could still join a cluster after the load balancer has stopped, and the host
+                // would seem ready although its client port is closed.
                 self.process.stop_nodes(match self.looked_up_at {
                     Some(_) => [NodeKind::Server, NodeKind::LoadBalancer],
                     None => [NodeKind::LoadBalancer, NodeKind::Server],
@@ -263,6 +265,9 @@ impl<'a> Host<'a> {
         }
     }
 
+    /// Returns a message if the nodes must restart at other addresses. That happens if the host has
+    /// lost the address that it chose, or if the names in `--join` resolve differently before the
+    /// host has joined a cluster.
     fn reason_to_move(&mut self) -> Option<&'static str> {
         let data_dir = &self.process.data_dir;
         // An address that the host chose by itself may disappear, for example on a laptop that
@@ -283,8 +288,9 @@ impl<'a> Host<'a> {
     }
 }
 
-/// Fails once all servers of this host have yielded to a rival cluster. The host's load balancer
-/// would never serve again, but would seem healthy.
+/// Fails once all servers of this host have been superseded, that is, have stopped in favor of a
+/// rival cluster after a `store recover`. The host's load balancer would never serve again, but
+/// would seem healthy.
 fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
     let servers = data_dir.servers().unwrap_or_default();
     let members = servers.iter().filter(|(_, settings)| !settings.removed);

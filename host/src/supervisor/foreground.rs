@@ -234,8 +234,9 @@ impl Foreground {
         }
     }
 
-    /// Remembers the program of the node behind `stream`, for restarts. An older program might not
-    /// be able to read the node's data.
+    /// Remembers which executable the node behind `stream` runs, so that the watchdog restarts the
+    /// node with the same one. After an upgrade, this process's own executable may be older, and
+    /// unable to read the node's data.
     fn note_program(&self, name: &str, stream: &UnixStream) {
         let pid = lifeline::peer(stream).filter(|_| lifeline::is_own_user(stream));
         match pid.and_then(Program::other_of) {
@@ -244,6 +245,8 @@ impl Foreground {
         };
     }
 
+    /// Handles one connection to the lifeline socket. Its first line is a `Greeting`: either a node
+    /// that goes on to send its log, or a request from another command.
     fn serve(&self, stream: &Arc<UnixStream>) {
         let mut lines = BufReader::new(&**stream).split(b'\n').map_while(Result::ok);
         let one_process = self.one_process.as_ref().filter(|_| lifeline::is_own_user(stream));

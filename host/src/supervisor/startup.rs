@@ -96,8 +96,8 @@ impl Startup {
     }
 
     /// Reports the server's progress until it becomes a voter, needs more servers, or has been a
-    /// non-voting member for `wait`. If `is_last` is true, this is the command's last step, and the
-    /// process exits when its output is closed.
+    /// non-voting member for `wait`. If `is_last` is true, the command has nothing left to do
+    /// afterwards, so it may exit as soon as its standard output is closed.
     ///
     /// # Errors
     /// Fails if the server exits or is not registered.
@@ -185,8 +185,9 @@ impl Startup {
         }
     }
 
-    /// Reports the reply of `lb` to the registration. Returns `true` if nothing will happen until
-    /// more servers are added. Anything else that a server waits for resolves itself soon.
+    /// Reports the reply of `lb` to the registration. Returns `true` if the cluster cannot form
+    /// until more servers are added, so that the command should stop waiting. Any other reason for
+    /// waiting goes away by itself soon.
     fn report_registration(&self, lb: SocketAddr, is_repeated: bool) -> bool {
         let name = &self.process.node.name;
         let shown = self.registrations.name_of(lb);
@@ -270,7 +271,8 @@ pub(super) struct Registrations {
     registered: BTreeSet<SocketAddr>,
     others: BTreeMap<SocketAddr, Rejection>,
     has_vote: bool,
-    /// Whether only refusals end the wait early, and missing replies do not.
+    /// If true, a load balancer that does not reply is not counted as having rejected the server.
+    /// Only explicit refusals can then end the wait early.
     ignores_silence: bool,
     until: Instant,
 }
@@ -366,8 +368,9 @@ impl Registrations {
         each.collect::<Vec<_>>().join("; ")
     }
 
-    /// Returns the failure for a server that was not accepted. The server is stopped, unless it has
-    /// data and not all load balancers have refused it, in which case it keeps trying.
+    /// Returns the failure for a server that was not accepted, and normally stops the server. A
+    /// server that holds data is left running to keep trying, unless every load balancer has
+    /// explicitly refused it.
     pub(super) fn give_up(&self, process: Background) -> Failure {
         let name = process.node.name.clone();
         let log = process.node.log_path();

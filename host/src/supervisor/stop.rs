@@ -15,7 +15,8 @@ use crate::process::state::{self, ProcessState};
 /// How long to wait for a process to hand over leadership, flush and exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for suspended processes to be resumed, and before reporting a slow stop.
+/// The time after which a stop is reported as slow. It is also how long to wait if all remaining
+/// processes are suspended.
 pub const MOMENT: Duration = Duration::from_secs(1);
 
 /// The interval between checks of an exiting process.

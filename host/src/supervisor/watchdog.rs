@@ -19,9 +19,9 @@ use crate::data_dir::{Node, Settings};
 use crate::node::auto_restart::{CALM, pause_after};
 use crate::output::{CommandResult, Failure};
 
-/// The number of consecutive restarts after which a node that still cannot be started makes the
-/// command exit, unless another node of that kind is running. Whatever started the command can then
-/// see the failure and restart it.
+/// The number of consecutive failed restarts of a node after which the host's process gives up and
+/// exits. Its supervisor, such as systemd, can then see the failure and restart it. The process
+/// does not exit while another node of the same kind is running.
 const MAX_FAILED_STARTS: u32 = 5;
 
 /// Restarts dead nodes. Remembers the restarts, so that the pauses between them grow.
@@ -86,8 +86,8 @@ impl<'a> Watchdog<'a> {
     /// Returns the node's settings if it should be restarted now.
     fn due(&self, node: &Node) -> Option<Settings> {
         let last = self.restarts.get(&node.name);
-        // A stop request arrives before its node exits, so check for the exit first and for the
-        // request afterwards.
+        // Check that the node has exited before checking for an operator's stop request. The
+        // request always arrives before the exit, so this order cannot miss it.
         if node.running().is_some()
             || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
             || self.foreground.is_stopped_by_operator(node)

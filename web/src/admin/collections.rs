@@ -173,8 +173,9 @@ impl Browsed<'_> {
         }
     }
 
-    /// Fetches a page, retrying with a single element on failure. Elements far above the average
-    /// length may together be too large for one reply.
+    /// Fetches a page, and retries with a single element if that fails. `count` is based on the
+    /// average length of the elements, so a run of unusually long ones may be too large for one
+    /// reply.
     async fn page(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
         match self.fetch(start, count).await {
             Err(_) if count > 1 => self.fetch(start, 1).await,
@@ -203,6 +204,8 @@ impl Browsed<'_> {
     }
 }
 
+/// Converts the reply to a range or scan command into a page of at most `count` elements. Returns
+/// `None` if the reply has an unexpected form.
 fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usize) -> Option<Page> {
     let parts = parts_of(reply)?;
     let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));

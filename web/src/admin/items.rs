@@ -67,8 +67,10 @@ pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
     (pattern.len() <= MAX_PATTERN_BYTES).then_some(pattern).ok_or_else(too_long)
 }
 
-/// Handles `/api/keys`, which returns a page of keys in no particular order: all that match a
-/// pattern, or those with a prefix that `ml` does not list. The last page has no cursor.
+/// Handles `/api/keys`, which returns a page of keys in no particular order. With a pattern, it
+/// returns all matching keys. With a prefix, it omits the keys that the memcached-style listing
+/// command `ml` returns, because the browser gets those from `/api/read`. The last page has no
+/// cursor.
 pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let (ItemQuery { db, pattern, cursor, .. }, prefix) = ItemQuery::parse(&body)?;
     let with_plain = pattern.is_some();

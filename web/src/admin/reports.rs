@@ -13,7 +13,8 @@ use super::Answer;
 use super::calls::{call, unexpected};
 use crate::node::Node;
 
-// The measured queues, with all their keys. Server reports name only the keys of public queues.
+// `/api/longest`: the longest queues, each with its key. The servers' regular reports include a
+// queue's key only if an operator has made that queue public.
 
 pub(super) async fn longest(State(node): State<Arc<Node>>) -> Answer {
     let Reply::Array(rows) = call(&node, 0, &[b"item.longest"]).await? else {

@@ -113,8 +113,9 @@ async fn follow(
             break;
         }
         if polled.is_current {
-            // Events do not include lengths, so fetch the current ones. A length that is newer than
-            // its event is harmless, because the newer event follows.
+            // Events do not include the lengths of collections, so fetch the current ones. A
+            // collection may have changed again in the meantime. That is harmless, because the
+            // browser receives the event for that change in its next poll.
             let rows = changes.keys.iter_mut().map(|(key, row)| (&key[..], row)).collect();
             add_lengths(node, changes.db, rows).await?;
             let mut news = changes.into_json();

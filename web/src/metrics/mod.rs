@@ -357,15 +357,16 @@ fn queues_of_servers(status: &Status, text: &mut Exposition) {
     text.each("store_lb_server_waiters", Type::Gauge, WAITERS, waiters);
     let subscribers = live().map(|(name, said)| ([("server", name)], said.vitals.subscribers));
     text.each("store_lb_server_subscribers", Type::Gauge, SUBSCRIBERS, subscribers);
-    // Each server has measured the queues since its own start, so use the same one consistently,
-    // preferring the leader.
+    // The servers' figures differ, because each has measured the queues only since its own start.
+    // Use the same server for every scrape where possible, preferring the leader.
     let is_leader = |name: &str| status.leader.as_deref() == Some(name);
     let newest = live().max_by_key(|(name, said)| (is_leader(name), said.applied_index));
     longest_queues(newest.map_or(&[], |(_, said)| &said.longest), text);
 }
 
-/// Adds the metrics of the longest queues. Ranks are a bounded set of labels. Keys are used as
-/// labels only for the queues that an operator has made public.
+/// Adds the metrics of the longest queues. They are labeled by rank, because labeling them by key
+/// would create an unbounded number of series. Keys are used as labels only for the queues that an
+/// operator has made public.
 fn longest_queues(queues: &[Queue], text: &mut Exposition) {
     let of_types = queues.chunk_by(|one, next| one.type_name == next.type_name);
     let ranked = of_types.flat_map(|queues| queues.iter().zip(1..=Measured::RANKS));

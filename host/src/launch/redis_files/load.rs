@@ -60,8 +60,8 @@ impl Load {
     }
 }
 
-/// Reads `source`. If it is the first of Redis's own files that the store loads, also keeps a copy
-/// of it.
+/// Reads `source`. If `source` is the file that Redis itself would load, also keeps a copy of it,
+/// unless an earlier load has already left one.
 pub(super) fn read_and_keep(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
     let is_redis_file = layout.source().as_ref() == Some(source);
     let state = read(source, layout).map_err(|failure| {

@@ -1,8 +1,9 @@
 //! Handles a single host that has lost some or all of its server's files.
 //!
-//! Such a host refuses to start, even if a snapshot from its last clean stop exists. The files may
-//! only have been moved or unmounted, and a snapshot lacks the users and settings that clients have
-//! stored. The error suggests a command for each remaining source of data.
+//! Such a host refuses to start, even if it wrote an RDB snapshot at its last clean stop. Loading
+//! the snapshot automatically could lose data: the server's files may only have been moved or
+//! unmounted, and a snapshot lacks the users and settings that clients have stored. The error
+//! suggests a command for each remaining source of data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,9 +66,9 @@ pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
     has_data_without_identity || saved.any(|it| it.cluster.is_some() && !is_forming(&it))
 }
 
-/// Returns whether any server registers with this host's load balancer, which has just started.
-/// This must be observed, because a server that was added elsewhere by `store addsrv` leaves no
-/// trace in the load balancer's files.
+/// Waits briefly, and returns whether any server registers with this host's load balancer, which
+/// has just started. Waiting is the only way to find out, because a server that was added elsewhere
+/// by `store addsrv` leaves no trace in the load balancer's files.
 pub(crate) fn has_other_servers(data_dir: &DataDir) -> bool {
     wait_until(2 * BOOTSTRAP_WAIT, || {
         let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
@@ -113,8 +114,9 @@ pub(super) fn refusal(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Fail
     )))
 }
 
-/// Warns if all nodes are gone from a data directory whose ledger shows that a server has run
-/// there. The start then proceeds as in a new data directory.
+/// Warns if a store has run in this data directory before, although all node directories are now
+/// gone. The `ledger`, which records the Redis files that the store has loaded or written, shows
+/// whether one has. The start then proceeds as in a new data directory.
 pub(super) fn warn_of_lost_nodes(data_dir: &DataDir, ledger: &Ledger) {
     if ledger.has_saved() {
         complain!(
@@ -143,8 +145,8 @@ pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
     Failure { message, ..failure }
 }
 
-/// Describes the commands that let the host start again, and the data that each leads to. The text
-/// completes a sentence.
+/// Describes the commands that let the host start again, and which data each of them restores. The
+/// text starts in lower case, so that the caller can append it to a phrase such as "To continue,".
 fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> String {
     let restore = |path: &Path| restore_command(path, data_dir);
     if has_server_data(&server.dir) && replay(&server.dir).is_ok_and(|it| it.meta.index > 0) {

@@ -1,7 +1,9 @@
-//! Replaces a single server with one that has restored data. The old server is set aside.
+//! Replaces a single server with one that has restored data. The old server's directory is kept
+//! under another name.
 //!
-//! One write of the ledger is the commit point. Before it, the old server is untouched. After it,
-//! the new one is complete, and any start can finish moving the directories.
+//! The commit point is a single write of the *ledger*, the file that records which of Redis's files
+//! the store has loaded or written. Before that write, the old server is untouched. After it, the
+//! new server is complete, and any later start can finish moving the directories.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,8 +47,8 @@ impl Replacement {
         Ok(Replacement { data_dir: data_dir.clone(), server, inherited })
     }
 
-    /// Builds the new server from `state`, and moves it into place. `commit` must record the
-    /// ledger, with a note of where the state comes from.
+    /// Builds the new server from `state`, and moves it into place. `commit` must add the source of
+    /// `state` to the ledger and write the ledger to disk, which commits the replacement.
     pub(super) fn complete(
         self,
         state: &mut ReplayedState,
@@ -56,7 +58,8 @@ impl Replacement {
         let is_old_readable = self.inherited.is_some();
         match self.inherited {
             Some((index, settings)) => {
-                // The version of the settings is a log index, so continue after the old index.
+                // The inherited settings use an index of the old log as their version. Start the
+                // new log after the old one, so that later changes get higher versions.
                 state.skip(index);
                 state.keystore.inherit(settings);
             }
@@ -78,7 +81,8 @@ impl Replacement {
             Founder { name, peer: settings.peer, client: settings.client, keeps_revisions: false };
         founder::build(&self.data_dir, &founder, state, settings)?;
         if !is_old_readable {
-            // Redis's files may be the only copy of the old data.
+            // The old server is unreadable, so the Redis files that it wrote may be the only copy
+            // of its data. Forget that the store wrote them, so that the next save keeps a copy.
             ledger.forget_written_files();
         }
         ledger.replacing = Some(founder.name);

@@ -113,8 +113,9 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
     let replacement = Replacement::begin(data_dir, loss::lone_server(data_dir)?)?;
     let mut state = input.read(&ledger.layout)?;
     replacement.complete(&mut state, ledger, |ledger| {
-        // Reset the load balancers as late as possible. If the server is lost and the restore
-        // fails, only their saved state prevents the next start from beginning without the data.
+        // Reset the load balancers as late as possible. If the server's files are lost, the load
+        // balancers' saved state is the only evidence that a cluster existed. If it were reset and
+        // the restore then failed, the next start would begin without the data instead of refusing.
         reset_load_balancers(data_dir)?;
         match &input {
             Input::Redis(source) => ledger.note_load(source),

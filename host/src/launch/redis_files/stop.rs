@@ -45,8 +45,9 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         return Ok(());
     }
     let log_end = log_end_of(&server);
-    // A server of another cluster, such as a recovered one, may have less data than the files. It
-    // therefore overwrites them only after it has served.
+    // If the server now belongs to another cluster than at the last stop, for example after a
+    // recovery, it may have less data than Redis's files. Such a server may overwrite the files
+    // only if it has actually been running.
     let is_same_cluster = ledger.stopped_at().map(|it| it.cluster) == cluster;
     if let Some(log_end) = log_end.filter(|_| has_run || is_same_cluster) {
         ledger.check_final(log_end);
@@ -94,6 +95,8 @@ fn has_guard(ledger: &Ledger) -> bool {
     ledger.layout.aof().is_some_and(|it| it.is_guard())
 }
 
+/// Writes the stopped server's data as an AOF, a snapshot, both or neither, depending on Redis's
+/// configuration and on `save`.
 fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<()> {
     let loads_aof = ledger.layout.appendonly;
     let has_guard = has_guard(ledger);

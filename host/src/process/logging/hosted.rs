@@ -19,8 +19,8 @@ thread_local! {
 }
 
 /// Returns the node to which log lines with this `target` are attributed, or `None` if they concern
-/// the process itself. The nodes share a thread, so lines from both nodes' ports are attributed to
-/// the load balancer.
+/// the process itself. Both nodes run the same client port code on the same thread, so those lines
+/// cannot be told apart. They are all attributed to the load balancer.
 pub(super) fn of_target(target: &str) -> Option<NodeKind> {
     let is_in = |modules: &[&str]| modules.iter().any(|it| target.starts_with(it));
     if is_in(&[

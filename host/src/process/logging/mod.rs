@@ -141,8 +141,10 @@ fn filter(asked: &str) -> Result<Targets, String> {
     Ok(targets.with_targets(by_alias).with_target(audit::TARGET, LevelFilter::INFO))
 }
 
-/// Returns the levels that `filter` assigns to `target` and its modules under the name `alias`.
-/// Returns none if the filter names the target itself or its crate.
+/// Translates the parts of `filter` that use the name `alias` into levels for `target` and its
+/// modules. For example, `store_server=debug` also enables debug output for `store_storage`.
+/// Returns an empty list if the filter names the target itself or its crate, because that entry
+/// takes precedence.
 fn levels_by_alias(filter: &Targets, target: &str, alias: &str) -> Vec<(String, LevelFilter)> {
     if filter.iter().any(|(name, _)| target.starts_with(name) && !alias.starts_with(name)) {
         return Vec::new();

@@ -30,7 +30,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use super::hosted::{MAX_FILE_BYTES, NodeLog, OF_THREAD};
 use crate::process::spawn_without_signals;
 
-/// The capacity of the queue, which holds what a node logs in its busiest second.
+/// The capacity of the queue. It is large enough for everything that a node logs in its busiest
+/// second.
 const MAX_WAITING: usize = 4096;
 
 /// How long `flush` waits for the queued lines to be written.

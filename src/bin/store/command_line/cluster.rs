@@ -374,14 +374,15 @@ pub(crate) enum UserAction {
 pub(crate) struct RebalanceArgs {
     /// Envoy or twemproxy configuration that describes the new set of clusters
     pub(crate) file: PathBuf,
-    /// Use only this Envoy ring or twemproxy pool [default: all, which must agree on the owners]
+    /// Use only this Envoy ring or twemproxy pool [default: all of them, which must then agree on
+    /// which cluster owns each key]
     #[arg(long, value_name = "NAME")]
     pub(crate) pool: Option<String>,
     /// Also move all keys out of this cluster, which is no longer listed in FILE; may be repeated
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) drain: Vec<String>,
-    /// Which value to keep if the owning cluster has a different value for a misplaced key
-    /// [default: both, and fail]
+    /// Which value to keep if a misplaced key also exists, with a different value, in the cluster
+    /// that owns it [default: keep both, and fail]
     #[arg(long, value_name = "WHICH")]
     pub(crate) prefer: Option<Preferred>,
     /// Count the keys that would be moved, without changing anything

@@ -108,8 +108,9 @@ pub(crate) struct BackupArgs {
     /// Server to take the backup from [default: the most up-to-date follower]
     #[arg(long, value_parser = values::node_name)]
     pub(crate) name: Option<String>,
-    /// Take the backup directly from this server, given by its name, its directory (running or
-    /// not), or its address for other nodes. With --rdb, this may also be a backup file to convert
+    /// Take the backup directly from this server. Give its name, its directory (even if the server
+    /// is stopped), or the address at which it listens for other nodes. With --rdb, this may also
+    /// be a backup file to convert
     #[arg(long, value_name = "DIR|HOST:PORT", conflicts_with = "name")]
     pub(crate) from: Option<String>,
     /// With --from and a stopped server: also apply entries at the end of the log that are not
@@ -174,8 +175,9 @@ pub(crate) struct RestoreArgs {
     /// original expiry times
     #[arg(long)]
     pub(crate) keep_ttl: bool,
-    /// Skip exactly N revisions, which must be more than the old cluster has used since the backup.
-    /// By default, the clock is used to choose revisions that no watcher has seen
+    /// Advance the revision by exactly N, so that watchers never see a revision twice. N must
+    /// exceed the number of revisions that the old cluster has used since the backup. By default,
+    /// the clock is used to choose revisions that no watcher has seen
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000), value_name = "N")]
     pub(crate) bump_revision: Option<u64>,
     /// Name of the server and of its directory

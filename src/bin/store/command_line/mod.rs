@@ -94,7 +94,7 @@ pub(crate) enum Command {
     Transfer(TransferArgs),
     /// Make other servers the voters, such as the standbys in another region
     Switchover(SwitchoverArgs),
-    /// Reset a cluster time that has run ahead to the time of the servers' clocks
+    /// Reset the cluster's time to the servers' clocks if it has run ahead
     ResetTime(ClusterArgs),
     /// Print a server's log-file: `<index> <key> <value>`
     Log(LogArgs),
@@ -108,11 +108,11 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Copy the keys of a running memcached or Redis into the cluster
     Migrate(MigrateArgs),
-    /// Move keys between the clusters behind a proxy, so that each is on its owner
+    /// Move each key to the cluster where a sharding proxy looks for it
     Rebalance(RebalanceArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),
-    /// Clear the finding about rival clusters that have yielded after a recovery
+    /// Clear the warning about rival clusters that yielded after a recovery
     ClearRivals(ClusterArgs),
     /// Print shell completions for `store` or `client`
     #[command(hide = true)]

@@ -53,13 +53,15 @@ pub(crate) struct UpArgs {
 /// The addresses that a restored server listens on.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AddressArgs {
-    /// IP address for client connections [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for client connections [default: the address of the existing nodes in the data
+    /// directory, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) cip: Option<IpAddr>,
     /// Port for clients (TCP) [default: 7000 + N for srv-N, or the next free one]
     #[arg(long, value_name = "PORT")]
     pub(crate) cport: Option<u16>,
-    /// IP address for traffic between nodes [default: that of the directory's nodes, or 127.0.0.1]
+    /// IP address for traffic between nodes [default: the address of the existing nodes in the data
+    /// directory, or 127.0.0.1]
     #[arg(long, value_parser = values::ip, value_name = "IP")]
     pub(crate) sip: Option<IpAddr>,
     /// Port for traffic between nodes (UDP) [default: 6000 + N for srv-N, or the next free one]
@@ -157,7 +159,8 @@ pub(crate) struct RunArgs {
     /// The configuration file (unless given by --config), the log-file and the keystore-file
     #[arg(num_args = 2..=3, required = true, value_name = "PATH")]
     pub(crate) paths: Vec<PathBuf>,
-    /// The cluster's configuration file or, if all three paths are given, a FILE.toml with options
+    /// The cluster's configuration file. If that file is already given as the first of three paths,
+    /// this names a TOML file with options instead
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// File with the cluster key [default: cluster.key next to the configuration]

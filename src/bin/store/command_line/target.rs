@@ -156,9 +156,13 @@ impl Invocation {
         Ok(())
     }
 
-    /// Describes the hosts that run on this machine, if the command needs nodes, names no data
-    /// directory, and finds no nodes in the default one. If the default one has stopped nodes, it
-    /// describes only a host that has taken over their address, as after a restore.
+    /// Describes the hosts that run on this machine, as a hint for a user who is probably in the
+    /// wrong directory. Returns `None` unless the command needs nodes and the user named neither a
+    /// data directory nor a load balancer.
+    ///
+    /// If the default data directory has no nodes, all running hosts are described. Otherwise, a
+    /// host is described only if it has taken over the address of a stopped load balancer in that
+    /// directory, as happens after a restore.
     pub(crate) fn hosts_elsewhere(&mut self) -> Option<String> {
         let needs_nodes = matches!(
             self.command,
@@ -189,8 +193,9 @@ impl Invocation {
     }
 }
 
-/// Returns the running hosts that serve at the address of a stopped load balancer of the default
-/// data directory. Returns `None` if that directory is unreadable or has no stopped load balancer.
+/// Finds running hosts that have replaced the default data directory: each serves at the client
+/// address of one of that directory's stopped load balancers. Returns `None` if the directory is
+/// unreadable or has no stopped load balancer.
 fn successors_of_default_dir() -> Option<Vec<LocalHost>> {
     let mut stopped = DataDir::at(Path::new(DEFAULT_DIR)).ok()?.load_balancers().ok()?;
     stopped.retain(|(node, _)| node.running().is_none());

@@ -1,5 +1,8 @@
-//! `store clear-rivals`: clears the finding about rival clusters that have yielded to this one.
-//! Rivals arise when a cluster is recovered while part of the original still exists.
+//! `store clear-rivals`: clears the warning that `store status` and `store doctor` show about rival
+//! clusters.
+//!
+//! If `store recover` runs while part of the original cluster still exists, the old and the new
+//! cluster are *rivals*. One of them yields and stops, and the other records that in its settings.
 
 use std::collections::BTreeMap;
 

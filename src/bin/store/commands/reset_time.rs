@@ -1,4 +1,4 @@
-//! `store reset-time`: resets a cluster time that has run ahead to the time of the servers' clocks.
+//! `store reset-time`: resets the cluster's time to the servers' clocks if it has run ahead.
 
 use cluster::control::Order;
 use host::operator::orders;

@@ -219,9 +219,10 @@ impl Restart<'_> {
         Ok(())
     }
 
-    /// Checks whether a server on another host is ready. Hosts need to open only their UDP ports to
-    /// each other, so a server that does not reply over TCP is judged by a report that is newer
-    /// than `before`.
+    /// Checks whether a server on another host is ready. A firewall may block its TCP port, because
+    /// hosts need to open only their UDP ports to each other. If the server does not reply, this
+    /// waits for a fresh cluster status, and checks that the server has reached the commit index
+    /// that the leader had in `before`.
     fn ready_elsewhere(&self, client: SocketAddr, before: &Status) -> Result<(), String> {
         let asked = Instant::now();
         let why = match ready(client) {
@@ -237,8 +238,8 @@ impl Restart<'_> {
         if is_ready { Ok(()) } else { Err(why) }
     }
 
-    /// Polls `look` until it succeeds, fails permanently or times out. The error is the last reason
-    /// for being blocked.
+    /// Polls `check` until it succeeds, fails permanently or times out. The error is the last
+    /// reason for being blocked.
     fn wait(&self, look: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
         let began = Instant::now();
         let timeout = self.args.shared.wait;

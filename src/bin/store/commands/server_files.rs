@@ -34,8 +34,8 @@ pub(super) fn local(path: &Path, instead: &str) -> CommandResult<PathBuf> {
 }
 
 /// Resolves a node name, as in `store log srv-2`, to the node's directory. Any other argument is
-/// returned as a path, and so is a name that exists in the current directory, unless `--dir` is
-/// given.
+/// returned unchanged, as a path. If the name also exists in the current directory, it is treated
+/// as a path unless `--dir` is given.
 pub(super) fn named(argument: &Path, data_dir: &DataDirArgs) -> PathBuf {
     let node = data_dir.dir().join(argument);
     let is_name = argument.to_str().is_some_and(|name| values::node_name(name).is_ok());
@@ -105,9 +105,9 @@ impl Files {
         }
         let name = &self.node.name;
         let first = tail.committed + 1;
-        // A server that has yielded to a rival never starts again, so it will never learn whether
-        // these entries were committed. Include them, because the operator is looking for the
-        // writes that only its cluster had.
+        // This server stopped in favor of a rival cluster after a `store recover`. It never starts
+        // again, so it will never learn whether these entries were committed. Include them, because
+        // the operator is looking for the writes that the surviving cluster lacks.
         if superseded::check(&self.node.dir).is_err() {
             complain!(
                 "store: {name} stopped before it recorded whether the entries from {first} on are \

@@ -42,8 +42,8 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
             return Err(Failure::refused(why));
         }
         UserAction::Remove => (Vec::new(), "is removed, and its connections are closed".to_owned()),
-        // Refuse to copy a password from the auth file into the cluster, where it would keep
-        // working after its line is deleted.
+        // These actions keep the existing password. For a user from the auth file, that would copy
+        // the password into the cluster, where it would keep working after its line is deleted.
         _ if keeps_a_password(args) && !settings.overrides_user(name.as_bytes()) => {
             return Err(Failure::refused(format!(
                 "{name} comes from --auth-file, so change it there: the user's line sets \

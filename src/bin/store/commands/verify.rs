@@ -65,6 +65,8 @@ pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
     }
 }
 
+/// Verifies whatever is at `path`: a bucket or a directory of scheduled backups, a backup file, a
+/// server's directory, or a data directory. Appends the results to `reports`.
 fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     let path = &match super::server_files::place(path)? {
         Location::Folder(path) => path,

@@ -94,7 +94,8 @@ fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<
     Ok(answers.filter_map(|peer| peer.load_balancer().ok()).flat_map(own).collect())
 }
 
-/// Returns the `judged` findings, followed by a summary for each subject that has no finding.
+/// Returns the findings of the cluster's health check (`judged`). For each of the subjects cluster,
+/// version and backups that has no such finding, appends a summary of its state.
 fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
     let (live, all, _) = status.voters();
     let leads = |leader| format!("{leader} leads, and {live} of {all} voters are live");
@@ -108,8 +109,9 @@ fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
     judged.iter().cloned().map(Finding::from).chain(facts).collect()
 }
 
-/// Compares the version of this program with that of the nodes. The result is only listed if all
-/// nodes have the same version.
+/// Compares the version of this program with the first version that a node reports. One node is
+/// enough: if the nodes' versions differ, the health check has its own finding, and the caller
+/// drops this one.
 fn version(status: &Status) -> Option<Finding> {
     let live = status.servers.values().filter(|server| server.state.is_live());
     let servers = live.filter_map(|server| Some(&server.said.as_ref()?.version));
@@ -141,7 +143,9 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Computes the offset from a node's `stats`, which were requested at `sent_ms` and received at
-    /// `answered_ms` by this machine's clock.
+    /// `answered_ms` by this machine's clock. The node's time is truncated to seconds, and was read
+    /// at some point between those two moments. The result is the smallest offset that is
+    /// consistent with that.
     pub(super) fn of(stats: &[(String, String)], sent_ms: u64, answered_ms: u64) -> Clock {
         let number = |wanted: &str| {
             let found = stats.iter().find(|(name, _)| name == wanted);

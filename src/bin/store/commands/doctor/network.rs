@@ -200,8 +200,9 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
     targets
 }
 
-/// Returns whether `lb` is the former address of a host. Servers still remember such an address,
-/// but every current host has a member, and no member has this IP address.
+/// Returns whether `lb` is an address that a host no longer has, but that servers still remember.
+/// Every host runs a server as well as a load balancer. If no member of the cluster has this IP
+/// address, no current host has it either.
 fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> bool {
     let is_unused = |status: &Status| {
         status.servers.values().all(|it| it.peer.ip() != lb.ip() || it.vote == Some(Vote::Removed))
@@ -247,6 +248,8 @@ async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
     Ok((took, Clock::of(&stats, sent_ms, unix_ms())))
 }
 
+/// Grades the results of probing a node. A failed probe is a problem, and a round trip that is slow
+/// compared with the election timeout is a hint.
 fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Duration) -> Finding {
     let shown = |time: &Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
     let mut ways = Vec::new();

@@ -43,8 +43,8 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     conclude(&copied.map_err(|error| failure(&name, error, STAY))?)
 }
 
-/// Returns the directives for reading an AOF. Without `--rename-command`, it uses the renamed
-/// commands of the `store redis-server` in the data directory.
+/// Returns the directives for reading an AOF. If `--rename-command` is not given, the command
+/// renames are taken from the `store redis-server` that uses the data directory.
 fn layout(args: &MigrateArgs) -> Layout {
     let mut rename_command = Vec::from_iter(
         args.renames().map(|[old, new]| format!("{old} {new}").to_ascii_lowercase()),

@@ -23,7 +23,8 @@ use crate::command_line::{Memcached, MigrateArgs};
 /// The pause between two copy passes.
 const COPY_EVERY: Duration = Duration::from_millis(200);
 
-/// The interval between checks that the cluster still records that the clients have switched.
+/// After the switch, the cluster stores a record that the clients have switched. This is the
+/// interval between checks that the record still exists.
 const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(

@@ -1,9 +1,11 @@
-//! Decides when a deleted pod may stop.
+//! Decides when a deleted pod may stop. Each check of the cluster yields a `Verdict`, and the pod
+//! stops once a verdict that allows it has lasted long enough.
 
 use std::time::Duration;
 
-/// How long [`Verdict::Spare`] must last. Hooks that start at about the same time discover each
-/// other within this time, and a server that has just died no longer counts as ready after it.
+/// How long [`Verdict::Spare`] must last before the pod stops. The delay lets hooks that start at
+/// about the same time discover each other. It also ensures that a server that has just died is no
+/// longer counted as ready.
 const SPARE_FOR: Duration = Duration::from_secs(2);
 
 /// How long [`Verdict::Outage`] must last, so that an election is not mistaken for an outage.

@@ -12,8 +12,9 @@ use host::output::CommandResult;
 use super::decision::{Group, Peer};
 use super::presence::Presence;
 
-/// The node that this pod runs. If the pod has a server and a load balancer, it is the server,
-/// because each other voter's pod then has a load balancer, too.
+/// The node that this pod runs. If the pod has both a server and a load balancer, only the server
+/// is considered. The other voters' pods then have load balancers too, so a load balancer remains
+/// whenever enough voters do.
 pub(super) struct OwnNode {
     pub(super) name: String,
     /// The IP address of the node's client port.
@@ -63,7 +64,8 @@ impl OwnNode {
         }));
         let own = status.servers.get(&self.name).filter(|server| is_voter(server));
         let (_, voters, majority) = status.voters();
-        // One or two voters can never spare a server. Waiting helps only if a third one is expected.
+        // With only one or two voters, stopping any of them loses the majority, so waiting would
+        // not help. The exception is a cluster of two that expects a third voter.
         let is_redundant = voters > 2 || (voters == 2 && status.wanted_voters > Some(2));
         Group {
             is_own_ready: own.is_some_and(|server| is_ready(server, committed)),
@@ -93,8 +95,8 @@ impl OwnNode {
 }
 
 /// Returns whether a server would pass its readiness probe. A network policy may block the server's
-/// client port, so a server that does not reply counts as ready if its report shows the `committed`
-/// entries.
+/// client port. If the server does not reply there, its report in the cluster's status is used
+/// instead: it is ready if it has caught up to the index `committed`.
 fn is_ready(server: &Server, committed: Option<u64>) -> bool {
     if !server.state.is_live() {
         return false;

@@ -70,8 +70,9 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
         Remains::ask(&data_dir, &survivor, lost)?.check()?;
     }
     let lbs = stopped_load_balancers(&data_dir)?;
-    // A server whose cluster has yielded to a rival gets an unrelated cluster id, so that it cannot
-    // stop that rival.
+    // Normally the new id marks the cluster as the successor of the lost one, so that remaining old
+    // members stop when they meet it. But if this server has already yielded to another recovered
+    // cluster (a rival), a successor id could stop that rival. Use an unrelated id then.
     let cluster = match superseded::check(&dir) {
         Ok(()) => lost.successor(rand::random()),
         Err(_) => ClusterId(rand::random()),

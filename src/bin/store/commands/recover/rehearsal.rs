@@ -1,8 +1,9 @@
 //! `store recover --rehearse`: recovers a copy of a server into a new data directory.
 //!
 //! The copy is isolated from the original: it has an unrelated id and its own key, and knows
-//! neither the other nodes' addresses nor the backup location. It listens on loopback, because
-//! clients may list this host among their sentinels.
+//! neither the other nodes' addresses nor the backup location. It listens only on loopback.
+//! Production clients may have this host in their list of Redis sentinels, and must not reach the
+//! copy.
 
 use std::path::Path;
 

@@ -1,9 +1,10 @@
-//! Finds the nodes that still answer in a cluster that the operator believes to be lost.
+//! Surveys a cluster that the operator believes to be lost, to find the nodes that still reply.
 //!
-//! The survey uses the links between nodes, as a firewall between regions may pass nothing else. It
-//! begins with the members and load balancers that the data directory knows, and follows the
-//! addresses that they name. That is needed because a server that is still copying the data knows
-//! no members, and one that was offline does not know the newest ones.
+//! The survey uses the ports for traffic between nodes, because a firewall between regions may
+//! block all others. It begins with the members and load balancers that the data directory knows,
+//! and then also queries every address in their replies. The local list alone may be incomplete: a
+//! server that is still copying the data knows no members, and one that was offline does not know
+//! the newest ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -127,7 +128,9 @@ impl<'a> Remains<'a> {
     }
 
     /// Queries the `next` addresses and, transitively, all addresses that their replies name.
-    /// Returns those that replied with a `Claim` for the lost cluster or one of its rivals.
+    /// Returns the addresses of the servers that replied with a `Claim`, which describes their
+    /// cluster, leader and log. Only servers of the lost cluster, or of a cluster related to it by
+    /// a recovery, are included.
     async fn survey(
         &mut self,
         mut next: Vec<SocketAddr>,
@@ -207,8 +210,9 @@ impl Receive for Answers {
     }
 }
 
-/// Surveys one node. A node of an earlier release is asked for the settings instead, which reveals
-/// a leader because only a leader answers that request.
+/// Surveys one node. Earlier releases do not understand a survey, so such a node is asked for the
+/// cluster's settings instead. Only a leader can answer that request, so success shows that a
+/// leader exists.
 async fn ask(
     address: SocketAddr,
     key: Result<ClusterKey, String>,

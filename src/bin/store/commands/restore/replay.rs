@@ -1,8 +1,9 @@
 //! Applies a log during a restore, and verifies that the result is the requested state.
 //!
-//! A restore succeeds only if it can prove that. With `--until TIME`, it must have seen a later
-//! entry, or know that no entry was written before that time. Without `--until`, it must have
-//! reached the last entry that it knows of. Otherwise it fails, unless `--allow-older` is given.
+//! A restore succeeds only if it can prove that no requested entry is missing. With `--until TIME`,
+//! it must have seen an entry from after that time, or know that nothing was written between its
+//! last entry and that time. Without `--until`, it must have reached the last entry that it knows
+//! of. Otherwise it fails, unless `--allow-older` is given.
 
 use std::path::Path;
 
@@ -143,16 +144,16 @@ pub(super) fn of_server(
     let end = files.last_entry(args.uncommitted);
     let archive = LogArchive::open_up_to(&files.log, end).map_err(anyhow::Error::from)?;
     let (first, last) = archive.range();
-    // Skip the check for a log that begins after the backup's last entry, as the log of a cluster
-    // restored from this backup does.
+    // Skip the check if the log begins after the backup's last entry. A cluster that was restored
+    // from this backup has such a log: its id differs, but its entries do continue the backup.
     if !args.allow_other_log && first <= state.meta.index {
         reject_foreign_log(state, cluster, &files)?;
     }
     let until = within(args.until, state, last);
     let replayed = restore::replay_archive(state, &archive, &files.log, until)?;
     say!("{replayed} entries from {} were applied on top.", files.log.display());
-    // Damage in the archive lies before the applied entries and does not matter. Damage elsewhere
-    // may hide later entries.
+    // The `archive` subdirectory holds old segments. Damage there precedes the entries that were
+    // applied, so it does not matter. Damage elsewhere may hide later entries.
     let damage = archive
         .damage()
         .iter()

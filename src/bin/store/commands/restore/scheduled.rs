@@ -1,12 +1,10 @@
 //! `store restore --from`: chooses the cluster and the backup among the scheduled backups.
 //!
-//! If a newer backup exists but cannot be used, the outcome depends on the reason:
+//! A newer backup than the chosen one may exist but be unusable. That is harmless if replaying the
+//! log reaches that backup's state anyway. Otherwise, the outcome depends on the reason:
 //!
-//! | the newer backup | the restore |
-//! | --- | --- |
-//! | cannot be read, or was written by a newer release | fails |
-//! | is damaged | fails, unless `--allow-older` is given |
-//! | is either, but the log leads to the same state | succeeds |
+//! - If the backup cannot be read, or was written by a newer release, the restore fails.
+//! - If the backup is damaged, the restore fails unless `--allow-older` is given.
 
 use std::path::Path;
 

@@ -333,9 +333,12 @@ struct Row<'a> {
     before: Option<(&'a Said, f64)>,
 }
 
-/// A column of the server table. Only `--wide` shows columns with `is_wide`, `is_right` aligns to
-/// the right, and `cell` computes the text for a server. A column with `is_rate` is titled `NAME/S`
-/// when it shows a rate.
+/// A column of the server table.
+///
+/// - `is_wide`: the column is shown only with `--wide`.
+/// - `is_right`: the column is aligned to the right.
+/// - `is_rate`: the column is titled `NAME/S` when it shows a rate.
+/// - `cell`: computes the text for a server.
 struct Column {
     name: &'static str,
     is_wide: bool,

@@ -76,8 +76,9 @@ struct Client {
 }
 
 impl Client {
-    /// Derives the arguments from the port's access files. `has_users` covers users that the
-    /// cluster stores itself. An option is omitted if its environment variable is set.
+    /// Derives the arguments from the port's access files. `has_users` is true if the cluster
+    /// stores users itself, rather than reading them from a file. An option is omitted if its
+    /// environment variable is set.
     fn of(files: &AccessFiles, has_users: bool) -> Client {
         let is_set = |variable| std::env::var_os(variable).is_some();
         let mut client =

@@ -1,8 +1,9 @@
 //! Computes the owner of a key as Envoy's Redis proxy does with `lb_policy: MAGLEV`.
 //!
-//! Each endpoint ranks the slots of a lookup table in an order derived from its `hash_key`. The
-//! endpoints take turns claiming their next free slot. A key belongs to the owner of the slot that
-//! its hash selects. `tests/shipping/scaling/envoy.rs` compares the result with Envoy itself.
+//! Each endpoint has its own order of preference over the slots of a lookup table, derived from its
+//! `hash_key`. The endpoints take turns claiming their most preferred free slot, until the table is
+//! full. A key's hash selects a slot, and the key belongs to the endpoint that claimed that slot.
+//! `tests/shipping/scaling/envoy.rs` compares the result with Envoy itself.
 
 use xxhash_rust::xxh64::xxh64;
 

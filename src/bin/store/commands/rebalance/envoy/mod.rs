@@ -57,6 +57,8 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
     Ok(Sharding { shards, databases: vec![0], owner })
 }
 
+/// Checks that the ring `cluster` uses only supported settings, and returns its Maglev lookup table
+/// and its shards.
 fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard>), String> {
     if let Some(field) = cluster.other_field(&RING_FIELDS) {
         return Err(format!(
@@ -86,8 +88,8 @@ fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard
         }
         let shard = shard(resources, entry)?;
         let hash_key = entry.at("metadata/filter_metadata/envoy.lb/hash_key").text();
-        // Envoy sends a command that is meant for all shards to the owners of the first slots, so
-        // endpoint N must own slot N.
+        // To send a command such as FLUSHALL to all N shards, Envoy sends it to the owners of the
+        // first N slots. That reaches every shard only if each endpoint owns one of those slots.
         let Some(hash_key) = hash_key.filter(|it| maglev::first_slot(it) == slot) else {
             let name = shard.name.escape_debug().to_string();
             return Err(format!(

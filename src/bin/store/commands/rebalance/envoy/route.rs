@@ -1,8 +1,10 @@
-//! Follows a key from a client's listener through Envoy's Redis proxies to the ring.
+//! Follows a key from a client's listener through Envoy's Redis proxies to the *ring*, the Envoy
+//! cluster whose endpoints are the shards.
 //!
 //! The shipped configuration chains three proxies in order to refuse transactions. The first adds a
 //! prefix to each key, and the second removes it. A chain is accepted only if the key reaches the
-//! ring unchanged, because the owners would otherwise differ from those that are computed here.
+//! ring unchanged. Otherwise Envoy would hash a different key than this command does, and choose a
+//! different owner.
 
 use std::iter::successors;
 
@@ -72,8 +74,8 @@ fn next_listener<'a>(resources: Node<'a>, proxy: Node<'a>) -> Option<Node<'a>> {
     filters(listener, REDIS_PROXY).next().map(|_| listener)
 }
 
-/// Checks that every key that is not rejected passes through the entire chain and leaves it
-/// unchanged.
+/// Checks that the proxies in `chain` do not alter or divert keys. A proxy may reject a key, but
+/// any other key must pass through the entire chain and come out unchanged.
 fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(), String> {
     let mut added_prefix = None;
     for proxy in chain {
