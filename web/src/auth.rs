@@ -94,11 +94,11 @@ pub(crate) async fn demand_token(
     let refuse = |why: &'static str| {
         (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], why).into_response()
     };
-    let Some(told) = bearer(request.headers()) else {
+    let Some(given_token) = bearer(request.headers()) else {
         return refuse("This needs the token: Authorization: Bearer TOKEN\n");
     };
     match token.read() {
-        Ok(right) if right.as_ref() == digest(&SHA256, told).as_ref() => next.run(request).await,
+        Ok(right) if right.as_ref() == digest(&SHA256, given_token).as_ref() => next.run(request).await,
         Ok(_) => {
             token.note_wrong(from);
             tokio::time::sleep(PENALTY).await;

@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// Reports the start and the state of `node` until the future is dropped. Returns immediately if
 /// there is no supervisor.
 pub async fn report_start(node: Node) {
-    let mut told = String::new();
+    let mut last_status = String::new();
     let mut start = Start::default();
     while systemd::listens() {
         let (needs, status) = match node.ready().await {
@@ -44,10 +44,10 @@ pub async fn report_start(node: Node) {
         systemd::set_stuck(needs == Some(Needs::Operator));
         if systemd::waits() && start.is_complete(Instant::now(), needs) {
             systemd::started(&status);
-            told = status;
-        } else if status != told {
+            last_status = status;
+        } else if status != last_status {
             systemd::status(&status);
-            told = status;
+            last_status = status;
         }
         tokio::time::sleep(if systemd::waits() { POLL_AT_START } else { POLL }).await;
     }

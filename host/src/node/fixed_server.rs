@@ -69,8 +69,8 @@ pub fn serve_member(
         ..configs::server(options, &node.name, &node.dir, key_file)
     };
     let node = node.clone();
-    let told = spawn_printer();
-    let tell = move |line: String| drop(told.try_send(line));
+    let line_channel = spawn_printer();
+    let tell = move |line: String| drop(line_channel.try_send(line));
     let progress = Arc::new(move |progress: Progress| match progress {
         Progress::Serving { client, peer, .. } => {
             auto_restart::serves(&node);
@@ -111,9 +111,9 @@ pub fn serve_member(
 /// Spawns a thread that prints the lines sent to the returned channel. The server must not print
 /// them itself, because a terminal or a pipe may block.
 fn spawn_printer() -> SyncSender<String> {
-    let (lines, told) = sync_channel(MAX_QUEUED_LINES);
+    let (lines, line_channel) = sync_channel(MAX_QUEUED_LINES);
     // If the thread cannot be spawned, the lines are dropped.
-    spawn_without_signals("progress", move || told.iter().for_each(|line: String| say!("{line}")));
+    spawn_without_signals("progress", move || line_channel.iter().for_each(|line: String| say!("{line}")));
     lines
 }
 

@@ -203,7 +203,7 @@ fn introduce_to_each(
 /// until that succeeds: the others may be down for now, and their names may not resolve.
 fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAddr, own: IpAddr) {
     loop {
-        let told = others(join, node, data_dir, own).and_then(|mut others| {
+        let introduction = others(join, node, data_dir, own).and_then(|mut others| {
             // Hosts may share one configuration, so the list may include this load balancer.
             others.retain(|other| *other != server);
             if others.is_empty() {
@@ -212,7 +212,7 @@ fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAdd
             let servers = orders::introduce(data_dir, server, &others)?;
             Ok(Some((servers, others)))
         });
-        match told {
+        match introduction {
             Ok(None) => return,
             Ok(Some((servers, others))) => {
                 info!(servers, "introduced to the servers");

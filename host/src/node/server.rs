@@ -212,9 +212,9 @@ pub(super) fn serve(
     };
     // Progress is recorded on its own thread, so that heartbeats do not wait for a slow disk.
     let (steps, next) = mpsc::channel();
-    let telling = std::thread::spawn(move || {
+    let progress_thread = std::thread::spawn(move || {
         while let Ok(Some(progress)) = next.recv() {
-            recorder.note(&progress);
+            recorder.record_progress(&progress);
             recorder.placement.announce(Announcement::Server { progress });
         }
     });
@@ -237,7 +237,7 @@ pub(super) fn serve(
     };
     // Report all progress before the reason for the exit.
     let _ = end.send(None);
-    let _ = telling.join();
+    let _ = progress_thread.join();
     Ok(ended?)
 }
 
@@ -259,7 +259,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    fn note(&mut self, progress: &Progress) {
+    fn record_progress(&mut self, progress: &Progress) {
         match progress {
             Progress::Serving { client, peer, format, .. } => {
                 // `Serving` is reported again once a cluster has accepted the server.
@@ -376,23 +376,23 @@ mod tests {
         let registered = Progress::Registered { lb: lb(), waiting_for: None };
         // A new server claims its ports at once.
         let mut first = recorder(&node, false);
-        first.note(&serving(1));
+        first.record_progress(&serving(1));
         assert_eq!(recorded(&node), Some((1, false)));
-        first.note(&registered);
+        first.record_progress(&registered);
         assert_eq!(recorded(&node), Some((1, true)));
         // A restart does not change the record until the server is accepted again.
         let mut second = recorder(&node, true);
-        second.note(&serving(2));
+        second.record_progress(&serving(2));
         let why = "another key".to_owned();
-        second.note(&Progress::NotRegistered { lb: lb(), refuses: true, why });
+        second.record_progress(&Progress::NotRegistered { lb: lb(), refuses: true, why });
         assert_eq!(recorded(&node), Some((1, true)));
-        second.note(&registered);
-        second.note(&serving(2));
+        second.record_progress(&registered);
+        second.record_progress(&serving(2));
         assert_eq!(recorded(&node), Some((2, true)));
         // Without a load balancer, acceptance by the server's peers is enough.
         let mut third = recorder(&node, true);
-        third.note(&serving(3));
-        third.note(&Progress::Voter {
+        third.record_progress(&serving(3));
+        third.record_progress(&Progress::Voter {
             id: ServerId(1),
             role: Role::Leader,
             replaces: vec![],

@@ -80,13 +80,13 @@ fn joined(data_dir: &DataDir, is_chosen: fn(&Node) -> bool) -> CommandResult<Vec
 }
 
 /// Dials the load balancers at the peer addresses `peers`, and returns the client addresses of the
-/// first `most` that reply.
+/// first `limit` that reply.
 pub(super) fn client_addresses(
     data_dir: &DataDir,
     peers: &[SocketAddr],
-    most: usize,
+    limit: usize,
 ) -> Vec<SocketAddr> {
-    dial_all(data_dir, peers, most).into_iter().filter_map(|(_, client)| client).collect()
+    dial_all(data_dir, peers, limit).into_iter().filter_map(|(_, client)| client).collect()
 }
 
 /// Dials all `peers`, and returns the addresses at which a load balancer replies.
@@ -95,11 +95,11 @@ pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketA
 }
 
 /// Dials all `peers` concurrently, and returns those that reply, each with its client address if
-/// this host can use it. Stops once it has `most` client addresses.
+/// this host can use it. Stops once it has `limit` client addresses.
 fn dial_all(
     data_dir: &DataDir,
     peers: &[SocketAddr],
-    most: usize,
+    limit: usize,
 ) -> Vec<(SocketAddr, Option<SocketAddr>)> {
     let Ok(key) = ClusterKey::read(&data_dir.key_file()) else { return Vec::new() };
     let ask = async |peer, key| {
@@ -111,7 +111,7 @@ fn dial_all(
     let found = query::wait_for(async {
         let mut asked: JoinSet<_> = peers.iter().map(|peer| ask(*peer, key.clone())).collect();
         let mut found: Vec<(_, Option<SocketAddr>)> = Vec::new();
-        while found.iter().filter_map(|(_, client)| *client).count() < most
+        while found.iter().filter_map(|(_, client)| *client).count() < limit
             && let Some(answer) = asked.join_next().await
         {
             found.extend(answer.ok().flatten());

@@ -125,7 +125,7 @@ pub struct OrderChannel {
     /// The deadline after which the order is no longer retried.
     pub until: Instant,
     /// The reasons for waiting that have already been printed.
-    told: Vec<String>,
+    printed_reasons: Vec<String>,
 }
 
 struct Answers(mpsc::UnboundedSender<OrderOutcome>);
@@ -167,7 +167,7 @@ impl OrderChannel {
         let (sender, answers) = mpsc::unbounded_channel();
         link.start(std::sync::Arc::new(Answers(sender)));
         let until = Instant::now() + TIMEOUT;
-        OrderChannel { endpoint, link, answers, until, told: Vec::new() }
+        OrderChannel { endpoint, link, answers, until, printed_reasons: Vec::new() }
     }
 
     /// Runs `give` with this channel, and then closes the link.
@@ -194,7 +194,7 @@ impl OrderChannel {
         tokio::select! {
             answer = timeout_at(self.until, self.answers.recv()) => match answer {
                 Ok(Some(answer)) => Ok(answer),
-                _ => Err(timeout_failure(self.told.last().map_or("no answer came", String::as_str))),
+                _ => Err(timeout_failure(self.printed_reasons.last().map_or("no answer came", String::as_str))),
             },
             why = self.link.closed() => Err(lost(why)),
         }
@@ -207,8 +207,8 @@ impl OrderChannel {
             return Err(timeout_failure(why));
         }
         let left = self.until.saturating_duration_since(Instant::now());
-        if !self.told.iter().any(|told| told == why) && left + NOTICE_AFTER < TIMEOUT {
-            self.told.push(why.to_owned());
+        if !self.printed_reasons.iter().any(|reason| reason == why) && left + NOTICE_AFTER < TIMEOUT {
+            self.printed_reasons.push(why.to_owned());
             complain!("store: {why}; waiting up to {} s", left.as_secs() + 1);
         }
         sleep(RETRY_AFTER).await;

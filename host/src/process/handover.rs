@@ -84,9 +84,9 @@ fn keep(listener: &UnixListener) -> io::Result<()> {
     let mut kept = Vec::new();
     loop {
         let (mut node, _) = listener.accept()?;
-        let mut wish = [0];
-        node.read_exact(&mut wish)?;
-        match wish {
+        let mut request = [0];
+        node.read_exact(&mut request)?;
+        match request {
             [GIVES] => kept.extend(std::iter::from_fn(|| receive(&node).ok().flatten())),
             _ => send_all(&node, std::mem::take(&mut kept))?,
         }
@@ -150,13 +150,13 @@ pub fn finish(dir: &Path) {
     }
 }
 
-fn call_keeper(dir: &Path, wish: u8) -> Option<UnixStream> {
+fn call_keeper(dir: &Path, request: u8) -> Option<UnixStream> {
     let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
     keeper
         .set_read_timeout(Some(KEEPER_TIMEOUT))
         .and(keeper.set_write_timeout(Some(KEEPER_TIMEOUT)))
         .ok()?;
-    keeper.write_all(&[wish]).ok().map(|()| keeper)
+    keeper.write_all(&[request]).ok().map(|()| keeper)
 }
 
 /// Calls `open` with the path of the keeper's socket. A socket path is limited to about 100 bytes,

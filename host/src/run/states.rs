@@ -221,11 +221,11 @@ impl<'a> Host<'a> {
                 });
                 return Ok(State::Locating);
             }
-            let looked = self.watchdog.look();
-            if let Some(failure) = looked.as_ref().err().filter(|_| looked != last) {
+            let check_result = self.watchdog.look();
+            if let Some(failure) = check_result.as_ref().err().filter(|_| check_result != last) {
                 error!("cannot start dead nodes: {failure}");
             }
-            last = looked;
+            last = check_result;
             let asked = Instant::now();
             if state == State::Joining
                 && let Some(client) =

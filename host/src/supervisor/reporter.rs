@@ -94,13 +94,13 @@ impl Reporter {
 pub(super) struct Bar {
     bar: Option<ProgressBar>,
     reporter: Reporter,
-    said: Option<Instant>,
+    last_printed_at: Option<Instant>,
 }
 
 impl Bar {
     pub(super) fn new(reporter: Reporter) -> Self {
         let drawn = reporter == Reporter::Text && stderr().is_terminal();
-        Bar { bar: drawn.then(bar), reporter, said: None }
+        Bar { bar: drawn.then(bar), reporter, last_printed_at: None }
     }
 
     /// Shows how much of the snapshot, or of the entries after it, has arrived.
@@ -120,8 +120,8 @@ impl Bar {
         if let Some(bar) = &self.bar {
             bar.update(|state| state.set_pos(permille));
             bar.set_message(format!("{name} is fetching {what}"));
-        } else if self.said.is_none_or(|said| said.elapsed() >= LINE_INTERVAL) {
-            self.said = Some(Instant::now());
+        } else if self.last_printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
+            self.last_printed_at = Some(Instant::now());
             self.reporter.tell(&format!("{name} is fetching {what}, {} %.", permille / 10));
         }
     }

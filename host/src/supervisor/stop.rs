@@ -129,7 +129,7 @@ pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
 /// only those are left.
 fn wait(mut left: Vec<Process>) -> CommandResult {
     let began = Instant::now();
-    let mut told = false;
+    let mut has_reported_wait = false;
     loop {
         for Process { node, pid, is_orphan } in left.extract_if(.., |process| !process.runs()) {
             let deleted = if is_orphan { " Its directory was deleted before." } else { "" };
@@ -143,7 +143,7 @@ fn wait(mut left: Vec<Process>) -> CommandResult {
             let each = left.iter().map(|process| process.why_not_ended(waited));
             return Err(Failure::unreachable(each.collect::<Vec<_>>().join("\n")));
         }
-        if waited > MOMENT && !std::mem::replace(&mut told, true) {
+        if waited > MOMENT && !std::mem::replace(&mut has_reported_wait, true) {
             let each = left.iter().map(|it| format!("{} (pid {})", it.node.name, it.pid));
             let each = each.collect::<Vec<_>>().join(", ");
             let seconds = TIMEOUT.as_secs();

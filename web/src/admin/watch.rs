@@ -230,8 +230,8 @@ mod tests {
             [STANDARD.encode("a2"), null],
             [STANDARD.encode("a3"), { "ttl_ms": -1 }],
         ]);
-        let told = json!({ "cleared": ["YWI="], "keys": keys, "item_changed": false });
-        assert_eq!(changes.into_json(), told);
+        let expected = json!({ "cleared": ["YWI="], "keys": keys, "item_changed": false });
+        assert_eq!(changes.into_json(), expected);
     }
 
     #[test]
@@ -258,8 +258,8 @@ mod tests {
         }
         let keys =
             json!([[STANDARD.encode("ax1"), { "type": "list", "bytes": null, "ttl_ms": -1 }]]);
-        let told = json!({ "cleared": ["YQ=="], "keys": keys, "item_changed": true });
-        assert_eq!(changes.into_json(), told);
+        let expected = json!({ "cleared": ["YQ=="], "keys": keys, "item_changed": true });
+        assert_eq!(changes.into_json(), expected);
     }
 
     #[test]

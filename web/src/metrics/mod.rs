@@ -239,8 +239,8 @@ fn servers(status: &Status, text: &mut Exposition) {
     text.each("store_lb_standby_lag_seconds", Type::Gauge, help, seconds);
     let bytes = lags.map(|(labels, lag)| (labels, lag.bytes));
     text.each("store_lb_standby_lag_bytes", Type::Gauge, "Bytes that the standby lacks.", bytes);
-    type Told = fn(&Said) -> u64;
-    let of_report: [(&str, Type, &str, Told); 10] = [
+    type FromReport = fn(&Said) -> u64;
+    let of_report: [(&str, Type, &str, FromReport); 10] = [
         ("store_lb_server_term", Type::Gauge, "The server's Raft term.", |said| said.term),
         (
             "store_lb_server_lag_entries",

@@ -28,7 +28,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let began = Instant::now();
     let mut lock = None;
     let mut ended = had_foreground;
-    let mut told = false;
+    let mut has_reported_wait = false;
     loop {
         // Make the last pass while holding the command lock, so that no other command can start a
         // node afterwards.
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         }
         lock = CommandLock::try_take(&data_dir)?;
         if lock.is_none() {
-            if began.elapsed() > MOMENT && !std::mem::replace(&mut told, true) {
+            if began.elapsed() > MOMENT && !std::mem::replace(&mut has_reported_wait, true) {
                 complain!("store: {}", CommandLock::whose(&data_dir));
             }
             std::thread::sleep(POLL);

@@ -139,9 +139,9 @@ struct Restart<'a> {
 
 /// The reason why the command cannot proceed.
 enum Blocked {
-    ForNow(String),
+    Temporarily(String),
     /// The condition is permanent, so waiting does not help.
-    ForGood(String),
+    Permanently(String),
 }
 
 impl Restart<'_> {
@@ -207,7 +207,7 @@ impl Restart<'_> {
 
     /// Checks that a majority of the voters is ready without this server.
     fn can_spare(&self, checked: &CheckedNode) -> Result<(), Blocked> {
-        let status = self.status().map_err(Blocked::ForNow)?;
+        let status = self.status().map_err(Blocked::Temporarily)?;
         let own_ip = checked.settings.client().ip();
         majority_without(&status, checked.settings.peer(), |client| match client.ip() == own_ip {
             true => ready(client),
@@ -240,17 +240,17 @@ impl Restart<'_> {
 
     /// Polls `check` until it succeeds, fails permanently or times out. The error is the last
     /// reason for being blocked.
-    fn wait(&self, look: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
+    fn wait(&self, check: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
         let began = Instant::now();
         let timeout = self.args.shared.wait;
-        let mut told = false;
+        let mut has_reported_wait = false;
         loop {
-            let why = match look() {
+            let why = match check() {
                 Ok(()) => return Ok(()),
-                Err(Blocked::ForNow(why)) if began.elapsed() < timeout => why,
-                Err(Blocked::ForNow(why) | Blocked::ForGood(why)) => return Err(why),
+                Err(Blocked::Temporarily(why)) if began.elapsed() < timeout => why,
+                Err(Blocked::Temporarily(why) | Blocked::Permanently(why)) => return Err(why),
             };
-            if began.elapsed() > NOTICE_AFTER && !std::mem::replace(&mut told, true) {
+            if began.elapsed() > NOTICE_AFTER && !std::mem::replace(&mut has_reported_wait, true) {
                 complain!("store: {why}; waiting up to {} s", timeout.as_secs());
             }
             std::thread::sleep(POLL);
@@ -268,14 +268,14 @@ fn ready(client: SocketAddr) -> Result<(), String> {
 /// file may have changed it.
 fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
     if checked.node.running().is_none() {
-        return Err(Blocked::ForGood("it has exited".to_owned()));
+        return Err(Blocked::Permanently("it has exited".to_owned()));
     }
     let client = checked.node.readable_settings().as_ref().unwrap_or(&checked.settings).client();
     if !checked.is_lb() {
-        return ready(client).map_err(Blocked::ForNow);
+        return ready(client).map_err(Blocked::Temporarily);
     }
-    let status = query::status(&[client]).map_err(Blocked::ForNow)?;
-    readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
+    let status = query::status(&[client]).map_err(Blocked::Temporarily)?;
+    readiness::balancer(&status).map_err(|not| Blocked::Temporarily(not.why))
 }
 
 /// Checks that the ready voters form a majority without the server at `peer`.
@@ -288,10 +288,10 @@ fn majority_without(
     let all = status.servers.iter().filter(|(_, server)| server.vote == Some(Vote::Voter));
     let others: Vec<_> = all.filter(|(_, server)| server.peer != peer).collect();
     if voters == 0 {
-        return Err(Blocked::ForNow("the cluster's members are not known".to_owned()));
+        return Err(Blocked::Temporarily("the cluster's members are not known".to_owned()));
     }
     if others.len() < needed {
-        return Err(Blocked::ForGood(match voters {
+        return Err(Blocked::Permanently(match voters {
             1 => "it is the only voter".to_owned(),
             _ => format!("a cluster of {voters} voters has no majority without it"),
         }));
@@ -302,7 +302,7 @@ fn majority_without(
     let not_ready: Vec<_> = not_ready.collect();
     match others.len() - not_ready.len() >= needed {
         true => Ok(()),
-        false => Err(Blocked::ForNow(format!(
+        false => Err(Blocked::Temporarily(format!(
             "the cluster would have no majority without it, as {}",
             not_ready.join(" and ")
         ))),
@@ -339,8 +339,8 @@ mod tests {
         };
         match majority_without(&status, at(1), ready) {
             Ok(()) => "now",
-            Err(Blocked::ForNow(_)) => "later",
-            Err(Blocked::ForGood(_)) => "never",
+            Err(Blocked::Temporarily(_)) => "later",
+            Err(Blocked::Permanently(_)) => "never",
         }
     }
 

@@ -13,7 +13,7 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
     let to = args.servers.iter().flat_map(|list| list.split(',')).map(orders::ordered).collect();
     let order = Order::Switchover { to, force: args.force };
     let began = Instant::now();
-    let mut told: Vec<String> = Vec::new();
+    let mut printed_states: Vec<String> = Vec::new();
     loop {
         // True while the last reply reported progress. If the link is then lost, the command
         // reconnects.
@@ -37,9 +37,9 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
                         args.timeout.as_secs()
                     )));
                 }
-                if !told.contains(&state) {
+                if !printed_states.contains(&state) {
                     complain!("store: {state}");
-                    told.push(state);
+                    printed_states.push(state);
                 }
                 may_resume = true;
                 tokio::time::sleep(RETRY_AFTER).await;

@@ -33,7 +33,7 @@ struct Report {
 pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
     let mut reports = Vec::new();
     for path in &args.paths {
-        look(&super::server_files::named(path, &args.data_dir), &mut reports)?;
+        verify_path(&super::server_files::named(path, &args.data_dir), &mut reports)?;
     }
     let findings = reports.iter().flat_map(|report| &report.findings);
     let bad = findings.filter(|finding| finding.health != Health::Well);
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
 
 /// Verifies whatever is at `path`: a bucket or a directory of scheduled backups, a backup file, a
 /// server's directory, or a data directory. Appends the results to `reports`.
-fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
+fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     let path = &match super::server_files::place(path)? {
         Location::Folder(path) => path,
         bucket @ Location::Bucket { .. } => {
@@ -103,7 +103,7 @@ fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     if reports.len() == before {
         let inner = data_folder(path.clone());
         if inner != *path {
-            return look(&inner, reports);
+            return verify_path(&inner, reports);
         }
         return Err(Failure::usage(format!(
             "{shown} holds no server and no scheduled backup: give a server's directory, a data directory \

@@ -163,11 +163,11 @@ impl Running {
     pub(super) fn start(lb: SocketAddr) -> Running {
         say!("{PRODUCERS} producers push jobs to {KEY}, and {WORKERS} workers wait in BRPOP.");
         let is_over = Arc::<AtomicBool>::default();
-        let told = Arc::clone(&is_over);
+        let stop_flag = Arc::clone(&is_over);
         let failed =
             move |error| Failure::unreachable(format!("the demo's queue ends at {lb}: {error}"));
         let thread =
-            std::thread::spawn(move || query::wait_for(run_queue(lb, told))?.map_err(failed));
+            std::thread::spawn(move || query::wait_for(run_queue(lb, stop_flag))?.map_err(failed));
         Running { is_over, thread }
     }
 
