@@ -1,4 +1,8 @@
 //! Batches, which carry requests to a service and bring the replies back.
+//!
+//! A batch's *origin* is the object that receives it when it is finished. A *forwarder* is the
+//! component of a node that sends batches on to the leader. A *waiter* runs a blocking command such
+//! as `BLPOP`.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -77,8 +81,8 @@ pub struct Batch {
     pub(crate) rest: Rest,
     /// Whether the connection must close if the first reply is an error.
     pub(crate) breaks_on_error: bool,
-    /// Set for a waiter's request. The referent stays alive as long as the waiter wants the request
-    /// sent.
+    /// Set for a waiter's request. The waiter holds the matching `Arc` as long as it wants the
+    /// request to be sent.
     pub(crate) interest: Option<Weak<()>>,
     /// Set for the request of a waiter with a timeout. See [`Batch::lapses_at`].
     pub(crate) lapses_after: Option<Duration>,
@@ -89,12 +93,14 @@ pub struct Batch {
 }
 
 /// Identifies where a leader has logged all requests of a batch. A later entry with the same term
-/// and guard takes effect only if those requests did.
+/// and guard takes effect only if those requests did. A follow-up batch relies on this to stay in
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogPlace {
     /// The leader's term.
     pub term: u64,
-    /// The guard of the entries, if they have one.
+    /// The *guard* of the entries, if they have one. It identifies the earlier entries that the
+    /// leader expected to be skipped. The entries take effect only if that expectation was correct.
     pub guard: Option<u64>,
 }
 
@@ -289,8 +295,9 @@ impl Batch {
         self
     }
 
-    /// Returns the time remaining for the reply, counted from when the batch was read. Otherwise,
-    /// the batches of a deep pipeline could each wait out the full limit, one after another.
+    /// Returns the time remaining for the reply. The time limit starts when the batch was read from
+    /// the socket. If it started when the batch reached the service, the batches of a deep pipeline
+    /// could each wait out the full limit, one after another.
     pub fn time_left(&self) -> Duration {
         let deadline = match &self.requests[..] {
             [Request::Poll(poll)] => self.answer_within + poll.wait(),
@@ -326,7 +333,8 @@ impl Batch {
     }
 
     /// Returns whether this is the pop of a waiter that is still present. Once such a pop may have
-    /// been executed, it has no deadline, because an unknown outcome would lose the element.
+    /// been executed, it has no deadline. Giving up could lose the element, which may already have
+    /// been removed.
     #[inline]
     pub fn needs_outcome(&self) -> bool {
         self.interest.is_some()
@@ -389,8 +397,8 @@ impl Batch {
         self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
     }
 
-    /// Passes the batch to `call`, and returns it to its origin from the current task regardless of
-    /// which thread finishes it.
+    /// Passes the batch to `call` and waits for it to finish. The current task then returns it to
+    /// its origin, regardless of which thread finished it.
     pub(crate) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
         let (back, finished) = detour(self.origin.clone().filter(|_| self.wants_place));
         let origin = self.origin.replace(back);
@@ -410,9 +418,12 @@ impl Batch {
         self.rest.is_halved
     }
 
-    /// Passes the receipt for a first poll to the origin, and returns whether the origin accepted
-    /// it. The poll takes the receipt's ticket, so that it keeps its position in the queue if it is
-    /// sent again. The batch's [time limit](Batch::time_left) restarts.
+    /// Handles the receipt with which the leader acknowledges a waiter's first poll. Passes it to
+    /// the origin, and returns whether the origin accepted it.
+    ///
+    /// The receipt contains a ticket, which is the waiter's position in the queue. The ticket is
+    /// copied into the poll, so that the poll keeps that position if it is sent again. The batch's
+    /// [time limit](Batch::time_left) restarts.
     pub fn pass_receipt(&mut self, receipt: &KeysAnswer) -> bool {
         let [Request::Poll(poll)] = &mut self.requests[..] else { return false };
         let Poll::Keys(poll) = &mut **poll else { return false };
@@ -421,9 +432,12 @@ impl Batch {
         self.origin.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
     }
 
-    /// Tells the origin where all of the batch's requests are logged. Only the first call has an
-    /// effect. If the batch runs again, a follow-up may already be in flight, and no further
-    /// follow-up may overtake that one.
+    /// Tells the origin where all of the batch's requests are logged, which allows the origin to
+    /// send a follow-up batch.
+    ///
+    /// Only the first call has an effect. If the batch has to run again, a follow-up to its first
+    /// place may already be in flight. Reporting a second place would allow another follow-up,
+    /// which could overtake that one.
     #[inline]
     pub fn report_place(&mut self, place: LogPlace) {
         if std::mem::take(&mut self.wants_place)

@@ -34,9 +34,10 @@ pub(crate) const INITIAL_BYTES: usize = 4 * 1024;
 
 /// The initial capacity of a batch's reply buffer, per request.
 pub(crate) const USUAL_REPLY_BYTES: usize = 128;
-/// The size up to which a connection's buffers count as small. It caps the space reserved for one
-/// read, for one backlog chunk and initially for the replies of a batch. A value that lacks more
-/// bytes than this needs a permit to be read.
+/// The size up to which a connection's buffers count as small. No more than this is reserved for
+/// one read, for one chunk of waiting input, or initially for the replies of a batch. If more than
+/// this many bytes of a value are still to be read, the connection must first get a permit (see
+/// `task/large_requests.rs`).
 pub const KEEP_BYTES: usize = 64 * 1024;
 
 /// How long the connections of a [draining](PortConfig::drains) port may start new batches.
@@ -49,7 +50,8 @@ pub const LATE_REPLIES_WITHIN: Duration = Duration::from_secs(7);
 /// PHP's one-minute timeout.
 pub const MAX_PAUSE: Duration = Duration::from_secs(50);
 
-// Ensure that a write retried for `MAX_PAUSE` cannot outlive its session.
+// A *session* is the cluster's record of which writes have been executed, and keeps a retried write
+// from running twice. Ensure that it cannot expire while a write is retried for `MAX_PAUSE`.
 const _: () = assert!(
     SESSION_REFRESHED_AFTER.as_secs()
         + SESSION_RENEWED_AFTER.as_secs()
@@ -83,8 +85,8 @@ pub struct PortOptions {
     pub max_buffer_bytes: u64,
     /// The time limit for a reply, after which the client gets an error.
     pub answer_within: Duration,
-    /// If set, Redis clients wait up to this long instead of `answer_within`, and then get only
-    /// errors that their libraries know.
+    /// If set, Redis clients wait up to this long during an outage, instead of `answer_within`.
+    /// After that they get only errors that Redis itself would send, such as `LOADING`.
     pub max_pause: Option<Duration>,
     /// Requests that take longer than this are logged. `None` disables the log.
     pub log_slow: Option<Duration>,
@@ -141,8 +143,8 @@ pub struct PortConfig {
     pub max_buffer_bytes: u64,
     /// The time limit for a reply, after which the client gets an error.
     pub answer_within: Duration,
-    /// If set, Redis clients wait up to this long instead of `answer_within`, and then get only
-    /// errors that their libraries know.
+    /// If set, Redis clients wait up to this long during an outage, instead of `answer_within`.
+    /// After that they get only errors that Redis itself would send, such as `LOADING`.
     pub max_pause: Option<Duration>,
     /// Requests that take longer than this are logged. `None` disables the log.
     pub log_slow: Option<Duration>,
@@ -162,7 +164,8 @@ pub struct PortConfig {
     pub counters: Arc<Counters>,
     /// Whether the port's node has been without a leader for a long time.
     pub isolation: Isolation,
-    /// The delivery outcomes of the replies to the port's blocking pops.
+    /// The queue of reports that tell the cluster whether the replies to blocking pops reached
+    /// their clients.
     pub acks: Acks,
     /// The node's directory, where the port saves any `acks` that it could not send.
     pub dir: Option<Arc<Path>>,

@@ -1,14 +1,14 @@
 //! The fast path from a load balancer to the server in the same process, which bypasses framing and
 //! the network link.
 //!
-//! | if the server | then a batch |
-//! | --- | --- |
-//! | is the leader and only member | is passed to it without ids; anything it does not execute returns to the router |
-//! | has peers | stays with the router, which numbers its writes and passes on a copy of its requests |
+//! - If the server is the leader and only member, the load balancer's router passes the batch
+//!   itself, without assigning write ids. Any request that the server does not execute returns to
+//!   the router.
+//! - If the server has peers, the router keeps the batch, assigns ids to its writes, and passes on
+//!   a copy of the requests. If another server takes over, the router can retry a write there, and
+//!   the id ensures that it takes effect only once.
 //!
-//! Whenever another server could take over, the router can therefore retry a write there, and the
-//! write takes effect only once. The two nodes still have a link, which carries reports and
-//! rejections.
+//! The two nodes still have a link, which carries reports and rejections.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;

@@ -57,8 +57,9 @@ impl Isolation {
         }
     }
 
-    /// Returns whether a blocking command has waited through an entire failover without a reply,
-    /// and no later waiter has heard from a leader.
+    /// Returns whether blocking commands have detected an outage. This becomes true when one has
+    /// waited longer than a failover takes without a reply, and false when a later one hears from a
+    /// leader.
     pub(crate) fn is_outage(&self) -> bool {
         self.0.is_outage.load(Ordering::Relaxed)
     }

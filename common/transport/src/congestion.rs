@@ -33,7 +33,8 @@ pub(crate) struct LossTolerant(pub(crate) Arc<CubicConfig>);
 impl ControllerFactory for LossTolerant {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let cubic = Cubic::new(Arc::clone(&self.0), now, mtu);
-        // Start with a window of acked bytes, so that the first loss alone is not a large share.
+        // Start as if one window of bytes had been acknowledged. Otherwise the first lost packet
+        // alone could exceed the tolerated percentage.
         let path = Path { acked_bytes: cubic.initial_window(), ..Path::default() };
         Box::new(Filtered { cubic, path })
     }
@@ -60,8 +61,8 @@ impl Path {
         }
     }
 
-    /// Records a loss, and returns whether it means congestion. Zero `bytes` is a router's ECN
-    /// mark, which always does.
+    /// Records a loss, and returns whether it means congestion. If `bytes` is 0, nothing was lost,
+    /// but a router has signaled congestion through ECN, so the result is true.
     fn lost(&mut self, bytes: u64) -> bool {
         self.lost_bytes += bytes;
         bytes == 0

@@ -1,9 +1,9 @@
 //! Encrypted datagrams that bypass QUIC, for small frames that may be lost.
 //!
-//! A single request waits for one message and its reply. QUIC would number both, buffer them until
-//! they are acknowledged, set timers for them, and pass them through three tasks, which accounts
-//! for a quarter of a read's latency. A datagram goes directly from the caller to the socket, and
-//! from the socket to the receiver.
+//! The latency of a single request consists mostly of one message and its reply. QUIC would number
+//! both, buffer them until they are acknowledged, set timers for them, and pass them through three
+//! tasks. That work accounts for a quarter of a read's latency. A datagram goes directly from the
+//! caller to the socket, and from the socket to the receiver.
 //!
 //! ```text
 //! id:8  number:u64  encrypted: the frame, kind:u8  tag:16
@@ -13,9 +13,12 @@
 //! session (RFC 8446, section 7.5). The cipher is ChaCha20-Poly1305, with the datagram's number as
 //! the nonce. Numbers only increase, so replayed and reordered datagrams are dropped.
 //!
-//! A frame is sent as a datagram only shortly after another one was sent on its QUIC lane. QUIC
-//! therefore still measures the path and detects a restarted peer, and regular heartbeats are never
-//! lost. There is no congestion control, so callers must use replies or a timer to limit how many
+//! A frame is sent as a datagram only if an earlier frame was recently sent through QUIC, on its
+//! stream (its *lane*). Some traffic therefore always uses QUIC, which can still measure the path
+//! and detect a restarted peer. Regular heartbeats are too far apart to become datagrams, so they
+//! are never lost.
+//!
+//! There is no congestion control, so callers must use replies or a timer to limit how many
 //! datagrams they send. QUIC recovers from a loss faster than the caller would, so datagrams are
 //! not used on a lossy path.
 //!

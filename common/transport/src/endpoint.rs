@@ -110,9 +110,9 @@ impl Endpoint {
     /// Uses a new cluster key for all future links. Existing links stay open unless their
     /// certificates are revoked.
     ///
-    /// Stateless resets still depend on the key that this process started with, and its successor
-    /// will start with the new key. Peers therefore detect the first restart after a key change
-    /// only by timeout.
+    /// Peers normally detect a restart at once, because the new process sends them a QUIC stateless
+    /// reset. That works only if the old and the new process started with the same key. Peers
+    /// therefore detect the first restart after a key change only by timeout.
     pub fn set_key(&self, key: &ClusterKey) {
         let (client, server) = settings::sides(key);
         self.0.shared.quinn.set_server_config(Some(server.clone()));
@@ -215,9 +215,10 @@ impl fmt::Debug for Endpoint {
 
 /// The interval at which new handshakes are started until one is answered.
 ///
-/// QUIC retransmits the first packet at growing intervals, and a handshake that was in progress
-/// when the peer restarted is never answered. The first retransmission of each handshake falls
-/// between two starts, so the peer gets a packet at least every 60 ms.
+/// One handshake is not enough. QUIC retransmits its first packet at growing intervals, and a
+/// handshake that was in progress when the peer restarted is never answered. Each handshake first
+/// retransmits after 60 ms, before the next one starts, so the peer gets a packet at least every 60
+/// ms.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `ATTEMPT_INTERVAL` doubles for each period of this length that a peer has been absent, until it
@@ -225,8 +226,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF_STEP_SECS: u64 = 2;
 const MAX_DOUBLINGS: u64 = 4;
 
-/// The maximum number of concurrent outgoing handshakes. This many start before the first one times
-/// out.
+/// The maximum number of concurrent outgoing handshakes. It equals the number that are started
+/// before the first one times out.
 const MAX_ATTEMPTS: usize = (SILENCE_LIMIT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
 
 /// The minimum time allowed for exchanging hellos after the handshake.
@@ -252,7 +253,7 @@ pub(crate) async fn dial(
 }
 
 /// Opens an authenticated QUIC connection. Attempts start at intervals, and the first to succeed
-/// wins. The peer never passes the others to its caller, because they send no hello.
+/// wins. No hello is sent on the other attempts, so the peer never accepts them as links.
 async fn open_connection(
     shared: &Shared,
     addr: SocketAddr,

@@ -76,8 +76,8 @@ pub(crate) async fn exchange(
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
     let mut listening = pin!(listen(&connection, ours));
-    // Listen while opening the streams. A peer of another version may allow fewer streams, and its
-    // hello explains why.
+    // Read the peer's hello while opening the streams. A peer of another version may allow fewer
+    // streams, so that opening them never completes. Its hello then reveals the version mismatch.
     let (link, heard) = tokio::select! {
         biased;
         link = &mut opening => (Some(link?), listening.await),

@@ -347,8 +347,9 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
         ConnectionError::TimedOut => {
             format!("nothing heard for {} ms or more", SILENCE_LIMIT.as_millis())
         }
-        // A reset carries no further detail. The peer also gets one when QUIC cannot send a close
-        // because its window is full.
+        // A reset does not say why it was sent. A restart is the usual cause. A reset also results
+        // if one side closed the link but could not send its close packet, because its congestion
+        // window was full.
         ConnectionError::Reset => "the peer no longer knows the link: it was restarted".to_owned(),
         other => other.to_string(),
     }
@@ -358,7 +359,7 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
 ///
 /// The alternative would be to write directly in `send`. Measurements show that this task is just
 /// as fast for a single frame, because QUIC's own task must run in both cases. When several frames
-/// are queued together, they become one write, which uses a tenth less CPU time.
+/// are queued together, this task combines them into one write, which uses 10% less CPU time.
 async fn write(inner: Arc<Inner>) {
     let closed = inner.connection.clone();
     let mut closed = std::pin::pin!(closed.closed());

@@ -16,10 +16,12 @@ use super::tls;
 
 /// A link is closed after this long without a packet from the peer.
 ///
-/// The timer restarts at the first packet sent after the last one received, which is at most
-/// [`KEEP_ALIVE_INTERVAL`] later, so a vanished peer is detected within the sum of the two. A
-/// process that stalls for less than this time keeps its links, for example on a suspended machine
-/// or a starved CPU.
+/// QUIC also restarts this timer when it first sends a packet after receiving one. That happens at
+/// most [`KEEP_ALIVE_INTERVAL`] after the last packet was received. A vanished peer is therefore
+/// detected within the sum of the two durations.
+///
+/// A process that stalls for less than this limit keeps its links, for example on a suspended
+/// machine or a starved CPU.
 pub const SILENCE_LIMIT: Duration = Duration::from_millis(1000);
 
 /// The idle timeout for a transfer that cannot be resumed, such as a backup. The accepting side
@@ -29,8 +31,8 @@ pub(crate) const LONG_SILENCE_LIMIT: Duration = Duration::from_secs(10);
 /// The interval between keep-alive packets on an idle link.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
-/// The keep-alive interval of a [quiet](crate::Endpoint::quiet_within) link. Reports are sent more
-/// often than this, so such a link is never idle.
+/// The keep-alive interval of a [quiet](crate::Endpoint::quiet_within) link. Nodes send their
+/// status reports more often than this, so such a link needs no keep-alive packets in practice.
 pub(crate) const QUIET_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The assumed round trip time before the first measurement. The first packet of a handshake is
@@ -110,10 +112,13 @@ const UNSEEN_TOTAL_BYTES: u64 = 1024 * 1024;
 
 /// Returns the configuration of an endpoint that peers reach at `address`.
 pub(crate) fn endpoint(key: &ClusterKey, address: SocketAddr) -> EndpointConfig {
-    // Derive the reset key, so that a restarted process on the same address can reset its
-    // predecessor's links. Including the address prevents one member from being tricked into
-    // producing a reset for another's links (RFC 9000, section 21.11). The socket's local address
-    // would not work, because it may be 0.0.0.0 for all members.
+    // Derive the reset key from the cluster key, so that a restarted process on the same address
+    // can reset the links of its predecessor.
+    //
+    // The address is included so that each member has a different reset key. Otherwise one member
+    // could be tricked into producing a reset for another's links (RFC 9000, section 21.11). This
+    // must be the address that peers use, because the socket's local address may be 0.0.0.0 on all
+    // members.
     let at = address.to_string();
     let reset = key.derive::<32>(&[b"stateless reset", at.as_bytes()]);
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset)));

@@ -1,12 +1,12 @@
-//! The UDP socket underneath QUIC. It replaces quinn's own in order to save system calls and
-//! memory.
+//! The UDP socket underneath QUIC. It replaces quinn's own in order to save memory and system
+//! calls. The table counts the system calls needed to answer one packet:
 //!
-//! | system calls to answer a packet | quinn's socket | this socket |
+//! | Step | quinn's socket | This socket |
 //! | --- | --- | --- |
-//! | wait for the packet and read it | 2 | 2 |
-//! | read again and find nothing | 1 | none, because the first read showed that |
-//! | send the reply | 1 | 1 |
-//! | wake up because the socket is writable | 1 | only after the socket was full |
+//! | Wait for the packet and read it | 2 | 2 |
+//! | Read again and find nothing | 1 | 0, because the first read shows that the socket is empty |
+//! | Send the reply | 1 | 1 |
+//! | Wake up because the socket is writable | 1 | 0, unless the socket was full |
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};

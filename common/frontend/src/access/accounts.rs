@@ -14,8 +14,8 @@ pub(crate) struct Accounts {
     with_rules: BTreeMap<Vec<u8>, Arc<Account>>,
     /// The users without ACL rules, plus the salted passwords of the users in `with_rules`.
     logins: Users,
-    /// Whether a client last changed the user `default`. Only in that case do anonymous clients
-    /// stay connected when `default` gets a password.
+    /// Whether the last change to the user `default` came from a client's command, as opposed to a
+    /// file. Only in that case do anonymous clients stay connected when `default` gets a password.
     is_default_by_client: bool,
 }
 
@@ -34,8 +34,9 @@ impl Accounts {
         settings: &ClusterSettings,
         before: Option<&Accounts>,
     ) -> Option<Accounts> {
-        // If a local file that the cluster does not share requires a login, no cluster setting may
-        // lift that requirement.
+        // This node's own redis.conf may require a login while the cluster's copy does not. The
+        // port is then *stricter* than the cluster, and no cluster setting may lift its
+        // requirement.
         let shared = settings.redis_conf();
         let closes = |conf: RedisConf<'_>| ClusterSettings::default().needs_login_by(conf);
         let is_stricter = closes(own) && !closes(shared);
@@ -55,8 +56,9 @@ impl Accounts {
         let mut users = BTreeMap::from_iter(
             settings.acl_users(conf).map(|(name, text)| (name.as_bytes(), text)),
         );
-        // A stricter port still requires a login after a client removes the password, so the
-        // password from its own file must keep working.
+        // A stricter port still requires a login after a client has removed the password of
+        // `default` from the cluster's settings. Keep the password from the port's own file, so
+        // that logging in remains possible.
         if is_stricter && !settings.needs_login_by(conf) {
             let in_file = own.users().map(|(name, text)| (name.as_bytes(), text));
             users.extend(in_file.filter(|(name, _)| is_default(name)));

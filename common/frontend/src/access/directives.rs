@@ -108,14 +108,16 @@ impl Directives {
         self.has_client_limits.load(Ordering::Relaxed).then(|| *locked(&self.client_limits))
     }
 
+    /// Recomputes the port's parameters and client limits. Values in the cluster's `settings` take
+    /// precedence over the host's directives.
     pub(super) fn obey(&self, settings: &ClusterSettings) {
         let limits = ClientLimits::new(RedisConf(&self.text()), settings);
         *locked(&self.client_limits) = limits;
         self.has_client_limits.store(limits != ClientLimits::default(), Ordering::Relaxed);
         for (row, value) in ALL.iter().zip(&self.values).filter(|(row, _)| row.scope == Scope::Port)
         {
-            // If the directive has a corresponding option, that option already contains or
-            // overrides the file's value.
+            // Skip the file's value if the directive corresponds to a command-line option. That
+            // option was either filled in from the file at startup or deliberately overrides it.
             let own = self.own(row.name).filter(|_| row.option.is_none());
             let number =
                 settings.parameter(row.name).or(own.as_deref()).and_then(|it| it.parse().ok());
@@ -123,8 +125,9 @@ impl Directives {
         }
     }
 
-    /// Returns the `given` options extended by those of the host's directives that the cluster
-    /// adopts.
+    /// Returns the options that this node reports to the cluster. They consist of the `given`
+    /// startup options, plus the host's directives that apply to the whole cluster, such as its
+    /// users.
     pub(super) fn added_to(&self, given: &Options) -> Options {
         let mut all = given.clone();
         if self.path.is_none() {
@@ -138,15 +141,17 @@ impl Directives {
             let stored = |conf: RedisConf<'_>| conf.get(row.name).map(|it| row.stored(it));
             let setting = setting_for(row.name, "").map(|(setting, _)| setting);
             let now = stored(own);
-            // If the option still has the value that the file gave it at startup, update it to the
-            // saved value.
+            // `CONFIG REWRITE` may have saved a new value for this directive since startup. If the
+            // option came from the file, which shows in its being equal to the file's value at
+            // startup, replace it with the saved value.
             if let Some((option, now)) = setting.and_then(|it| all.get_mut(it)).zip(now.as_ref())
                 && own.saved().get(row.name).is_some()
                 && *option == stored(own.at_start()).unwrap_or_else(|| row.stored(row.default))
             {
                 option.clone_from(now);
             }
-            // `save ""` must be distinguishable from an absent directive.
+            // An empty option means that the directive is absent. Report an empty value, as in
+            // `save ""`, as two quotes instead.
             let now = now
                 .map(|it| if it.is_empty() && setting.is_none() { "\"\"".to_owned() } else { it });
             all.insert(

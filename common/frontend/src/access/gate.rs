@@ -4,15 +4,15 @@
 //!
 //! When the access rules change, each gate *reviews* its client:
 //!
-//! | the new rules | the client |
+//! | Situation under the new rules | Outcome for the client |
 //! | --- | --- |
-//! | require no login | stays, with full access |
-//! | have ACL rules for its user | stays, with the new permissions, as in Redis |
-//! | have its user with the same permissions | stays, even if the password changed, as in Redis |
-//! | accept its name and password | stays, with the new permissions |
-//! | still require a login, and it has not logged in yet | stays |
-//! | newly require a login, and its next request is one | stays if the login succeeds |
-//! | anything else | is disconnected |
+//! | No login is required. | It stays, with full access. |
+//! | Its user has ACL rules. | It stays, with the new permissions, as in Redis. |
+//! | Its user has the same permissions. | It stays, even if the password changed, as in Redis. |
+//! | Its name and password are accepted. | It stays, with the new permissions. |
+//! | A login was already required, and it has not logged in yet. | It stays. |
+//! | A login is newly required, and its next request is a login. | It stays if the login succeeds. |
+//! | Anything else. | It is disconnected. |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +37,8 @@ pub(crate) struct Gate {
     /// The name and password of the current login, or the last ones sent while the port required no
     /// login.
     credentials: Option<(Vec<u8>, Vec<u8>)>,
-    /// Held until the first login.
+    /// While this is held, the client counts as unauthenticated and is subject to the login
+    /// deadline. It is dropped at the first successful login.
     pending_auth: Option<PendingAuth>,
     /// Whether a login has failed. After that, waiting for a hash no longer extends the login
     /// deadline.
@@ -72,8 +73,9 @@ impl Gate {
             pending_auth: now.needs_login().then_some(pending_auth),
             rights: now.users.as_ref().and_then(|users| users.anonymous()),
             users: now.users,
-            // If the port closed during the handshake, start one generation behind to force a
-            // review.
+            // The port may have started to reject all clients during the handshake. In that case,
+            // record an older generation, so that the gate looks outdated and a review disconnects
+            // the client.
             generation: now.generation - u64::from(now.closed.is_some()),
             rules: Some(Arc::clone(rules)),
             ..Gate::default()
@@ -197,9 +199,11 @@ impl Gate {
         Review::Admitted
     }
 
-    /// Returns the hash that must be computed to finish a pending review or, failing that, to
-    /// process `login`. A client that is waiting for the hash of its first password is exempt from
-    /// the login deadline.
+    /// Returns the next password that must be hashed, if any. The stored credentials come first, if
+    /// a review is waiting for them, and then the password in `login`.
+    ///
+    /// A client is exempt from the login deadline while it waits for the hash of its first
+    /// password.
     pub(crate) fn password_check(&self, login: Option<&Login>) -> Option<PasswordCheck> {
         let users = self.users.as_ref()?;
         match (&self.credentials, login) {
@@ -224,8 +228,9 @@ impl Gate {
         }
     }
 
-    /// Returns whether a login could succeed under the rules known so far. Always false for users
-    /// with ACL rules, which the cluster must confirm.
+    /// Returns whether a login could succeed under the rules known so far, before the cluster has
+    /// confirmed them. Always false for users with ACL rules, whose logins must wait for that
+    /// confirmation.
     pub(crate) fn would_accept(&self, name: &[u8], password: &[u8]) -> bool {
         self.users.as_ref().filter(|users| !users.has_rules(name)).is_some_and(|users| {
             users.log_in(name, password).is_some() || users.password_check(name, password).is_some()
@@ -257,8 +262,8 @@ impl Gate {
                 None => Notice::LoginFailed,
                 rights => {
                     self.rights = rights;
-                    // `nopass` accepts any password, so such a login is no proof of identity in a
-                    // later review.
+                    // A `nopass` user accepts any password, so this login proves nothing. Do not
+                    // keep the credentials, so that later reviews treat the client as anonymous.
                     let is_anyone = self.rights == users.anonymous();
                     self.credentials = (!is_anyone).then(|| (name.to_vec(), password.to_vec()));
                     self.pending_auth = None;

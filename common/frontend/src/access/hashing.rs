@@ -22,7 +22,8 @@ use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 
 static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// The first checks that are waiting for a CPU, oldest first. Each user has at most one.
+/// The waiting checks of users for whom no wrong password has been seen yet, oldest first. Each
+/// user has at most one.
 static FIRST_CHECKS: Mutex<VecDeque<PendingCheck>> = Mutex::new(VecDeque::new());
 
 static CPU_PERMITS: LazyLock<Semaphore> =

@@ -70,11 +70,12 @@ impl InForce {
 pub(super) struct Published {
     /// The generation of the rules. A connection reads it before each batch.
     generation: AtomicU64,
-    /// The first generation of the rules with the cluster's confirmed settings. It is 0 at a port
-    /// that follows no cluster, and `u64::MAX` while a port awaits its first confirmation.
+    /// The first generation of the rules that was based on settings confirmed by the cluster. It is
+    /// 0 at a port that follows no cluster, and `u64::MAX` while a port awaits its first
+    /// confirmation.
     pub(super) first_confirmed: AtomicU64,
-    /// The settings version that a client of this port has created and that the port has not
-    /// applied yet, or 0 if there is none.
+    /// After a client of this port has changed the settings, the version that contains its change.
+    /// Reset to 0 once the port has applied that version.
     pub(super) awaited_version: AtomicU64,
     state: Mutex<RulesInForce>,
 }

@@ -153,7 +153,8 @@ pub struct Access {
     is_unconfirmed: AtomicBool,
     pub(crate) directives: Directives,
     servers: OnceLock<Box<dyn Servers>>,
-    /// Until this is set, the password that this node was started with applies even if a client has
+    /// Whether the cluster's settings may remove the password that this node was started with.
+    /// While this is false, that password stays in force even if the settings say that a client has
     /// removed it.
     may_lose_password: AtomicBool,
     /// The cluster's maximum value size, or 0 if it has none.
@@ -311,8 +312,8 @@ impl Access {
         all.filter(|it| it.0.name == DEFAULT_USER.as_bytes()).map(|it| it.1.to_vec()).collect()
     }
 
-    /// Returns whether Redis's protected mode rejects `client`. This applies to remote clients once
-    /// the password from the configuration file has been removed.
+    /// Returns whether Redis's protected mode rejects `client`. It rejects remote clients if the
+    /// configuration file set a password and that password has since been removed.
     fn is_protected_from(&self, client: ClientAddress) -> bool {
         !client.ip().to_canonical().is_loopback()
             && self.accounts().is_some_and(|all| all.anonymous().is_some())

@@ -1,4 +1,5 @@
-//! Applies the cluster's settings to a port, and offers the port's users file to the cluster.
+//! Applies the cluster's settings to a port. Also builds a hashed copy of the port's users file,
+//! which the node reports to the cluster with its options.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -91,8 +92,8 @@ impl Access {
         }
     }
 
-    /// Records that a client of this port is changing the password, so the startup password may
-    /// stop applying.
+    /// Records that a client of this port is changing the password. From now on, the cluster's
+    /// settings may remove the password that this node was started with.
     pub(crate) fn expect_new_password(&self) {
         self.may_lose_password.store(true, Ordering::Relaxed);
     }
@@ -114,6 +115,8 @@ impl Access {
 
     /// Recomputes and publishes the effective rules from the files and `settings`.
     pub(super) fn combine(&self, settings: &ClusterSettings) {
+        // A client may have removed the password of `default`. If this node was started with a
+        // password and may not lose it yet, compute the rules as if that removal had been undone.
         let reset = settings.password_reset();
         let reset = reset
             .filter(|_| !self.may_lose_password.load(Ordering::Relaxed) && self.gives_password());
@@ -192,8 +195,9 @@ impl Access {
         }
     }
 
-    /// Returns the `given` options of this node, extended by the users of its file if their
-    /// passwords have been hashed.
+    /// Returns the options that this node reports to the cluster: the `given` startup options, the
+    /// host's cluster-wide directives, and a copy of its users file. If the passwords have not been
+    /// hashed yet, `UNHASHED_USERS` takes the place of that copy.
     pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
         let copy = self.rules().users.as_ref().map(|users| {
             let copy =
@@ -203,7 +207,7 @@ impl Access {
         self.complete(given, copy)
     }
 
-    /// Extends `given` with the host's directives that the cluster adopts, and with the hashed
+    /// Returns the `given` startup options, plus the host's cluster-wide directives and the hashed
     /// `copy` of its users file.
     fn complete(&self, given: &Options, copy: Option<String>) -> Options {
         let mut all = self.directives.added_to(given);

@@ -135,8 +135,9 @@ impl Users {
         }
     }
 
-    /// Returns the effective users of a node. Its `own` file replaces the cluster's copy of the
-    /// file. Users that the cluster has added, removed or redefined take precedence over both.
+    /// Returns the effective users of a node. They start from the node's `own` users file or, if it
+    /// has none, from the cluster's copy of the file. Users that the cluster has added, removed or
+    /// redefined take precedence in either case.
     pub(super) fn in_force(
         own: Option<&Users>,
         settings: &ClusterSettings,

@@ -61,7 +61,8 @@ impl Questions {
         state: ClientState,
     ) -> Result<(), Reply> {
         let spec = Spec::of(command.words()).expect("it was checked");
-        // For a configuration command, the node needs only the short reply, not the arguments.
+        // A configuration command runs on a server. The node only processes its short reply, so the
+        // arguments are not stored and the limits below do not apply.
         if spec.verb == Some(Verb::Configure) {
             self.bytes += size_of::<Question>();
             self.all.push(Question { node, place, spec, arguments: Vec::new(), state });
@@ -178,7 +179,8 @@ pub struct Awaited {
     pub(super) questions: Questions,
     /// Set if the reply is an array. For `WATCH`, it holds the array's integers.
     array: Arc<OnceLock<Vec<i64>>>,
-    /// Storage for an array reply that the client receives later in a modified form.
+    /// Holds the reply to an `EXEC` that contains subscription commands. The client receives it
+    /// later, once the replies to those commands have been filled in.
     withheld: Option<Arc<OnceLock<BytesMut>>>,
 }
 

@@ -45,8 +45,9 @@ pub(crate) struct SavedCommands {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     peeks: bool,
     db: u8,
-    /// A release without high databases does not know this field, and therefore rejects the
-    /// connection.
+    /// Whether the connection uses a database numbered `FIRST_HIGH_DB` or above. The field is
+    /// written only if true. A release that lacks those databases does not know the field either,
+    /// so it refuses to take over the connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     uses_high_database: bool,
     name: Vec<u8>,
@@ -162,8 +163,8 @@ impl Decoder for RedisDecoder {
         self.parser.held_bytes() + self.state.held_bytes()
     }
 
-    /// Before the login, [`RedisDecoder::decode`] has already answered every command that is not a
-    /// login.
+    /// Never finds a login, because [`RedisDecoder::decode`] returns logins separately. Before the
+    /// login, it has also already answered every other command.
     fn as_login(request: Request) -> Unauthenticated {
         match matches!(request, Request::Replied(_)) {
             true => Unauthenticated::Other(request),
@@ -347,8 +348,8 @@ impl RedisDecoder {
         change
     }
 
-    /// Returns the topics that the client is about to subscribe to, both in the change not yet
-    /// taken and in the commands at the start of `undecoded`.
+    /// Returns the topics that the client is about to subscribe to. They come from the pending
+    /// subscription change, and from any subscribe commands at the start of `undecoded`.
     pub(crate) fn next_topics(&self, undecoded: BytesMut) -> BTreeSet<Topic> {
         let mut next =
             next_topics(undecoded, &self.state.prefix(), self.state.subscribed_bytes(true));
@@ -356,7 +357,8 @@ impl RedisDecoder {
         next
     }
 
-    /// Appends an invalidation message, unless the client could not distinguish it from a reply.
+    /// Appends an invalidation message. A RESP2 client gets one only if it is a subscribed
+    /// `REDIRECT` target, because any other RESP2 client would mistake the message for a reply.
     pub(crate) fn put_invalidation(
         &mut self,
         it: &Invalidation,

@@ -1,4 +1,7 @@
 //! Converts each command of a connection to one request.
+//!
+//! A command that the connection or its node handles itself, such as `MULTI` or `SELECT`, has a
+//! `Verb`. Data commands have none, and become transactions for the servers.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -688,8 +691,9 @@ impl Dispatcher {
         } else if node.knows_users() {
             self.reply(&Reply::OK)
         } else if command.name().eq_ignore_ascii_case(b"cluster") {
-            // Clients choose between cluster and standalone mode based on this reply. Send a
-            // `PING`, so that the command waits for the settings like any read.
+            // A client uses the reply to `CLUSTER` to choose between cluster and standalone mode,
+            // so the reply must be based on the cluster's settings. Send a `PING` to the service in
+            // its place, which waits for the settings like any read.
             Request::Transaction(self.single([&b"ping"[..]].into_iter(), command.bytes())?)
         } else {
             return Err(refusal(Refusal::NoLeader));
@@ -841,7 +845,7 @@ impl Dispatcher {
     }
 
     /// Returns the bytes that already count toward the subscription limit. Existing subscriptions
-    /// count only for a command that `adds` more.
+    /// are included only if `adds` is true, so that a client at the limit can still unsubscribe.
     pub(super) fn subscribed_bytes(&self, adds: bool) -> usize {
         let held = self.subscriptions.as_ref().filter(|_| adds).map_or(0, |it| it.bytes());
         held + self.queue.as_ref().map_or(0, |queue| queue.subscribing_bytes)

@@ -1,9 +1,9 @@
 //! The subscribe and unsubscribe commands, and the subscription state of a connection.
 //!
 //! The replies to these commands must come after all earlier messages and before all later ones.
-//! They are therefore *deferred*: the request itself gets an empty reply, and the real reply
-//! travels with the [`Change`] to the port's Pub/Sub hub. A change ends its batch unless the next
-//! command can be merged into it.
+//! Only the port's Pub/Sub *hub*, which delivers the messages, knows that position. The replies are
+//! therefore *deferred*: the request itself gets an empty reply, and the real reply travels to the
+//! hub with the [`Change`]. A change ends its batch unless the next command can be merged into it.
 
 use std::collections::BTreeSet;
 
@@ -140,8 +140,9 @@ impl Subscriptions {
         }
     }
 
-    /// If `command` publishes to a topic that this client subscribes to, creates an empty change so
-    /// that the message is delivered before the next reply.
+    /// Creates an empty change if `command` publishes to a topic that this client subscribes to.
+    /// The connection waits for every change to pass through the hub, so the client gets its own
+    /// message before the reply to its next command.
     pub(super) fn await_own_message(&mut self, spec: &Spec, command: Command<'_>) {
         if self.publishes_to_self(spec, command) {
             self.change.get_or_insert_default();

@@ -224,8 +224,8 @@ fn make_exception(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bo
         ))
     };
     match (&choice.to_ascii_lowercase()[..], tracking.options.mode) {
-        // Tracking applies to a transaction as a whole, and its earlier reads must be tracked, so
-        // ignore the opt-out.
+        // Ignore the opt-out in the middle of a `MULTI`. Tracking applies to a transaction as a
+        // whole, so opting out here would also stop tracking the reads that are already queued.
         (b"no", OptOut) if has_queued => {}
         (b"yes", OptIn) | (b"no", OptOut) => tracking.is_exception = true,
         (b"yes", _) => return only("YES", "OPTIN"),

@@ -18,15 +18,16 @@ use std::time::Duration;
 use super::STOP_WITHIN;
 use crate::config::DRAIN_WITHIN;
 
-/// No network splits a write within this many initial bytes, so a shorter pipeline is known to be
-/// complete.
+/// The number of bytes that any network delivers in one packet. A pipeline that is shorter than
+/// this cannot have been split in transit, so it is known to be complete.
 pub(crate) const UNSPLIT_BYTES: usize = 512;
 
 /// How long to wait for the rest of a pipeline. TCP retransmits a lost packet after 200 ms.
 pub(crate) const WITHHOLD: Duration = Duration::from_millis(250);
 
-/// A client that keeps sending small requests for this long without getting a reply evidently does
-/// not wait for replies. Such clients retry only the unanswered requests.
+/// If a client keeps sending small requests for this long while its replies are withheld, it is
+/// evidently not waiting for them. Such a client retries only unanswered requests, so its
+/// connection can close without waiting for a pause.
 const TRICKLES_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -36,8 +37,8 @@ pub(crate) struct Draining {
     /// TLS.
     pub(crate) may_move: bool,
     /// The time since which all requests have been executed and no input has arrived. Silence
-    /// before the drain does not count, because a worker that has just popped a job may be about to
-    /// record it on this connection.
+    /// before the drain does not count. A worker that has just popped a job is silent, but may be
+    /// about to record the job through this connection.
     silent_since: Option<Duration>,
     has_had_reply: bool,
     first_read_at: Option<Duration>,

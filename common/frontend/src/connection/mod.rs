@@ -4,12 +4,11 @@
 //!
 //! While a client is consuming its replies, its further requests wait in the socket. If it stops
 //! reading, the connection reads ahead, because the client may be blocked in a write. Requests then
-//! run only while the unread replies are no larger than what the client has sent:
+//! run only while the unread replies are no larger than what the client has sent. For example:
 //!
-//! | a client that does not read sends | the connection |
-//! | --- | --- |
-//! | `SET`s of 10 kB | runs all of them, and buffers their `+OK`s |
-//! | `GET`s of 10 kB | buffers most of them, and runs them as the client reads |
+//! - If the client sends `SET`s of 10 kB, the connection runs all of them and buffers their `+OK`s.
+//! - If it sends `GET`s for values of 10 kB, the connection buffers most of the requests, and runs
+//!   them as the client reads.
 //!
 //! A client can therefore make the node hold at most twice what it has sent, plus the replies of
 //! one batch.
@@ -51,9 +50,11 @@ pub enum Step {
     /// [Take](crate::handler::Handler::take_batch) the next batch, of this size in bytes, and pass
     /// it to the service.
     Call(usize),
-    /// Run and answer one step of a watch.
+    /// Run a request that watches for changes under a key prefix, such as `XREAD`, and pass its
+    /// reply to the handler.
     Watch,
-    /// [Take](crate::handler::Handler::take_call) a waiter's request and pass it to the service.
+    /// [Take](crate::handler::Handler::take_call) the next request of a blocking command and pass
+    /// it to the service.
     Ask,
     /// Run the pending [password check](crate::handler::Handler::password_check).
     Hash,
@@ -370,9 +371,9 @@ impl Connection {
         undecoded > INITIAL_BYTES || self.permit_contended.is_some()
     }
 
-    /// Updates the client's memory count, and returns the reason to disconnect it, if any. While
-    /// the connection is waiting for the rest of a request, `missing` is the number of bytes that
-    /// its value still lacks.
+    /// Updates the client's memory count, and returns the reason to disconnect it, if any.
+    /// `missing` is `Some` while the connection is waiting for the rest of a request, and holds the
+    /// number of bytes of the value that have not arrived yet.
     pub(crate) fn check_slow_client(
         &mut self,
         now: Duration,

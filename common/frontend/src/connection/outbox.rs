@@ -1,4 +1,7 @@
 //! The queue of output that has not been written to a client's socket yet.
+//!
+//! The queue may contain *fences*. A fence is a placeholder for cache invalidations that are not
+//! known yet, and holds back all output after it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -65,7 +68,8 @@ enum Probe {
 struct Chunk {
     replies: Replies,
     size: Size,
-    /// The node's counter of replaced bytes before these replies were produced.
+    /// The total size of the values that the keystore had replaced before these replies were
+    /// produced. See `Outbox::held_bytes`.
     replaced: u64,
     /// The blocking pop whose reply ends this chunk. Nothing is appended after that reply, so the
     /// client cannot have received it until the entire chunk is written.
@@ -205,9 +209,11 @@ impl Outbox {
         self.only_copies > 0
     }
 
-    /// Appends messages to the last chunk, so that one write sends many. They are counted as their
-    /// own requests, so that a flood of messages cannot keep the client's `UNSUBSCRIBE` from
-    /// running.
+    /// Appends messages to the last chunk, so that one write sends many.
+    ///
+    /// A connection stops running requests while its queued replies are much larger than the
+    /// requests that caused them. Each message therefore also counts as a request of the same size.
+    /// Otherwise a flood of messages could keep the client's `UNSUBSCRIBE` from running.
     pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
         for piece in mail.pieces {
             if self.chunks.back().is_none_or(|last| !last.takes_more(QUANTUM_BYTES)) {
@@ -287,8 +293,10 @@ impl Outbox {
         self.total.replies.saturating_sub(self.newest_bytes)
     }
 
-    /// Returns an upper bound on the memory held. Shared values count only to the extent that the
-    /// keystore may have replaced them, judging by its current `replaced` counter.
+    /// Returns an upper bound on the memory held. A value that is shared with the keystore uses no
+    /// extra memory until the keystore replaces it. `replaced` is the keystore's running total of
+    /// replaced bytes. Shared values count only up to the growth of that total since the oldest
+    /// queued reply was produced.
     pub(crate) fn held_bytes(&self, replaced: u64) -> usize {
         let Some(first) = self.chunks.front() else { return 0 };
         let dropped = replaced.wrapping_sub(first.replaced) as usize;

@@ -16,7 +16,8 @@ use crate::config::PortConfig;
 use crate::connection::{Ending, Inbox};
 use crate::introspection::{Registration, describe};
 
-/// A handler's decoder and gate, with the requests that have passed both.
+/// A handler's decoder and its *gate*, which checks the client's login and permissions. Also holds
+/// the requests that have been decoded and checked.
 pub(super) struct Batcher<D> {
     pub(super) decoder: D,
     pub(super) gate: Gate,
@@ -33,7 +34,8 @@ pub(super) struct Batcher<D> {
     pub(super) login: Option<Login>,
     /// Set if the connection ends after these requests.
     pub(super) ending: Option<Ending>,
-    /// Batches that were already decoded as follow-ups and must run next.
+    /// Batches that must run next. They were decoded as *follow-ups*, to be sent while an earlier
+    /// batch was still in flight, but could not run at that time.
     postponed: VecDeque<Postponed>,
     /// An already decoded request that starts the first batch after `postponed`.
     deferred: Option<Deferred>,

@@ -53,7 +53,8 @@ pub(super) struct Exchange {
     pub(super) count: usize,
     /// When the batch was passed to the service.
     pub(super) began: Duration,
-    /// The node's counter of replaced bytes when the batch was passed to the service.
+    /// The total size of the values that the keystore had replaced when the batch was passed to the
+    /// service. It is used to estimate the memory that the replies keep alive.
     replaced: u64,
 }
 
@@ -74,7 +75,8 @@ pub(super) struct Core<D> {
     pub(super) connection: Connection,
     pub(super) batcher: Batcher<D>,
     pub(super) exchange: Exchange,
-    /// Whether the cluster's settings are known to admit this client.
+    /// Whether the cluster has confirmed that this node's settings, including its users, are
+    /// current.
     pub(super) is_confirmed: bool,
     /// Whether `CLIENT PAUSE` is holding the next batch.
     pub(super) is_held: bool,
@@ -238,14 +240,15 @@ impl<D: Decoder> Core<D> {
         waits
     }
 
-    /// Returns the next batch's transaction if it is a step of a watch.
+    /// Returns the next batch's transaction if it belongs to a *watch*, which follows the changes
+    /// under a key prefix, for example with `XREAD`.
     #[inline]
     pub(super) fn watch(&self) -> Option<&Transaction> {
         let [only] = &self.batcher.requests[..] else { return None };
         only.transaction().filter(|it| it.is_standalone())
     }
 
-    /// Chooses the transition for a step of a watch. While the step waits for events, the
+    /// Decides whether to run the next request of a watch. While that request waits for events, the
     /// connection keeps reading to detect a disconnect.
     ///
     /// # Errors

@@ -143,9 +143,9 @@ impl Limiter {
         let input_bytes =
             connection.inbox.input.len() + batcher.decoder.held_bytes() + backlog_bytes;
 
-        // Redis runs the requests of a client that does not read, whereas here they wait in the
-        // backlog. To match Redis, count the backlog only when it is queued behind a blocking
-        // command.
+        // When a client does not read, Redis still runs its requests, so they do not count as query
+        // buffer there. Here they wait in the backlog. To match Redis, count the backlog only while
+        // it is waiting for a blocking command.
         let waiting_bytes = if connection.is_parked { backlog_bytes } else { 0 };
         let query = kind.query_bytes.zip(limits.query_bytes);
         if query.is_some_and(|(bytes, limit)| (bytes + waiting_bytes) as u64 > limit) {

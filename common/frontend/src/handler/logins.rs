@@ -134,8 +134,10 @@ pub(super) fn review<D: Decoder>(core: &mut Core<D>) -> Option<Step> {
         Review::Admitted => core.batcher.check_again(&core.connection.config),
     }
     core.update_trust();
-    // Close the connection where a denial cannot be reported. In the second half of a split request
-    // it would look like a value, and it cannot take the place of a write with an id.
+    // If a request is now denied, close the connection in the two cases where no error can be sent.
+    // In the second half of a split `get`, the client would mistake the error for a value. In a
+    // batch with client-assigned write ids, every request must be a write, so none can be replaced
+    // by an error.
     let needs_all = core.exchange.is_second_half || core.batcher.ids.session != 0;
     if needs_all && !core.batcher.requests.iter().all(needs_data) {
         return core.connection.end(Ending::Revoked);

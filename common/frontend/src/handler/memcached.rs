@@ -156,7 +156,9 @@ impl MemcachedHandler {
             self.heads = batcher.decoder.take_framing().map(Arc::new);
             exchange.earlier = 0;
         }
-        // An error that follows the first values would be mistaken for a value.
+        // Close the connection instead of sending an error that the client would misread. For
+        // example, after the first values of a split `get`, an error would be mistaken for another
+        // value.
         let breaks = exchange.is_second_half
             || Memcached::hides_errors(self.heads.as_deref(), exchange.earlier, &batcher.requests);
         if let Some(heads) = self.heads.clone() {

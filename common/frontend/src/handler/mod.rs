@@ -252,7 +252,8 @@ impl Handler {
         either!(self, it => it.handle_finished(now, finished, delivery));
     }
 
-    /// Returns the next batch's transaction if it is a step of a watch.
+    /// Returns the next batch's transaction if it belongs to a *watch*, which follows the changes
+    /// under a key prefix, for example with `XREAD`.
     #[inline]
     pub fn watch(&self) -> Option<&Transaction> {
         either!(self, it => it.core.watch())
@@ -263,7 +264,8 @@ impl Handler {
         either!(self, it => it.handle_watched(now, out));
     }
 
-    /// Takes a waiter's request for the service. Call this right after [`Step::Ask`].
+    /// Takes the next request of a blocking command, for the service. Call this right after
+    /// [`Step::Ask`].
     pub fn take_call(&mut self) -> Option<Call> {
         self.redis_mut()?.take_call()
     }
@@ -275,7 +277,8 @@ impl Handler {
         }
     }
 
-    /// Handles the receipt for the last call, which arrives before its reply.
+    /// Handles the leader's early notice that it has queued a blocking command. This *receipt*
+    /// arrives before the reply to the last call.
     pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
         if let Handler::Redis(it) = self {
             it.tell_waiter(|waiter| waiter.handle_receipt(receipt));

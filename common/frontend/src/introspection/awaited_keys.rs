@@ -8,8 +8,9 @@ use model::request::waiter::Blocking;
 
 #[derive(Default, Debug)]
 pub(crate) struct AwaitedKeys {
-    /// Maps the hash of a database and key to the number of its waiters, and the number of those
-    /// whose wait would end if the key were removed.
+    /// Two counts for each key, indexed by the hash of the database and the key. The first is the
+    /// number of clients blocked on the key. The second is how many of them would be unblocked if
+    /// the key were deleted.
     waiters: HashMap<u64, [i64; 2]>,
     with_timeout: i64,
 }

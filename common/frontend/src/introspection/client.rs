@@ -193,8 +193,9 @@ impl Client {
         self.details().user = User { name, scope: scope.unwrap_or_default() };
     }
 
-    /// Updates the load. A pending unblock request is dropped when the wait that it targeted ends.
-    /// Until the connection takes the request, the client is shown as unblocked.
+    /// Updates the load, taking any pending `CLIENT UNBLOCK` into account. If the client is no
+    /// longer blocked, that request is dropped. Otherwise the client is already shown as unblocked,
+    /// although its connection has not processed the request yet.
     pub(crate) fn set_load(&self, load: Load) {
         let mut details = self.details();
         details.unblock.take_if(|_| !load.is_blocked);

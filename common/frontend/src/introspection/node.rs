@@ -168,8 +168,8 @@ impl Registration {
         acl::note_load(&self.access);
     }
 
-    /// Returns whether the host's `databases` directive declares the database `number` although the
-    /// store does not support it.
+    /// Returns whether the database `number` would exist in Redis, according to the host's
+    /// `databases` directive, but is beyond the store's limit.
     pub(crate) fn lacks_declared_database(&self, number: i64) -> bool {
         let declared = || self.access.directives.own("databases")?.parse::<i64>().ok();
         number >= DATABASES.into() && Some(number) < declared()
@@ -184,8 +184,8 @@ impl Registration {
         *locked(&self.counters.last_replica) = Some((from, Instant::now()));
     }
 
-    /// Returns whether the user `name` exists only in this node's files, so that the leader would
-    /// treat it as a new user.
+    /// Returns whether the user `name` exists only in this node's files. The leader does not know
+    /// such a user, so `ACL SETUSER` would create a new one instead of changing it.
     pub(crate) fn is_only_own_user(&self, name: &[u8]) -> bool {
         let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
         self.knows_users()

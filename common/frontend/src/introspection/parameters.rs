@@ -14,8 +14,9 @@ use super::client::User;
 use super::counters::Counters;
 use crate::access::Access;
 
-/// Parameters for which the value in the host's file is shown instead of the server's. The server
-/// reports what the store actually does, which already satisfies anything that the file asks for.
+/// Parameters for which `CONFIG GET` shows the value from the host's file instead of the server's
+/// value. The server reports what the store actually does. That may differ from the file, but it
+/// always satisfies what the file asks for.
 const AS_IN_THE_FILE: [&str; 5] =
     ["appendfsync", "appendonly", "databases", "save", "slowlog-max-len"];
 
@@ -84,8 +85,8 @@ impl Parameters<'_> {
 
     /// Handles `CONFIG REWRITE`. Blocks until all hosts have written their files.
     pub(super) fn rewrite(&self) -> Result<Reply, Reply> {
-        // Without a redis.conf there is nothing to write, because no restart can contradict the
-        // cluster's settings.
+        // Without a redis.conf, succeed without writing anything. The cluster's settings are
+        // already durable, and there is no file that could override them at a restart.
         if !self.access.has_directives() {
             return Ok(Reply::OK);
         } else if self.user.is_confined() {

@@ -2,8 +2,9 @@
 //! Redis's `INFO`, in memcached's `stats`, and at `/metrics`. Adding a statistic takes only a new
 //! row. A new metric also needs a line in `docs/reference/monitoring.md`.
 //!
-//! Text values, histograms and labeled values are defined by the one output that shows them.
-//! Request counts already have memcached's names (see [`Counted`]).
+//! Text values, histograms and labeled values are not in the table. Each appears in only one
+//! output, and is defined in the code for that output. Request counts need no `stats` name here,
+//! because they already have memcached's names (see [`Counted`]).
 
 use base::os::sync::locked;
 use base::telemetry::counts::{Counted, Counts};
@@ -17,8 +18,9 @@ use Source::{Port, Requests, Server};
 #[derive(Clone, Copy, Debug)]
 pub struct Statistic {
     source: Source,
-    /// Whether the value only grows. A reset restarts the totals of a port or of requests at 0, but
-    /// only in the output that was reset.
+    /// Whether the value is a running total. `CONFIG RESETSTAT` restarts the totals of a port or of
+    /// requests at 0 in `INFO`, and `stats reset` does so in `stats`. Neither affects the other
+    /// outputs.
     pub is_total: bool,
     /// The section and the name in `INFO`. If a port's row and a server's row have the same name,
     /// the port's value wins.

@@ -24,8 +24,8 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
         let mut totals = [0; 4];
         while let Some(counters) = counters.upgrade() {
             counters.usable_bytes.set(usable_bytes().unwrap_or(0));
-            // Set the used space first, because it is added to the free space as soon as that is
-            // known.
+            // Set the used space first. As soon as the free space is known, readers add the two
+            // together.
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
             *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
             wake_allocator();
@@ -53,9 +53,9 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let _ = thread::Builder::new().name("usage".to_owned()).spawn(measure);
 }
 
-/// Prompts mimalloc to return freed memory to the OS. It does that only during later allocations,
-/// which an idle server does not make, and checks once every 10,000 large ones. This loop takes
-/// under a millisecond.
+/// Prompts mimalloc to return freed memory to the OS. mimalloc checks for such memory only once
+/// every 10,000 large allocations, and an idle server makes none. This loop makes that many, which
+/// takes under a millisecond.
 fn wake_allocator() {
     (0..10_000).for_each(|_| drop(std::hint::black_box(Vec::<u8>::with_capacity(2048))));
 }

@@ -119,7 +119,8 @@ async fn start_task(
     let client = arrival.client;
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
-    // Other connections never wait for a client that has not authenticated yet.
+    // Publishers wait for connections that may have an unread `SUBSCRIBE` (see
+    // `task/publish_order.rs`). They must not wait for a client that has yet to authenticate.
     let is_trusted = !config.access.is_guarded_at(&socket);
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);

@@ -121,8 +121,9 @@ impl Listener {
                 accepted = next_client(&mut inherited, &mut reader, &mut sockets) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.connection_limit();
-                        // On a port without TLS or logins, do not evict a client just because its
-                        // task has not started yet.
+                        // At the limit, evict the oldest unauthenticated client, but only if the
+                        // port requires TLS or a login. On other ports, a client counts as
+                        // unauthenticated only because its task has not started yet.
                         if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
                             over_limit.add(socket, &config.counters);
                             continue;

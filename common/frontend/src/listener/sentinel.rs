@@ -171,9 +171,9 @@ impl Client {
         matches!(step, SentinelStep::Login(_))
     }
 
-    /// Tells a client that is being turned away that there is no master, if it asks for one. After
-    /// a close without a reply, phpredis reconnects and waits a minute for the reply without asking
-    /// again.
+    /// Replies that there is no master, if the master is down and a client that is about to be
+    /// disconnected asks for its address. Just closing the connection is not enough: phpredis would
+    /// reconnect and then wait a minute for the reply, without sending its question again.
     async fn deny_master(&mut self, view: &SentinelView) {
         if view.shard.is_down {
             self.read_last_call().await;

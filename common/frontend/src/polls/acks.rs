@@ -25,10 +25,12 @@ use super::poller::{Call, Outcome, Poller};
 use crate::batch::{Finished, Service};
 
 /// How long settlements are collected so that many share one log entry. If the node dies in that
-/// time, their pops are in doubt.
+/// time, their pops are *in doubt*: the cluster does not know whether the elements reached a
+/// client.
 ///
-/// If none have been sent for this long, they are sent early alongside a pop, to share its sync.
-/// Otherwise, a busy worker's next pop would wait for a sync that only its previous ack needs.
+/// If no settlements have been sent for this long and a pop starts, they are sent at once, so that
+/// they share the pop's disk sync. Sent separately, a busy worker's ack would start a sync of its
+/// own, and the worker's next pop would have to wait for that sync.
 const GATHER: Duration = Duration::from_millis(2);
 
 /// The maximum number of acked tags, and of requeued tags, in one request.
@@ -93,8 +95,9 @@ impl Default for Acks {
 }
 
 impl Acks {
-    /// Creates an empty queue. Its tags follow `last_tag`, which must be far from the tags of all
-    /// other ports.
+    /// Creates an empty queue. A *tag* is a number that identifies one pop attempt in the cluster.
+    /// This queue counts its tags up from `last_tag`, which must therefore be far from the tags of
+    /// all other ports.
     pub fn new(last_tag: u64) -> Self {
         let (waiting, sent) = Default::default();
         let waker = Waker::noop().clone();
@@ -219,8 +222,9 @@ pub(crate) async fn send_acks(
     }
 }
 
-/// Reads the settlements that the previous process left in `dir`. Without them, their pops are only
-/// in doubt, so an unreadable file loses no element.
+/// Reads the settlements that the previous process left in `dir`. An unreadable file counts as
+/// empty. That loses no element, because the cluster keeps the elements of an unsettled pop and
+/// lists the pop as in doubt.
 pub fn unsent_acks(dir: &Path) -> Settlements {
     let text = std::fs::read(dir.join(UNSENT_FILE)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()

@@ -31,8 +31,9 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 #[derive(Debug)]
 pub struct Call {
     pub(super) request: Request,
-    /// Set by a waiter that wants the reply. Forwarders retry the call as long as the referent is
-    /// alive.
+    /// Set if a blocking command wants the reply. The command holds the matching `Arc`. The
+    /// forwarder, which sends requests on to the leader, retries the call only while that `Arc`
+    /// exists.
     pub(super) interest: Option<Weak<()>>,
     /// See [`Batch::lapses_at`].
     pub(super) lapses_after: Option<Duration>,
@@ -49,8 +50,9 @@ impl Call {
 
     /// Converts the call to a batch that has the default time limit and returns to `origin`.
     pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
-        // A pop shares bytes that its connection already holds. If they were counted, other
-        // clients' large batches could leave it no capacity to wait for the next leader.
+        // Count a pop as 0 bytes, because it shares memory that its connection already holds. If
+        // its bytes were counted, large batches of other clients could use up the capacity for
+        // requests that wait for a new leader, and the pop would be refused.
         let is_pop = self.interest.is_some() && self.request.is_write();
         let bytes = match self.request.transaction() {
             Some(_) if is_pop => 0,
@@ -185,7 +187,8 @@ impl PendingCall {
         PendingCall { receipt: Some(receipt), answer }
     }
 
-    /// Returns the call's receipt once it has arrived. Most calls never get one.
+    /// Returns the call's receipt once it has arrived. A receipt is the leader's early notice that
+    /// it has queued a blocking command. Most calls never get one.
     pub(crate) fn poll_receipt(&mut self, cx: &mut Context<'_>) -> Option<KeysAnswer> {
         let Poll::Ready(receipt) = Pin::new(self.receipt.as_mut()?).poll(cx) else { return None };
         self.receipt = None;

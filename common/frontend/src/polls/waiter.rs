@@ -47,8 +47,9 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 /// twice as long.
 const GRACE: Duration = Duration::from_millis(250);
 
-/// How long after its first poll a waiter that must end still waits for its ticket. Without the
-/// ticket it cannot leave the queue, and its poll would delay the next element.
+/// How long a waiter that must end still waits for its ticket, counted from its first poll. It
+/// needs the ticket to leave the leader's queue. If it stayed in the queue, the next element would
+/// be offered to it first, which would delay the other waiters.
 const TICKET_WITHIN: Duration = Duration::from_millis(500);
 
 /// The refusals that a failover may cause, or that lead to one. Nothing was executed.
@@ -63,8 +64,9 @@ const TRANSIENT: [Refusal; 6] = [
 
 const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
-/// The reply to a lapsed command that is not the first of its pipeline. After `LOADING` or a close,
-/// the client might retry the earlier commands.
+/// The reply to a lapsed command that is not the first of its pipeline. It is a plain `ERR`,
+/// because `LOADING` or a closed connection might make the client resend the whole pipeline,
+/// including commands that have already run.
 const LAPSED: Reply = Reply::fixed_error("ERR the timeout has passed while there was no leader");
 
 /// The reply to a command that `CLIENT UNBLOCK` ends.
@@ -99,8 +101,8 @@ pub struct Waiter {
     state: WaiterState,
     poller: Poller,
     ticket: Option<QueueTicket>,
-    /// Whether the waiter must give up its ticket, for which the leader may keep a poll or an
-    /// element.
+    /// Whether the waiter still has to tell the leader that it leaves the queue. Until then, the
+    /// leader may hold a poll or reserve an element for its ticket.
     must_leave: bool,
     /// Whether the leader gives up the ticket by itself when the waiter's pop arrives.
     pop_leaves: bool,
@@ -118,9 +120,11 @@ pub struct Waiter {
     /// Set if the command lapsed before the waiter started. Holds the reply to send unless the keys
     /// are found empty.
     lapsed: Option<Replies>,
-    /// How long the waiter waits for a leader while it cannot answer nil without one.
+    /// How long to wait for a leader during an outage. This applies only until the waiter has found
+    /// its keys empty. After that, it can reply nil without a leader.
     max_pause: Option<Duration>,
-    /// Forwarders retry the current call as long as this `Arc` lives.
+    /// The forwarder, which sends requests on to the leader, retries the current call as long as
+    /// this `Arc` lives.
     interest: Option<Arc<()>>,
     /// Set once the waiter must end. Holds the reply, if any, to send unless the current attempt
     /// gets an element.
@@ -174,8 +178,8 @@ impl Waiter {
         Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
     }
 
-    /// Tells the waiter whether its port knows of an outage. If so, it need not wait through a
-    /// failover.
+    /// Tells the waiter whether its port already knows of an outage. If so, the waiter does not
+    /// allow extra time for a failover before it lapses.
     pub(crate) fn in_outage(self, is_in_outage: bool) -> Self {
         Waiter { is_in_outage, ..self }
     }
@@ -356,6 +360,7 @@ impl Waiter {
         }
     }
 
+    /// Handles the reply to a poll, and returns the next state.
     fn polled(&mut self, now: Duration, finished: Finished) -> WaiterState {
         let answer = match self.poller.handle_answer(now, finished) {
             Outcome::Answered(Answer::Keys(answer)) => answer,
@@ -386,6 +391,7 @@ impl Waiter {
         self.next_tag.take().unwrap_or_else(|| self.acks.as_ref().map_or(0, Acks::next_tag))
     }
 
+    /// Handles the outcome of an attempt, and returns the next state.
     fn attempted(&mut self, now: Duration, popped: Popped) -> WaiterState {
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
@@ -417,8 +423,10 @@ impl Waiter {
         }
     }
 
-    /// Handles a transient refusal. However short the timeout is, the waiter waits through a
-    /// failover. With a `max_pause`, it answers nil only if it has found its keys empty.
+    /// Handles a transient refusal, by polling again or ending the command. The waiter keeps
+    /// polling long enough for a failover, even if the command's timeout is shorter. When it gives
+    /// up, it replies nil. The exception is a waiter with a `max_pause` that has never found its
+    /// keys empty, which replies with the refusal.
     fn refused(&mut self, now: Duration, why: Refusal) -> WaiterState {
         self.has_waited = true;
         self.poller.back_off(now);
@@ -430,8 +438,8 @@ impl Waiter {
                 WaiterState::Polling
             }
             Some(_) => {
-                // The call of a disconnected client gets this refusal even if there is a leader, so
-                // it is no evidence of an outage.
+                // Once a client has disconnected, its call is refused in this way even if there is
+                // a leader. The refusal therefore indicates an outage only while `interest` is set.
                 self.is_in_outage |= lapses_at.is_some() && self.interest.is_some();
                 WaiterState::Done(Some(self.encode(&Err(why))))
             }
@@ -439,7 +447,8 @@ impl Waiter {
         }
     }
 
-    /// Returns the time after which the lack of a leader ends a command that takes elements.
+    /// Returns when the waiter lapses if there is still no leader. Returns `None` if it never
+    /// lapses, for example because the command removes no elements.
     fn lapses_at(&self) -> Option<Duration> {
         let patience = match self.max_pause {
             _ if !self.command.transaction.needs().entry => return None,

@@ -24,8 +24,8 @@ use tokio::sync::Semaphore;
 use super::poller::{Outcome, Poller};
 use crate::batch::Service;
 
-/// A poll is overdue this long after its wait should have ended. Its wait may have restarted at
-/// another server.
+/// A poll counts as overdue this long after its wait should have ended. This can happen after a
+/// failover, when the poll is sent to another server and starts its wait again.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 
 /// Limits the number of concurrent multi-page listings in a process, because each may accumulate a

@@ -73,8 +73,8 @@ enum Break {
     Close(Ending),
 }
 
-/// A batch in flight after the oldest one, with the data that the [`ReplySide`] needs once it
-/// becomes the oldest.
+/// A batch that was sent while an earlier batch of the connection was still in flight. The other
+/// fields are passed to the [`ReplySide`] once this batch becomes the oldest.
 struct FollowUp {
     finished: Returning,
     requests: usize,
@@ -235,7 +235,8 @@ impl Task {
         self.handler
             .connection_mut()
             .handle_drain(now, handover::has_successor() && !self.client.has_tls());
-        // Read before checking for silence, because bytes may be waiting in the socket.
+        // A drain treats a silent client as idle. Read first, because the client may have sent
+        // bytes that are still in the socket.
         let _ = self.read(cx, now);
     }
 
@@ -253,6 +254,8 @@ impl Task {
         (self.client, self.link)
     }
 
+    /// Polls the handler and performs its steps, along with any reads and writes, until the task
+    /// must sleep, yield, decode on another thread or close.
     fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
         for _ in 0..STEPS_PER_TURN {
             while self.handler.is_batch_out() && self.take_back(cx, now) {}
@@ -319,8 +322,8 @@ impl Task {
         true
     }
 
-    /// Reads on behalf of publishers that are waiting for this connection. Returns whether anything
-    /// was read.
+    /// Reads from the socket early, because other connections are waiting to publish until they
+    /// know that it holds no `SUBSCRIBE`. Returns whether anything was read.
     #[cold]
     fn read_now(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let reads_soon = self.handler.redis().is_some_and(RedisHandler::reads_soon);
@@ -332,8 +335,8 @@ impl Task {
         has_read
     }
 
-    /// Cancels the waits that belong to other steps. They would otherwise stay queued and block
-    /// other clients.
+    /// Cancels any wait for a call permit or a password hash that `step` no longer needs. An
+    /// abandoned wait would keep its position in the shared queue and block other clients.
     #[inline]
     fn cancel_all_but(&mut self, step: Step) {
         self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
@@ -387,7 +390,8 @@ impl Task {
         self.service.call(batch);
     }
 
-    /// Makes a follow-up the oldest batch, so that it returns to the socket as its predecessor did.
+    /// Makes a follow-up the oldest batch in flight. From now on, its result goes to the
+    /// `ReplySide`, which can write the replies directly to the socket.
     #[inline(never)]
     fn await_follow_up(&mut self, follow_up: FollowUp) {
         let FollowUp { finished, requests, mut tally, began, permit } = follow_up;
@@ -398,7 +402,8 @@ impl Task {
     }
 
     /// Passes the oldest batch to the handler if it has finished, and returns whether it has. A
-    /// finished batch rarely needs to wake this task, because the client's next request does.
+    /// batch usually writes its own replies without waking this task. The task then collects it
+    /// here when the client's next request arrives.
     #[inline]
     fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let _ = self.batch.resume(cx);

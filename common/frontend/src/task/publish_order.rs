@@ -1,5 +1,10 @@
-//! Keeps a connection's publishes, and its reads of keys that are named like channels, from
-//! overtaking subscriptions that other connections have not read from their sockets yet.
+//! Keeps a `PUBLISH` from overtaking a `SUBSCRIBE` that arrived earlier on another connection but
+//! is still unread in its socket. Reads of keys that are named like channels are held back in the
+//! same way.
+//!
+//! Before such a request is sent, its connection performs a *sweep*. The sweep *marks* all
+//! connections that may have unread input, and the request waits until they have released their
+//! marks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -96,8 +101,8 @@ const MARKED: u8 = 4;
 
 const EVENTS_PER_CALL: usize = 256;
 
-/// The sweeps that still have marks, each with the publishers that wait for it and for all earlier
-/// sweeps.
+/// The sweeps whose marks have not all been released, by number. Each has a list of waiting
+/// publishers, which continue once that sweep and all earlier ones have finished.
 type OpenSweeps = Arc<Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>>;
 
 /// A sweep in progress. Each mark is an `Arc` of this, so it is dropped when the last mark is
@@ -233,6 +238,7 @@ impl Reader {
         }
     }
 
+    /// Adds this reader to the table's active set, and takes any mark that a sweep has left for it.
     #[cold]
     fn report(&mut self) {
         let mut table = locked(&self.table);
@@ -273,8 +279,9 @@ impl Reader {
         }
     }
 
-    /// Runs a future that owns this reader's sockets. Publishers wait for it only if it
-    /// `reads_at_once`.
+    /// Runs `future`, which does the reading on this reader's sockets, for example for a handshake.
+    /// If `reads_at_once` is true, publishers wait until it has read the available data. Otherwise
+    /// they are released as soon as it returns `Pending`.
     pub(crate) async fn during<T>(
         &mut self,
         reads_at_once: bool,

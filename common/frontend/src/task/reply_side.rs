@@ -25,16 +25,17 @@ use crate::introspection::{Active, Client, Counters, Sender};
 /// The maximum number of buffers in one vectored write.
 const PIECES: usize = 32;
 
-/// The write half of a connection, which is also the origin that its batches return to. Each
-/// connection has one, and reuses it for every batch.
+/// The write half of a connection. It is also the *origin* of the connection's batches, the object
+/// that receives them when they are finished. Each connection has one, and reuses it for every
+/// batch.
 ///
 /// A finished batch writes its replies to the socket immediately, usually without involving the
 /// connection's task. The task sleeps until the client sends more, and then finds the finished
 /// batch here. A request therefore costs one wakeup of the task instead of two.
 ///
 /// There are never two writers at once. Only the oldest batch of a connection returns here, and it
-/// writes only if the task had nothing left to write when the batch started. The task holds
-/// follow-ups until their turn comes.
+/// writes only if the task had nothing left to write when the batch started. The task holds any
+/// later batches until they become the oldest.
 pub(crate) struct ReplySide {
     socket: OwnedWriteHalf,
     client: Arc<Client>,
@@ -159,18 +160,21 @@ impl ReplySide {
         }
     }
 
-    /// Counts a command that waits by design, recording a duration of zero.
+    /// Counts a command that is meant to wait, such as a blocking pop, in the statistics. Its
+    /// duration is recorded as zero.
     pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
         let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
         self.counters.commands.add(tally, Duration::ZERO);
         self.begins(0, Some(tally), now, false);
     }
 
-    /// Returns the batch once it is back, with the replies that could not be written yet.
+    /// Returns the batch once it has finished, with the replies that could not be written yet.
     ///
-    /// `is_wanted` is called unless the client already has its replies. If it returns true, the
-    /// batch wakes the task when it returns. Otherwise the batch does so only if there is work
-    /// left. `place` receives the log position of the newest batch, once that batch is logged.
+    /// `is_wanted` decides whether the batch must wake the task when it finishes. If it returns
+    /// false, the batch wakes the task only if replies remain to be written or requests to be run.
+    /// It is not called if the batch has already finished and written all of its replies.
+    ///
+    /// `place` receives the log position of the newest batch, once that batch is logged.
     #[inline]
     pub(super) fn poll_back(
         &self,

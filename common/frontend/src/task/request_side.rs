@@ -92,7 +92,7 @@ impl RequestSide {
     }
 
     /// Shortens TCP keepalive so that a vanished client host is detected within 50 seconds. Until
-    /// it is, a waiter may take an element that nobody receives.
+    /// then, the client's blocking pop stays active and may take an element that nobody receives.
     pub(crate) fn shorten_keepalive(&self) {
         let probes = socket2::TcpKeepalive::new()
             .with_time(Duration::from_secs(20))
@@ -111,8 +111,9 @@ impl RequestSide {
         self.socket.as_ref().poll_read_ready(cx)
     }
 
-    /// Appends the available bytes to `input`, growing it unless it `has_room`. Returns 0 at end of
-    /// input. Only a client that `is_trusted` gets large reads.
+    /// Appends the available bytes to `input`. Returns 0 at end of input. If `has_room` is true,
+    /// the caller has already sized `input`, so it grows only when it is full. Reads become large
+    /// only if `is_trusted` is true.
     ///
     /// Empty buffers are freed while there is nothing to read, so an idle connection holds none.
     #[inline]
@@ -184,9 +185,9 @@ impl RequestSide {
         Poll::Ready(Ok(0))
     }
 
-    /// Keeps reading after a read has filled the buffer, so that bytes that arrived together are
-    /// read together, up to a limit. If some stayed in the socket while batches waited for a
-    /// leader, they would appear to have arrived later.
+    /// Keeps reading, up to a limit, after a read has filled the buffer. Bytes that arrived
+    /// together should be read together, because the handler takes the time of the read as their
+    /// arrival time. Bytes left in the socket during an outage would seem to have arrived after it.
     fn read_more(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> usize {
         let mut more = 0;
         while input.len() == input.capacity() && input.len() < KEEP_BYTES {

@@ -26,7 +26,8 @@ const SILENCE: Duration = Duration::from_secs(60);
 /// How long to keep retrying while the server has no leader.
 const LEADERLESS: Duration = Duration::from_secs(10);
 
-/// The command grants the server more credit in steps of this size.
+/// The server sends only as many bytes as this side has allowed. Each time this many bytes have
+/// been written to the output, the server is allowed to send as many again.
 const ROOM_STEP_BYTES: u64 = (WINDOW_BYTES / 4) as u64;
 
 /// An error from fetching a backup.

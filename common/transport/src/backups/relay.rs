@@ -25,7 +25,8 @@ use super::fetch::{FetchError, Fetched, fetch};
 use super::link::Wanted;
 use crate::endpoint::Endpoint;
 
-/// The maximum number of files that a node relays at once. Each keeps a keystore frozen.
+/// The maximum number of files that a node relays at once. For each transfer, a server must keep a
+/// point-in-time view of its data.
 const MAX_TRANSFERS: usize = 4;
 
 /// The maximum number of pieces buffered for a connection.
@@ -98,7 +99,8 @@ impl RdbRelay {
     }
 }
 
-/// Returns a random forty-digit end marker, which no stored value can be crafted to contain.
+/// Returns a forty-digit marker for the end of the file. It is random, so that nobody can store a
+/// value that contains it and thereby end the transfer early.
 fn random_mark() -> Result<String, &'static str> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| "the system gives no random numbers")?;

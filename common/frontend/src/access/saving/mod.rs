@@ -1,10 +1,12 @@
 //! Implements `CONFIG REWRITE` and `ACL SAVE`, which update the file on every host.
 //!
-//! 1. The node that received the command determines the change and sends it to each server over an
-//!    operator link.
-//! 2. Each server writes its host's file and records the save in the host's directives.
-//! 3. The leader adopts the new directives. Their `SAVED` marker distinguishes them from a manual
-//!    edit.
+//! 1. The node that received the command determines the change. It sends the change to each server,
+//!    connecting as an operator's command would.
+//! 2. Each server writes its host's file. It also updates the *directives file*, the validated copy
+//!    of the configuration that the host's nodes read, and adds a `SAVED` marker with the id of the
+//!    save.
+//! 3. The leader copies the new directives into the cluster's settings. The marker tells it that
+//!    they come from a save and not from a manual edit.
 //!
 //! The cluster therefore knows what the files contain, and a later manual edit changes only the
 //! edited values.
@@ -52,7 +54,8 @@ impl Access {
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = locked(&WRITING);
         let settings = self.settings();
-        // Adopting this same save also increments the version, which is not a conflict.
+        // Retry if the settings have changed since the save was prepared. A newer version is no
+        // conflict if it already records this save, which another host may have written first.
         if settings.version() > save.settings_version && settings.get(SAVED) != Some(save.id) {
             return OrderOutcome::Pending("the settings have changed meanwhile".to_owned());
         }

@@ -14,8 +14,8 @@ const RESOLUTION: Duration = Duration::from_millis(50);
 /// The maximum number of records, which is enough to cover the longest pause.
 const MAX_READS: usize = 2048;
 
-/// The arrival times of a connection's input. Kept from the first read behind a waiting batch until
-/// the input is consumed.
+/// The arrival times of a connection's input. Recording starts when input is read while an earlier
+/// batch is still waiting, and ends once all input has been consumed.
 #[derive(Default)]
 pub(super) struct Arrivals {
     /// The time and size of each recent read.

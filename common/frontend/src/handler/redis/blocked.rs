@@ -91,8 +91,9 @@ impl Blocked {
         is_first: bool,
     ) -> WaiterOutcome {
         let stops = core.connection.is_stopping();
-        // Unblock instead of closing, because after a close the client would retry the earlier
-        // commands.
+        // If the connection cannot move to the next process during a drain, end the command as if
+        // it had timed out. Closing the connection might make the client resend the whole pipeline,
+        // including the commands that have already run.
         let unblocks =
             !is_first && core.connection.draining.as_ref().is_some_and(|it| !it.may_move);
         let Blocked { waiter, call, counters } = self;
@@ -100,8 +101,10 @@ impl Blocked {
         if call.is_some() {
             return WaiterOutcome::Pending(Some(Step::Ask));
         }
-        // Only a client that half-closed right after its command may still be reading. As in Redis,
-        // it gets an element that is already available, which is safe if the pop can be undone.
+        // A client that closes its sending side right after its command may still be reading
+        // replies. One that closes later has given up. As in Redis, the first kind gets an element
+        // if one is already available. The client may be gone after all, so this requires that the
+        // pop can be undone.
         let has_given_up = core.connection.has_input_ended
             && core.connection.active_at > waiter.began() + HALF_CLOSE_WITHIN;
         let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();

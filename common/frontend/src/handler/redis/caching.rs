@@ -1,14 +1,16 @@
 //! Client-side caching: the handler logic for a client that tracks keys or receives redirected
-//! invalidations.
+//! invalidations. The invalidations come from the port's *tracker*, which polls the leader for
+//! changed keys.
 //!
-//! The tracker learns of a read only once its reply is in the output with no fence before it. Any
-//! invalidation for that read therefore comes after the reply.
+//! No reply or message may overtake the invalidation of an earlier write. For example, `MULTI; SET
+//! k new; RPUSH q job; EXEC` wakes a worker that caches `k`, but the job and the invalidation come
+//! from the leader through different requests. The handler therefore puts a *fence* into the output
+//! before the job, which holds back everything after it. Once the tracker has caught up, the fence
+//! is replaced by the client's invalidations.
 //!
-//! Conversely, no reply or message may overtake the invalidation of an earlier write. For example,
-//! `MULTI; SET k new; RPUSH q job; EXEC` wakes a worker that caches `k`, but the job and the
-//! invalidation come from the leader through different requests. The handler therefore puts a
-//! *fence* into the output before the job, which holds back everything after it. Once the tracker
-//! has caught up, the fence is replaced by the client's invalidations.
+//! Conversely, an invalidation must not overtake the reply to the read that it invalidates. The
+//! handler therefore reports a read to the tracker only once its reply is in the output with no
+//! fence before it.
 //!
 //! A *footprint* is extra data in a reply from the server: the log index of the state it reflects,
 //! and the keys that the transaction read and changed.
@@ -34,8 +36,9 @@ use crate::handler::core::{Core, Delivery};
 use crate::polls::channels::{Dismissal, Mail};
 use crate::polls::tracking::Cache;
 
-/// How long invalidations may be held back for a pending reply. They wait for the reply to a write,
-/// which may have caused them, and to a command such as `HELLO`, which may change their format.
+/// How long invalidations may be held back for a pending reply. There are two such cases. A write
+/// may have caused the invalidations, so its reply should come first. A command such as `HELLO` may
+/// change the format in which they must be sent.
 const HOLD: Duration = Duration::from_secs(1);
 
 /// The state of a handler whose client tracks keys.
@@ -237,8 +240,10 @@ impl Invalidator<'_> {
     pub(super) fn take_invalidations(&mut self, now: Duration) {
         let redirects =
             self.core.batcher.decoder.tracking().is_some_and(|it| it.redirect.is_some());
-        // Tracking without a `Caching` means that the client moved here from a process that knew
-        // its keys, so its cache must be flushed. A redirect target does that itself.
+        // If tracking is on but there is no `Caching` yet, the connection was inherited from the
+        // previous process. This process does not know which keys the client has cached, so it must
+        // flush the client's cache. With `REDIRECT`, the target connection sends that flush
+        // instead.
         let has_moved = self.caching.is_none() && !redirects;
         self.update_tracking();
 
@@ -313,8 +318,10 @@ impl Invalidator<'_> {
         );
     }
 
-    /// Puts a fence before the replies to a batch. Refusals reveal no data, and must not wait for a
-    /// leader.
+    /// Puts a fence before the replies to a batch. The fence waits for the highest log index in the
+    /// footprints or, if some replies have none, for all changes up to the present. Waiting for the
+    /// present requires a leader, so a batch with refusals waits only for the footprints that it
+    /// has. A refusal reveals no data.
     #[cold]
     pub(super) fn fence_replies(&mut self, now: Duration, shown: Shown, delivery: Delivery) {
         let footprints = self.caching.as_ref().map_or(&[][..], |it| it.footprints());

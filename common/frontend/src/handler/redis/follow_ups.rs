@@ -52,7 +52,8 @@ pub(super) struct FollowUps {
     pub(super) reads: bool,
     /// The follow-ups in flight, oldest first.
     sent: VecDeque<SentFollowUp>,
-    /// The size of the oldest batch, kept here while the batcher holds the next follow-up.
+    /// The saved value of `batcher.bytes`, which is the size of the oldest batch. Set while the
+    /// batcher holds a decoded follow-up, whose size has replaced that value.
     displaced_bytes: Option<usize>,
     /// The number of batches that came back unexecuted and are waiting in the batcher.
     returned: usize,
@@ -65,7 +66,8 @@ impl FollowUps {
         self.sent.is_empty() && self.displaced_bytes.is_none() && self.returned == 0
     }
 
-    /// Returns whether all requests decoded before the oldest batch have been answered.
+    /// Returns whether the replies to the oldest batch in flight may be sent next. That is not so
+    /// if earlier requests came back unexecuted and are waiting to run again.
     #[inline]
     pub(super) fn is_in_turn(&self, core: &Core<RedisDecoder>) -> bool {
         self.returned == 0 && (core.batcher.requests.is_empty() || self.displaced_bytes.is_some())

@@ -285,6 +285,8 @@ impl RedisHandler {
         self.follow_ups.advance(&mut self.core);
     }
 
+    /// Processes a finished batch. Requests that were refused because of an outage may be kept for
+    /// a retry. The other replies go to the client.
     #[inline(always)]
     fn handle_replies(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
         let Finished { mut requests, mut out, mut rest, complete, waits } = finished;
@@ -336,8 +338,8 @@ impl RedisHandler {
         if self.gets_invalidations() {
             self.invalidator().fence_unblocked(now, &requests, &out);
         }
-        // If the client queued too much input behind its command, the refusal is not due to an
-        // outage.
+        // A blocking command is also refused if the client has sent too much input after it. That
+        // refusal is not due to an outage, and `may_read_ahead` excludes it.
         if refusals > 0 && max_pause(&self.core).is_some() && self.core.connection.may_read_ahead()
         {
             match Refused::of(&requests, out) {
@@ -503,8 +505,8 @@ impl RedisHandler {
             && self.core.is_confirmed
     }
 
-    /// Returns whether the client receives unsolicited output, which is held while a batch is in
-    /// flight.
+    /// Returns whether the client receives output that it did not request: Pub/Sub messages,
+    /// `MONITOR` lines or redirected invalidations. Such output is held while a batch is in flight.
     #[inline]
     pub(super) fn gets_mail(&self) -> bool {
         let decoder = &self.core.batcher.decoder;
@@ -699,8 +701,9 @@ impl RedisHandler {
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
         self.pause.arrivals = None;
-        // Close the connection after `LOADING`, because nothing marks where the refused pipeline
-        // ends.
+        // The rest of a pipeline is being refused with `LOADING`, and the input has run out. There
+        // is no way to tell whether further input would belong to that pipeline or to a new one, so
+        // close the connection.
         if self.pause.refuses_rest() {
             return self.core.connection.end(Ending::Lingering);
         }
@@ -715,6 +718,8 @@ impl RedisHandler {
         self.core.connection.await_input(now, self.subscription.is_subscribed())
     }
 
+    /// Decides what to do with the decoded requests: hold them back, start a watch or a blocking
+    /// command, or pass them to the service.
     #[inline]
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         if self.logins.is_paused(now, &mut self.core.connection) {
@@ -761,8 +766,9 @@ impl RedisHandler {
         Some(Step::Call(self.core.batcher.bytes))
     }
 
-    /// Answers a login. Redis clients give up when their password is rejected, so a login that
-    /// would fail waits for the cluster's settings, as a data request does.
+    /// Answers a login. This node's users may be outdated until the cluster has confirmed its
+    /// settings, and Redis clients do not retry a rejected password. A login that would fail
+    /// therefore waits for that confirmation, as a data request does.
     #[cold]
     fn log_in(&mut self, now: Duration) -> Option<Step> {
         let since = self.logins.began(now);
@@ -845,9 +851,10 @@ impl RedisHandler {
         }
     }
 
-    /// Waits for a subscription change to take effect. Without a leader, the wait lasts until the
-    /// maximum pause, or indefinitely if the client has none. The connection keeps reading to
-    /// detect a disconnect. A client that has half-closed gets only the normal request deadline.
+    /// Waits for a subscription change to take effect. Without a leader, the wait ends after
+    /// `max_pause`, and is unlimited if that is not set. The connection keeps reading to detect a
+    /// disconnect. If it cannot, for example because the client has half-closed, the normal request
+    /// deadline applies.
     #[cold]
     fn await_change(&mut self, now: Duration) -> Option<Step> {
         let cannot_read =
@@ -956,8 +963,8 @@ impl RedisHandler {
         }
     }
 
-    /// Disconnects a client that is passively waiting at an isolated port, so that it looks for
-    /// another port.
+    /// Disconnects a client that is waiting for messages, events or elements at an *isolated* port,
+    /// one that has lost contact with the leader. The client can then look for another port.
     #[cold]
     fn check_isolation(&mut self) {
         let listens = self.rules().any(|rules| rules.outage == OnOutage::CloseIfIsolated);
@@ -966,8 +973,8 @@ impl RedisHandler {
         }
     }
 
-    /// Prepares to move the connection to the next process, together with any blocking command that
-    /// still `waits`. Returns whether it can move.
+    /// Prepares to move the connection to the next process. `waits` is the blocking command in
+    /// progress, if any, which moves with it. Returns whether the connection can move.
     fn try_to_move(&mut self, now: Duration, waits: Option<&Blocking>) -> bool {
         let may_move = self.core.connection.has_successor()
             && self.rules().all(|rules| rules.restart == OnRestart::Move);

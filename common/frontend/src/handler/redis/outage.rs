@@ -2,15 +2,17 @@
 //! were down.
 //!
 //! The service refuses a batch after a few seconds without a leader. The handler hides that refusal
-//! and retries the requests that were not executed. Writes that may have been executed stay with
-//! their forwarder instead, which retries them under their original ids ([`Batch::overtime`]).
+//! and retries the requests that were not executed. It does not retry writes that may have been
+//! executed. Those stay with the *forwarder*, the component that sends requests to the leader. The
+//! forwarder retries them under their original ids, so that they run only once
+//! ([`Batch::overtime`]).
 //!
-//! | the pause ends because | the client gets |
+//! | End of the pause | Result for the client |
 //! | --- | --- |
-//! | there is a leader | its replies |
-//! | the client disconnects | nothing, and its requests are not sent again |
-//! | the pause reaches its limit, or the port stops | `LOADING` if no part of the pipeline took effect; otherwise a closed connection |
-//! | the port is [isolated](crate::Isolation), and there is another port | a closed connection |
+//! | There is a leader again. | It gets its replies. |
+//! | The client disconnects. | Its requests are not sent again. |
+//! | The pause reaches its limit, or the port stops. | It gets `LOADING` if no part of the pipeline took effect. Otherwise its connection is closed. |
+//! | The port is [isolated](crate::Isolation), and there is another port. | Its connection is closed. |
 //!
 //! The simulator checks that after `LOADING`, nothing from the same pipeline runs. A client may
 //! therefore retry the entire pipeline.
@@ -45,8 +47,8 @@ const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// disconnect.
 const READS_ON_AFTER: Duration = Duration::from_millis(100);
 
-/// A backlog size, and the longer delay before reading resumes once the backlog has reached that
-/// size. The delay covers a short failover.
+/// A size and a delay. Once a connection has buffered this many bytes of waiting requests, this
+/// delay replaces `READS_ON_AFTER`. It is long enough for a short failover to finish first.
 const LONG_BACKLOG: (usize, Duration) = (1024 * 1024, Duration::from_secs(1));
 
 /// A client that closes its side within this time of its request has only half-closed, and still
@@ -72,13 +74,14 @@ pub(super) struct Pause {
     /// Whether the pipeline has received `LOADING` and may have more requests, which must be
     /// refused too.
     refuses_rest: bool,
-    /// Set by a poll that keeps reading while requests are waiting. Holds the time at which they
-    /// started waiting.
+    /// Set by a poll if the connection should keep reading, to detect a disconnect, while its
+    /// requests wait. Holds the time at which the requests started waiting.
     pub(super) reads_on: Option<Duration>,
     /// When the next input arrived, if that was while the service had a batch.
     readable_at: Option<Duration>,
     last_bytes_at: Duration,
-    /// The port's period of isolation in which the client connected, if any.
+    /// If the port was cut off from the leader when the client connected, the number of that period
+    /// of isolation.
     opened_in: Option<u64>,
     pub(super) arrivals: Option<Box<Arrivals>>,
 }
@@ -220,9 +223,10 @@ impl Pause {
             || core.connection.is_due(now, since + most)
     }
 
-    /// Returns whether a client that is waiting for messages or elements may stay at an isolated
-    /// port. A client that connected during the current isolation may stay, unless clients are
-    /// known to be able to find another port.
+    /// Returns whether a client that is waiting for messages or elements may stay at a port that is
+    /// cut off from the leader. If clients are never paused, all may stay. Otherwise, only a client
+    /// that connected during the current isolation may stay, and only if no other port is known to
+    /// be available.
     pub(super) fn may_stay(&self, config: &PortConfig) -> bool {
         let isolation = &config.isolation;
         config.max_pause.is_none()
@@ -315,8 +319,8 @@ impl Outage<'_> {
             self.pause.end();
         }
         let since = *self.pause.since.get_or_insert(self.core.exchange.began);
-        // Unless the port itself stops, `ShuttingDown` comes from the server in this process, which
-        // may return.
+        // `ShuttingDown` ends the pause only if this port is stopping too. Otherwise only the
+        // server in this process has stopped. It may start again, so keep waiting.
         let stops = self.core.connection.stops_at.is_some()
             || (self.core.connection.is_stopping()
                 && refused.reasons().any(|it| it == Refusal::ShuttingDown));

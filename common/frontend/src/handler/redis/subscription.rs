@@ -1,5 +1,6 @@
-//! The Pub/Sub state of a handler. Messages (*mail*) are added to the output only while no batch is
-//! in flight, so a message never precedes the reply to the command that published it.
+//! The Pub/Sub state of a handler. Messages (*mail*) come from the *hub*, which serves all
+//! subscribers of the port. They are added to the output only while no batch is in flight, so a
+//! message never precedes the reply to the command that published it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::introspection::Counters;
 use crate::polls::channels::pending::PendingSubscription;
 use crate::polls::channels::{Departure, Dismissal, Mail, Subscriber};
 
-/// The retry interval for leaving the hub. The hub is only ever partway through a message very
-/// briefly.
+/// The retry interval for handing a subscriber over to the next process. The handover fails while
+/// the hub is partway through delivering a message, which never lasts long.
 const DEPART_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
 /// A client's membership in the hub. The client counts as a subscriber of its port until this is
@@ -81,8 +82,9 @@ impl Subscription {
         self.is_subscribed() || !self.subscribing.is_empty()
     }
 
-    /// Lowers `newest` to the last pending subscription before this client's own. Other clients may
-    /// be waiting for this client's subscriptions, so it must wait only for earlier ones.
+    /// Returns the number of the newest pending subscription that this client may wait for:
+    /// `newest`, or less if the client has pending subscriptions of its own. It may wait only for
+    /// those that arrived before its own, or else two clients could wait for each other.
     pub(super) fn before_own(&self, newest: u64) -> u64 {
         self.subscribing.values().map(|it| it.number - 1).fold(newest, u64::min)
     }

@@ -1,6 +1,9 @@
-//! The hub's state machine. It follows the cluster's ring buffer of messages, and keeps the
-//! cluster's subscriber counts up to date. At most one poll and one registration are in flight, and
-//! both are retried indefinitely.
+//! The state machine of the *hub*, which serves all Pub/Sub subscribers of a port.
+//!
+//! The hub polls the cluster's ring buffer of published messages (the *ring*). It also reports its
+//! subscriber counts to the cluster, in requests called *registrations*. Each registration puts a
+//! *marker* into the ring, which shows the hub where the new counts took effect. At most one poll
+//! and one registration are in flight, and both are retried indefinitely.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -17,8 +20,9 @@ use super::subscribers::{Departure, Dismissal, Mail, STEP_BYTES, Subscribers};
 use crate::batch::Finished;
 use crate::polls::poller::{Call, Outcome, Poller};
 
-/// An upper bound on the number of registrations that the previous process can send after a
-/// subscriber has left it. The new process skips this many numbers.
+/// Registrations are numbered. During a restart, the old process may keep sending them after it has
+/// handed a subscriber over. This is an upper bound on how many it can send. The new process skips
+/// this many numbers, so that it never reuses one.
 const REGISTRATIONS_IN_A_DRAIN: u64 = 1 << 24;
 
 /// The two kinds of request that a hub sends.
@@ -34,7 +38,8 @@ pub enum HubRequest {
 struct Registering {
     transaction: Transaction,
     poller: Poller,
-    /// Whether this registration carries the last counts of the admitted changes.
+    /// Whether no changed counts were left over for a later registration. If so, this
+    /// registration's marker confirms the subscription changes in progress.
     is_last: bool,
     replaces: bool,
 }
@@ -109,6 +114,8 @@ impl Hub {
         self.registering.is_none() && self.subscribers.is_empty()
     }
 
+    /// Removes the subscriber `id` for handover to the next process, and returns its remaining
+    /// output and saved state. Returns `None` if it cannot be handed over right now.
     pub(super) fn depart(&mut self, id: usize) -> Option<(Mail, Departure)> {
         let cursor = self.cursor.as_ref()?;
         let delivered = cursor.delivered()?;
@@ -131,6 +138,9 @@ impl Hub {
         Some((mail, departure))
     }
 
+    /// Adds a subscriber that the previous process saved, and returns its id. The hub takes over
+    /// that process's port name, and moves its cursor back to the subscriber's position if
+    /// necessary.
     pub(super) fn adopt(&mut self, departure: &mut Departure) -> usize {
         departure.number += REGISTRATIONS_IN_A_DRAIN;
         self.number = self.number.max(departure.number);
@@ -214,6 +224,8 @@ impl Hub {
         })
     }
 
+    /// Passes received messages to the subscribers, and handles the markers between them. Stops
+    /// after `STEP_BYTES` of work, and continues at the next call.
     fn deliver(&mut self) {
         let Some(cursor) = &mut self.cursor else { return };
         let encoded = cursor.undelivered.clone();
@@ -242,6 +254,9 @@ impl Hub {
         }
     }
 
+    /// Handles a marker for this port. An empty `number` means that the cluster has dropped the
+    /// port's registration, so the hub registers again. The number of the latest registration means
+    /// that it has taken effect. Older markers are ignored.
     fn take_marker(&mut self, number: &[u8]) {
         if number.is_empty() {
             self.is_unlisted = true;

@@ -1,16 +1,17 @@
 //! Subscriptions that a port has received but that have not taken effect yet.
 //!
 //! redis-py does not wait for the reply to `SUBSCRIBE`, and its users immediately publish on
-//! another connection. Celery subscribes and then reads the key of the same name. If that read
-//! overtook the subscription, both would miss a result that arrived between them. Requests
-//! therefore wait for earlier subscriptions:
+//! another connection. Celery subscribes to a channel and then reads the key of the same name.
+//! Suppose that the read overtook the subscription, and that a result was stored and published
+//! between the two. The read would be too early to see the result, and the subscription too late.
+//! Requests therefore wait for earlier subscriptions:
 //!
-//! | a request that | waits for the pending subscriptions to |
+//! | Request | Pending subscriptions that it waits for |
 //! | --- | --- |
-//! | has any argument | the channel of that name |
-//! | publishes | patterns |
-//! | runs a script | anything |
-//! | writes | keyspace notifications |
+//! | Any command | Channels with the same name as one of its arguments |
+//! | A command that publishes | All patterns |
+//! | A script | All |
+//! | A write | Keyspace notifications |
 //!
 //! **Invariant.** A request never waits for later subscriptions, so two connections cannot wait for
 //! each other.
@@ -102,9 +103,9 @@ impl PendingSubscriptions {
         PendingSubscription { all: Arc::clone(self), name, number }
     }
 
-    /// Returns whether `transaction` is read-only and its first key starts like one of this port's
-    /// channels. If so, it is worth checking for subscriptions that are still unread in their
-    /// sockets.
+    /// Returns whether `transaction` is read-only and its first key may be the name of a channel,
+    /// judging by the first four bytes. If so, the caller should check whether other connections
+    /// have a `SUBSCRIBE` that is still unread in their sockets.
     #[inline]
     pub(crate) fn may_name_channel(&self, transaction: &Transaction) -> bool {
         let Some(stems) = self.stems.get().filter(|_| !transaction.needs().entry) else {

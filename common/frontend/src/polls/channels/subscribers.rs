@@ -1,5 +1,6 @@
-//! The subscribers of a hub. Their changes are processed in rounds, so that many share one log
-//! entry:
+//! The subscribers of a port's Pub/Sub hub. The hub reports their counts to the cluster in requests
+//! called *registrations*. Subscription changes are processed in rounds, so that many share one
+//! registration, and thus one log entry:
 //!
 //! ```text
 //! waiting --> admitted (counted in a registration) --> confirmed (routed, and its replies are sent)
@@ -135,7 +136,8 @@ pub(super) struct Subscribers {
     counts: Counts,
     waiting: BTreeMap<usize, Change>,
     admitted: BTreeMap<usize, Change>,
-    /// The latest position of any client inherited from the previous process.
+    /// The highest `Client::after` among the clients inherited from the previous process. Some of
+    /// those clients may already have received the messages up to this position.
     pub(super) latest_arrival: EventId,
     /// The size of the subscriptions that the next process takes over. They remain in the counts.
     departed_bytes: usize,
@@ -206,8 +208,10 @@ impl Subscribers {
         id
     }
 
-    /// Dismisses the clients that miss messages because of the omission at position `at`. If the
-    /// port `is_unlisted`, that may be any of them.
+    /// Handles a notice, at position `at`, that the cluster left messages out of its ring buffer.
+    /// Dismisses the clients that subscribe to the affected topics. If `is_unlisted` is true, the
+    /// cluster may not know all of this port's subscriptions, so any subscriber may have missed a
+    /// message and all are dismissed.
     pub(super) fn handle_omission(&mut self, at: EventId, it: Omission<'_>, is_unlisted: bool) {
         let Subscribers { clients, routes, .. } = self;
         let mut dismiss = |ids: &BTreeSet<usize>, prefix: Option<&[u8]>, why| {
@@ -313,9 +317,10 @@ impl Subscribers {
 
 // Handing a subscriber over to the node's next process.
 //
-// The new process's hub takes over the port's name, so the cluster counts the subscriber throughout
-// and the ring keeps its messages. The new hub starts at the earliest position of all inherited
-// subscribers, and gives each only the messages after its own position.
+// The new process's hub takes over the name under which the port is registered. The cluster
+// therefore never stops counting the subscriber, and keeps storing its messages. The new hub starts
+// at the earliest position of all inherited subscribers, and gives each only the messages after its
+// own position.
 
 /// The saved state of a subscriber, which the next process reads as JSON.
 #[derive(Serialize, Deserialize, Debug)]

@@ -1,9 +1,13 @@
-//! Turns footprints and changes into invalidations.
+//! Decides which keys to invalidate in the caches of tracking clients.
 //!
-//! A change made by a tracking client arrives twice, once in its footprint and once through the
-//! cursor, and only the first arrival counts. A footprint identifies the earliest log entry that
-//! could be the client's own. If that entry turns out to be another client's, the cursor delivers
-//! the real change later. A wrong guess therefore adds an invalidation but never loses one.
+//! There are two inputs. A *footprint* comes with a reply, and lists the keys that the transaction
+//! read and changed. The *cursor* polls the leader for all changed keys.
+//!
+//! A change made by a tracking client therefore arrives twice, and only the first arrival counts.
+//! The two are matched by key and log index. A footprint does not contain the index of the client's
+//! write, only that of the state that the transaction saw, so this module assumes that the write is
+//! the next entry. If the write is really in a later entry, the cursor delivers it as a new change.
+//! A wrong guess therefore adds an invalidation but never loses one.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -35,10 +39,11 @@ pub(super) struct Caches {
     pub(super) mailboxes: Mailboxes,
     /// The number of logs followed so far. The indexes below refer to the current log.
     logs: u64,
-    /// The index of the last change, indexed by the hash of its key. Empty while no log is being
-    /// followed.
+    /// A hash table of keys. Each slot holds the log index of the last change to any key that
+    /// hashes to it. Empty while no log is being followed.
     latest: Vec<u64>,
-    /// The index up to which any key may have changed.
+    /// Any key may have changed up to this log index, whatever `latest` says. A read of an older
+    /// state is invalidated at once.
     floor: u64,
     /// The index of the entry after which everything was last invalidated.
     flushed: u64,
@@ -132,6 +137,9 @@ impl Caches {
         index <= self.passed || self.epoch().is_none()
     }
 
+    /// Processes the footprints of one batch of the client `id`. Invalidates the keys that it
+    /// changed, and starts tracking the keys that it read. With `NOLOOP`, the client gets no
+    /// invalidations for its own changes.
     pub(super) fn handle_footprints(&mut self, id: u64, footprints: &[Footprint]) {
         let options = Arc::clone(&self.mailboxes.of(id).options);
         let spared = options.skips_own.then_some(id);
@@ -172,6 +180,8 @@ impl Caches {
         }
     }
 
+    /// Starts tracking a read. If the key may already have changed since that read, invalidates it
+    /// instead. Then evicts keys while the table is over its memory limit.
     fn add_read(&mut self, reader: Reader, options: &TrackingOptions, key: &[u8]) {
         let broadcasts = options.mode == TrackingMode::Broadcast;
         let is_overtaken = reader.since < self.floor.max(self.latest[slot(key)]);
@@ -193,13 +203,16 @@ impl Caches {
                 self.announced.insert((index, hash(key)));
             }
         } else {
-            // The cursor has passed this index, so older readers remain only if the footprint
-            // guessed the wrong entry.
+            // The cursor has already delivered the changes at this index, which removed the clients
+            // that had read the key earlier. Such readers remain only if the write was really in a
+            // later entry.
             let is_older = |it: &Reader| it.since < index && Some(it.id) != spared;
             self.mailboxes.post(&self.table.take_readers(key, is_older), index, key);
         }
     }
 
+    /// Invalidates `key`, which changed at `index`, for the clients that read it earlier or follow
+    /// one of its prefixes. The client `spared` is skipped. Returns the number of invalidations.
     fn invalidate(&mut self, index: u64, key: &[u8], spared: Option<u64>) -> usize {
         let latest = &mut self.latest[slot(key)];
         *latest = index.max(*latest);

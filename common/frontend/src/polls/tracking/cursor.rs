@@ -127,11 +127,13 @@ fn process_changes(encoded: &Bytes, through: EventId, caches: &mut Caches) -> By
     encoded.slice_ref(rest)
 }
 
-// Fences, which signal when the tracker has seen all changes up to a given entry or moment.
+// Fences. A *fence* holds back a client's output until the tracker has seen all changes up to a
+// given log entry or moment.
 //
-// The cursor's poll waits at the leader while nothing changes, so its silence proves nothing.
-// Instead, a *probe* asks the leader for the position of the newest change. One probe serves all
-// fences created before it was sent.
+// The leader does not answer the cursor's poll while nothing changes. Without a reply, the tracker
+// cannot tell whether nothing has changed or the reply is still on its way. It therefore sends a
+// *probe*, a second request that asks the leader for the position of the newest change. One probe
+// serves all fences created before it was sent.
 
 /// A position in the stream of changes that some output is waiting for.
 #[derive(Clone, Copy, Debug)]

@@ -80,8 +80,9 @@ impl Mailboxes {
             if mailbox.has_everything || !mailbox.scope.has_key(key, KeyUse::default()) {
                 continue;
             }
-            // Spare small queues, so that clients that do not read cannot cause a flush for those
-            // that do.
+            // When the port is over its total limit, flush only the large queues. A client that
+            // keeps up has a small queue, and should not lose its cache because other clients do
+            // not read.
             let is_crowded = self.bytes > MAX_TOTAL_BYTES && mailbox.bytes > 1024;
             if is_crowded || mailbox.bytes > Invalidation::MOST_UNREAD_BYTES {
                 self.post_everything(*id);

@@ -107,8 +107,9 @@ impl Tracker {
         });
     }
 
-    /// Returns the next probe for the service, if a fence needs one. Call this after each
-    /// [`Tracker::poll`].
+    /// Returns the next *probe* for the service, if one is needed. A probe asks the leader for the
+    /// position of the newest change, so that the tracker knows when it has caught up. Call this
+    /// after each [`Tracker::poll`].
     pub fn poll_probe(&self) -> Option<Call> {
         self.change(|state| state.fences.poll(&mut state.caches))
     }
@@ -120,8 +121,9 @@ impl Tracker {
         });
     }
 
-    /// Creates a fence after the entry at `index` or, if that is `None`, after all writes
-    /// acknowledged so far.
+    /// Creates a *fence*, a position in the stream of changes that a client's output can wait for.
+    /// The fence is after the entry at `index` or, if that is `None`, after all writes acknowledged
+    /// so far.
     pub(crate) fn fence(&self, index: Option<u64>, waker: &Waker) -> Fence {
         let TrackerState { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
         let fence = fences.add(index, waker, caches);
@@ -225,8 +227,9 @@ impl Cache {
         locked(&self.tracker.0).cursor.as_ref().is_none_or(|cursor| cursor.is_starting)
     }
 
-    /// Returns the number of the log that the tracker follows. If there is none, servers may not
-    /// support footprints.
+    /// Returns the *epoch*, a counter that increases whenever the tracker starts following a log.
+    /// Returns `None` if it follows no log, in which case the servers may be too old to support
+    /// footprints.
     pub(crate) fn epoch(&self) -> Option<u64> {
         locked(&self.tracker.0).caches.epoch()
     }
@@ -254,8 +257,8 @@ impl Cache {
     }
 
     /// Passes the pending invalidations to `deliver`, except those for which `stays` returns true.
-    /// The tracker stays locked during the call, so a redirect target always finds them either here
-    /// or in its own queue.
+    /// The tracker stays locked while `deliver` runs. If `deliver` moves them to the queue of a
+    /// `REDIRECT` target, that connection therefore always finds them in one place or the other.
     pub(crate) fn take_except<T>(
         &self,
         stays: impl Fn(u64, &[u8]) -> bool,
