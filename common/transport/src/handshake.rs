@@ -78,12 +78,12 @@ pub(crate) async fn exchange(
     let mut listening = pin!(listen(&connection, ours));
     // Read the peer's hello while opening the streams. A peer of another version may allow fewer
     // streams, so that opening them never completes. Its hello then reveals the version mismatch.
-    let (link, heard) = tokio::select! {
+    let (link, peer_hello) = tokio::select! {
         biased;
         link = &mut opening => (Some(link?), listening.await),
-        heard = &mut listening => (None, heard),
+        peer_hello = &mut listening => (None, peer_hello),
     };
-    let (code, reason) = match heard {
+    let (code, reason) = match peer_hello {
         Ok((theirs, control)) => {
             let link = match link {
                 Some(link) => link,

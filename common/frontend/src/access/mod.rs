@@ -420,7 +420,7 @@ impl Access {
         }
         if let Err(error) = shaken {
             if let Some(why) = tls::refusal(&error).filter(|_| !is_by_key) {
-                self.note_refusal(client, &why);
+                self.log_failed_handshake(client, &why);
                 linger(from, to).await;
             }
             return Err(error);
@@ -430,7 +430,7 @@ impl Access {
     }
 
     /// Logs a failed handshake, unless one from the same host was logged recently.
-    fn note_refusal(&self, client: ClientAddress, why: &str) {
+    fn log_failed_handshake(&self, client: ClientAddress, why: &str) {
         if self.refusals.is_due(client.host(), std::time::Instant::now()) {
             let why = why.replace(char::is_control, " ");
             tracing::warn!(%client, "TLS handshake with a client failed: {why}");

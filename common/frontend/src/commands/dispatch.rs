@@ -481,20 +481,20 @@ impl Dispatcher {
     }
 
     /// Returns the maximum size of a transaction, in bytes.
-    fn most_bytes(&self) -> usize {
+    fn max_transaction_bytes(&self) -> usize {
         Sizes::of(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
     }
 
     fn too_large(&self) -> Reply {
-        let most_bytes = self.most_bytes();
+        let max_transaction_bytes = self.max_transaction_bytes();
         Reply::error(format!(
             "STORELIMIT the command or transaction is too large, not executed: split it. The limits are \
-             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {most_bytes} bytes"
+             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {max_transaction_bytes} bytes"
         ))
     }
 
     fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
-        let most_bytes = self.most_bytes();
+        let max_transaction_bytes = self.max_transaction_bytes();
         let mut constant = Vec::new();
         if verb == Some(Verb::Caching) {
             let has_queued = self.queue.as_ref().is_some_and(|it| it.commands() > 0);
@@ -523,7 +523,7 @@ impl Dispatcher {
             }
             _ => command.words().collect(),
         };
-        match queue.push(&words, &self.watches, most_bytes) {
+        match queue.push(&words, &self.watches, max_transaction_bytes) {
             true => Ok(Request::Replied(QUEUED)),
             false => Err(self.too_large()),
         }
@@ -559,7 +559,7 @@ impl Dispatcher {
 
     fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let keys = command.arguments();
-        if !self.watches.have_room(&keys, self.most_bytes()) {
+        if !self.watches.have_room(&keys, self.max_transaction_bytes()) {
             return Err(self.too_large());
         }
         let words = [&[&b"item.watch"[..]], &keys[..]].concat();
@@ -733,7 +733,7 @@ impl Dispatcher {
         }
         let mut alone = Questions::default();
         let state = self.client_state();
-        let most_bytes = self.most_bytes();
+        let max_transaction_bytes = self.max_transaction_bytes();
         if concerns_node {
             words.insert(0, CHANGE_SETTINGS.as_bytes());
             let place = self.queue.as_ref().map(Queue::commands);
@@ -743,7 +743,7 @@ impl Dispatcher {
                 .add(node, place, command, state)?;
         }
         if let Some(queue) = &mut self.queue {
-            let fits = queue.push(&words, &self.watches, most_bytes);
+            let fits = queue.push(&words, &self.watches, max_transaction_bytes);
             return if fits { Ok(Request::Replied(QUEUED)) } else { Err(self.too_large()) };
         }
         let transaction = self.single(words.into_iter(), command.bytes())?;

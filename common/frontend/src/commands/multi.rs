@@ -50,7 +50,7 @@ impl Queue {
     }
 
     /// Adds a command. Returns false if the transaction then exceeds a limit.
-    pub(super) fn push(&mut self, words: &[&[u8]], watches: &Watches, most_bytes: usize) -> bool {
+    pub(super) fn push(&mut self, words: &[&[u8]], watches: &Watches, max_bytes: usize) -> bool {
         if self.is_aborted {
             return true;
         }
@@ -58,7 +58,7 @@ impl Queue {
         (self.commands, self.words) = (self.commands + 1, self.words + words.len());
         self.commands <= MAX_COMMANDS
             && self.words + watches.keys.len() <= MAX_WORDS
-            && self.builder.bytes() + watches.bytes <= most_bytes
+            && self.builder.bytes() + watches.bytes <= max_bytes
     }
 
     /// Records a subscription command. The next command pushed is its placeholder.
@@ -109,8 +109,8 @@ impl Watches {
     }
 
     /// Returns whether `keys` can be added without exceeding the limits of a transaction.
-    pub(super) fn have_room(&self, keys: &[&[u8]], most_bytes: usize) -> bool {
-        self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= most_bytes
+    pub(super) fn have_room(&self, keys: &[&[u8]], max_bytes: usize) -> bool {
+        self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= max_bytes
             && self.keys.len() + keys.len() <= MAX_WORDS
     }
 

@@ -51,11 +51,11 @@ impl Parameters<'_> {
             for (alias, row) in left.extract_if(.., |it| glob::matches(&pattern, it.0.as_bytes())) {
                 let is_own = self.is_as_in_the_file(row)
                     && self.access.settings().parameter(row.name).is_none();
-                let told = of_server
+                let reported = of_server
                     .iter()
                     .find(|it| !is_own && it[0].eq_ignore_ascii_case(alias.as_bytes()));
-                let value = match (row.syntax, told) {
-                    (Syntax::OutputLimits, _) => self.output_limits(row, told.map(|it| it[1])),
+                let value = match (row.syntax, reported) {
+                    (Syntax::OutputLimits, _) => self.output_limits(row, reported.map(|it| it[1])),
                     (_, Some([_, value])) => value.to_vec(),
                     (_, None) => self.own_value(row),
                 };

@@ -171,12 +171,12 @@ impl Listener {
 
 /// Completes when a port that has stopped accepting must close its remaining connections.
 async fn closing_time(config: &PortConfig) {
-    const LOOK_EVERY: Duration = Duration::from_millis(50);
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
     if config.drains {
         tokio::time::sleep(DRAIN_WITHIN).await;
         let answered = async {
             while handover::has_successor() && Arc::weak_count(&config.awaited_replies) > 0 {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let _ = timeout(LATE_REPLIES_WITHIN.saturating_sub(DRAIN_WITHIN), answered).await;

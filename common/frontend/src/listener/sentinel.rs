@@ -111,14 +111,14 @@ struct Client {
 
 impl Client {
     async fn serve(&mut self, mut views: Views, mut rules: watch::Receiver<()>) -> io::Result<()> {
-        let mut told = None;
+        let mut previous_view = None;
         loop {
             let view = views.wait_for(Option::is_some).await.ok().and_then(|view| view.clone());
             let Some(view) = view else { return Ok(()) };
             if !self.is_admitted(&view).await {
                 return Ok(());
             }
-            if let Some(old) = told.replace(view.clone()) {
+            if let Some(old) = previous_view.replace(view.clone()) {
                 self.sentinel.handle_change(&old, &view);
             }
             if view.turns_away && !self.sentinel.is_subscribed() {

@@ -114,7 +114,7 @@ pub struct Waiter {
     began: Duration,
     answer_within: Duration,
     /// When the waiter last heard from a leader, or when it started if it has not.
-    heard_at: Duration,
+    last_contact_at: Duration,
     /// Whether the cluster is known to have had no leader for longer than a failover takes.
     is_in_outage: bool,
     /// Set if the command lapsed before the waiter started. Holds the reply to send unless the keys
@@ -152,7 +152,7 @@ impl Waiter {
             was_empty: false,
             has_waited: false,
             began: now,
-            heard_at: now,
+            last_contact_at: now,
             is_in_outage: false,
             lapsed: None,
             answer_within,
@@ -372,7 +372,7 @@ impl Waiter {
                 return WaiterState::Done(Some(self.encode(&error.into_result())));
             }
         };
-        self.heard_at = now;
+        self.last_contact_at = now;
         self.learn(&answer);
         self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
         self.pop_leaves = answer.is_ready && answer.knows_pop;
@@ -458,7 +458,7 @@ impl Waiter {
             None if self.can_requeue() => self.answer_within,
             None => return None,
         };
-        Some(self.deadline().checked_add(GRACE)?.max(self.heard_at + patience))
+        Some(self.deadline().checked_add(GRACE)?.max(self.last_contact_at + patience))
     }
 
     /// Returns when the command's timeout expires.

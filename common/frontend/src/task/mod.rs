@@ -177,7 +177,7 @@ impl Task {
                 }
                 let turn = self.turn(cx, now);
                 if self.handler.connection().draining.is_some() {
-                    self.note_awaited_reply();
+                    self.update_awaited_reply();
                 }
                 self.order.iter().filter(|_| turn.is_pending()).for_each(|it| it.reader.end());
                 turn
@@ -242,7 +242,7 @@ impl Task {
 
     /// Tells the listener whether the service still has a request of this client.
     #[cold]
-    fn note_awaited_reply(&mut self) {
+    fn update_awaited_reply(&mut self) {
         let connection = self.handler.connection();
         let waits =
             (self.handler.is_batch_out() || self.answer.is_some()) && connection.ending.is_none();

@@ -174,8 +174,8 @@ impl Pause {
         if core.connection.is_readable {
             self.readable_at.get_or_insert(now);
             let since = self.since.unwrap_or(core.exchange.began);
-            let (most_bytes, longer) = LONG_BACKLOG;
-            let after = if core.connection.inbox.backlog_bytes() < most_bytes {
+            let (long_backlog_bytes, longer) = LONG_BACKLOG;
+            let after = if core.connection.inbox.backlog_bytes() < long_backlog_bytes {
                 READS_ON_AFTER
             } else {
                 longer

@@ -221,7 +221,7 @@ impl Subscription {
             return Ok(None);
         }
         let counters = &core.connection.config.counters;
-        let most_bytes = if counters.is_over_budget() { KEEP_BYTES } else { max_unread_bytes };
+        let max_bytes = if counters.is_over_budget() { KEEP_BYTES } else { max_unread_bytes };
         let mut large_bytes = 0;
         if let Some(subscribed) = &mut self.subscribed {
             large_bytes = subscribed
@@ -231,7 +231,7 @@ impl Subscription {
             let large = mail.pieces.iter().map(Bytes::len).filter(|bytes| *bytes > MAX_ITEM_BYTES);
             subscribed.large_bytes = large_bytes + large.sum::<usize>();
         }
-        if core.connection.outbox.bytes() > most_bytes + large_bytes {
+        if core.connection.outbox.bytes() > max_bytes + large_bytes {
             return Err(Dismissal::Behind);
         }
         Ok(Some(mail))

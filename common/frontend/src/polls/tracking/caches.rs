@@ -107,8 +107,8 @@ impl Caches {
             return 0;
         }
         if !is_prefix {
-            let is_told = self.announced.contains(&(index, hash(key)));
-            return if is_told { 0 } else { self.invalidate(index, key, None) };
+            let is_announced = self.announced.contains(&(index, hash(key)));
+            return if is_announced { 0 } else { self.invalidate(index, key, None) };
         }
         self.floor = self.floor.max(index);
         let keys = self.table.keys_with(key, MANY_KEYS);
