@@ -59,9 +59,9 @@ impl<'a> Entries<'a> {
     /// entry and `skips` accepts their keys. Returns the number skipped. This is a fast path and
     /// may stop early.
     ///
-    /// Ids, scores and numbers often have equal lengths, which lets the CPU read many entries in
-    /// parallel. Otherwise it must read both lengths of an entry before it knows where the next
-    /// entry starts.
+    /// Normally the CPU must read both lengths of an entry before it knows where the next entry
+    /// starts. If the entries are equally long, as ids, scores and numbers often are, their offsets
+    /// are known in advance and it can read many in parallel.
     #[inline]
     pub(crate) fn skip_alike(&mut self, most: usize, skips: impl Fn(&[u8]) -> bool) -> usize {
         let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()

@@ -3,9 +3,10 @@
 //! Modifying a shared tree copies a path of nodes. Usually nothing reads that copy, because the log
 //! needs only the splices. Splices are therefore *deferred* until the next read.
 //!
-//! **Invariant.** Each deferred splice ends at or before the start of the previous one. The entries
-//! that it removes are therefore still at the same ranks in the unmodified tree, where their size
-//! can be looked up.
+//! **Invariant.** Deferred splices proceed from the back of the tree to the front: each ends at or
+//! before the start of the previous one. Earlier splices therefore do not shift the entries that a
+//! later one removes. Their size can be looked up in the unmodified tree, so the new total size is
+//! known without applying anything.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -23,7 +24,7 @@ const MOST_DEFERRED: usize = 4;
 /// The capacity of a journal record in bytes, which is enough for the splices of most commands.
 const RECORD_BYTES: usize = 128;
 
-/// The usual upper bound on the encoded size of a splice's numbers.
+/// The space reserved for the three numbers in an encoded splice. They rarely need more.
 const NUMBERS_BYTES: usize = 8;
 
 /// A tree that records the splices applied to it.
@@ -176,6 +177,9 @@ impl Journaled {
         self.journal = Some(Arc::new(Record { splices: encoded, journal_bytes, earlier }));
     }
 
+    /// Defers `splice` if the tree is shared, and otherwise applies it. Earlier deferred splices
+    /// are applied first if there are too many, if a read has already computed their result, or if
+    /// `splice` does not lie before them.
     fn apply_or_defer(&mut self, splice @ Splice { at, removed, inserted }: Splice<'_>) {
         if let Some(Deferred { count, lowest_rank, applied, .. }) = self.deferred.as_deref()
             && (*count == MOST_DEFERRED || at + removed > *lowest_rank || applied.get().is_some())

@@ -1,5 +1,5 @@
-//! Runs commands through a leader's draft and lookahead and through three keystores, without a log
-//! or a network. The program is small enough to profile, and requires Linux.
+//! Runs commands as a leader would and applies their effects to three keystores, without a log or a
+//! network. The program is small enough to profile, and requires Linux.
 //!
 //! ```text
 //! cargo build --release -p store-state --example command_path

@@ -130,7 +130,8 @@ pub enum Action<'a> {
 pub struct Part<'a> {
     /// The zero-based position of this part in its series.
     pub number: u32,
-    /// Whether this part ends the series. Only the last part's id, guard and flushes are used.
+    /// Whether this part ends the series. The request id, the flushes and the guard (the check that
+    /// the state is as the leader predicted) are taken from the last part only.
     pub is_last: bool,
     /// Either encoded effects, which hold some of the changes and a piece of the reply, or a
     /// [`Fragment`].
@@ -236,7 +237,8 @@ const BUNDLE: u8 = 40;
 const RESIGN: u8 = 41;
 const FORMAT_0: u8 = 48;
 
-/// The bit that marks the stamps of the extra version in an upgrade rehearsal.
+/// The bit that marks stamps of the artificial format version with which a debug build rehearses an
+/// upgrade.
 const REHEARSED: u8 = 0x80;
 
 /// The maximum length of an encoded stamp.
@@ -277,7 +279,8 @@ pub enum CommandError {
     /// The request id has the reserved session id 0.
     #[error("a write under the session 0")]
     NoSession,
-    /// The distance back to the lowest unanswered write is larger than the write's own number.
+    /// The request id is inconsistent. It stores `done_below` as a distance below the sequence
+    /// number, and that distance is larger than the sequence number itself.
     #[error("the write {0} of a session says that it is {1} behind")]
     Behind(u64, u64),
     /// The bytes after the stamp are not a valid change of settings.

@@ -3,11 +3,11 @@
 //! Format 0 files claim to be version 1, and the identity claims version 2, so they are recognized
 //! by their structure:
 //!
-//! | file | format 0, if | converted by |
-//! | --- | --- | --- |
-//! | a segment | its start record has no length of the file | `convert_command`, for each entry |
-//! | a checkpoint or backup | its position has no time of a flush | `position` and `item` |
-//! | the identity | its `format` is 2 | `convert_identity` |
+//! - A segment is in format 0 if its start record lacks the length of the file. `convert_command`
+//!   converts each of its entries.
+//! - A checkpoint or backup is in format 0 if its position block lacks the time of a delayed flush.
+//!   `position` and `item` convert it.
+//! - The identity is in format 0 if its `format` field is 2. `convert_identity` converts it.
 //!
 //! The readers of these files convert on the fly. As a result, every command can read format 0,
 //! damage is reported at its real offset, and no disk space is needed for a converted copy.
@@ -258,9 +258,10 @@ fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
 /// The value of the `format` field in a format 0 identity.
 pub(crate) const FORMAT: u32 = 2;
 
-/// The `format` written when a format 0 identity is saved again. Its fields are those of format 1,
-/// but the directory contains files that both earlier releases cannot read. Those releases reject
-/// this number before touching the files.
+/// The `format` that is written when a format 0 identity is saved again. The identity then has the
+/// fields of format 1. However, the directory now contains files that neither the format 0 release
+/// nor the format 1 release can read. Both reject this number, so they stop before touching those
+/// files.
 pub(crate) const CONVERTED: u32 = 3;
 
 /// Converts the JSON object of a format 0 identity to the current fields. `format` is left

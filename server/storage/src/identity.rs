@@ -266,16 +266,18 @@ impl Folder {
         Ok(())
     }
 
-    /// Notes that the cluster has recorded `incarnation`.
+    /// Notes that the cluster has recorded `incarnation`, which identifies one start of a server on
+    /// this directory.
     ///
     /// The identity is saved on a background thread, and the caller does not wait for it. If the
-    /// write is lost, the only consequence is that more incarnations are retained.
+    /// write is lost, the only consequence is that the identity keeps listing more incarnations
+    /// than necessary.
     pub fn confirm(&mut self, incarnation: Incarnation) {
         self.write_confirmed(|incarnations| incarnations.confirm(incarnation));
     }
 
-    /// Notes that the cluster has recorded the latest incarnation, which follows from the cluster
-    /// having removed this server.
+    /// Notes that the cluster has recorded the latest incarnation. Call this when the cluster has
+    /// removed this server, which implies that it had recorded that incarnation.
     pub fn confirm_last(&mut self) {
         self.write_confirmed(Incarnations::confirm_last);
     }

@@ -209,8 +209,8 @@ pub fn entry_bytes(entry: &Entry<Payload>) -> u64 {
     }
 }
 
-/// The number of table slots swept for expired items per applied entry. This keeps expired items
-/// from taking more than a fraction of the memory.
+/// The number of table slots that are swept for expired items per applied entry. Sweeping during
+/// the replay keeps expired items to a fraction of the memory.
 const SWEPT_SLOTS: usize = 8;
 
 /// Reads the log after a checkpoint and applies its committed entries to `state`. The resulting
@@ -359,14 +359,16 @@ impl Replaying {
         let first = restored.spans.first().map(|(first, _)| *first);
         if *repair == LogRepair::Keep && (!is_ahead || first.is_some_and(|at| at <= index + 1)) {
             if is_ahead && index > 0 && first == Some(index + 1) {
-                // Tell the Raft core the term of the entry before the log. Without it, the core
-                // would consider the first entry unavailable to peers, and the checkpoint too old
-                // to send to them.
+                // // The log begins directly after the checkpoint on disk. Tell the Raft core the
+                // term of the checkpoint's last entry. Without that term, the core could not send
+                // the log's first entry to peers, and would consider the checkpoint too old to send
+                // to them.
                 restored.spans.insert(0, (index, term));
             }
             return Ok(());
         }
-        // Damage may have prevented the scan from recognizing these entries as committed.
+        // // Apply the remaining committed entries. Because of damage, the scan may not have known
+        // that they were committed.
         let applied = self.take(&mut restored.entries, restored.commit).index;
         restored.memberships.retain(|(index, _)| *index > applied);
         restored.snapshot = self.state.meta.clone();

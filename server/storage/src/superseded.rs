@@ -1,5 +1,8 @@
-//! The marker file in the directory of a server whose cluster has yielded to a rival cluster. The
-//! marker prevents the server from starting, even while the rival is unreachable.
+//! The marker file that keeps a server from starting after its cluster has been replaced.
+//!
+//! A recovery can leave two *rival* clusters with the same origin, and one of them then yields to
+//! the other. Each server of the yielding cluster writes this marker into its directory. The server
+//! then refuses to start, even while the other cluster is unreachable.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

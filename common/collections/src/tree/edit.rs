@@ -150,6 +150,8 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
     }
 }
 
+/// Replaces the entries at `ranks` in a leaf. If the result does not fit into one leaf, returns the
+/// additional leaves, which belong directly after `node`.
 fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
     let Below::Entries(packed) = node.below() else { unreachable!("it is a leaf") };
     let used = packed.len();

@@ -14,8 +14,8 @@ pub const LEAF_BYTES: usize = 2048;
 /// The size of the reference count, which is part of the allocation.
 const COUNT_BYTES: usize = size_of::<u64>();
 
-/// The size of the entries in a full leaf. One more byte would increase the allocation by a
-/// quarter.
+/// The size of the entries in a full leaf. One more byte would move the allocation into the next
+/// size class, which is a quarter larger.
 pub(super) const FULL_BYTES: usize = LEAF_BYTES - COUNT_BYTES;
 
 const CACHE_LINE_BYTES: usize = 64;

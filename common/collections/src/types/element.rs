@@ -1,5 +1,5 @@
-//! A common representation of the elements of all types, used for RDB files, pages and printed
-//! files.
+//! A common representation of the elements of all collection types. It is used where a value is
+//! handled one element at a time: in RDB files, in pages, and when files are printed.
 
 use super::stream::StreamId;
 

@@ -353,8 +353,8 @@ impl<'a> FieldDeadlines<'a> {
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
     }
 
-    /// Like [`FieldDeadlines::of`], but usually avoids applying deferred splices if there are no
-    /// deadlines.
+    /// Like [`FieldDeadlines::of`], for a transaction's version of a tree. If the hash has no
+    /// deadlines, this can usually be determined without applying the journal's deferred splices.
     #[inline]
     pub fn of_journaled(journaled: &'a Journaled) -> Option<Self> {
         (journaled.first_byte() == HEAD[0]).then(|| FieldDeadlines::of(journaled.tree()))?
@@ -495,7 +495,8 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
 // Builds a hash from many fields. While a hash is packed, inserting the fields one by one would
 // scan and copy all earlier fields each time.
 
-/// The number of words in the filter, which gives 16 bits per field of the largest packed hash.
+/// The number of 64-bit words in the Bloom filter of `HashBuilder`. This gives 16 bits per field of
+/// the largest packed hash.
 const FILTER_WORDS: usize = MOST_PACKED_FIELDS / 4;
 
 /// Builds a hash efficiently, with the same result as [inserting](Hash::insert) each field.

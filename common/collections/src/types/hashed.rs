@@ -1,12 +1,13 @@
-//! A section of a tree whose members are ordered by their hashes.
+//! A section of a tree whose members are ordered by their hashes. A *section* consists of the
+//! entries whose keys start with the same byte.
 //!
 //! ```text
 //! key  section:u8 hash:u32 member        the hash is big-endian: the top of its XXH3-64
 //! ```
 //!
-//! A hash value serves as a scan cursor that stays valid across all changes and on all servers. No
-//! secret seed is needed, because members with equal hashes are sorted by their bytes and so cost
-//! the tree no more than other members.
+//! A hash value serves as a scan cursor that stays valid across all changes and on all servers. The
+//! hash needs no secret seed, because collisions do no harm: members with equal hashes are sorted
+//! by their bytes, and are found as quickly as any others.
 
 use std::ops::Range;
 

@@ -1,13 +1,14 @@
-//! The set type, which holds distinct members.
+//! The set type, which holds distinct members. A set has one of three forms:
 //!
-//! | form | key | value | order |
-//! | --- | --- | --- | --- |
-//! | packed | the member | empty | ascending until a non-integer is added; then as added |
-//! | integers, from format 7 on | empty; one entry | all members, as in `integers` | ascending |
-//! | tree | `M`, then the member as in `hashed` | empty | by key |
+//! - **Packed.** Each entry has a member as its key and an empty value. The members are in
+//!   ascending order until a non-integer is added. From then on, new members are appended.
+//! - **Integers**, from format 7 on. A single entry has an empty key, and its value holds all
+//!   members in ascending order (see `integers`).
+//! - **Tree.** Each key is `M` followed by the member's hash and the member (see `hashed`), and
+//!   each value is empty. The entries are sorted by key.
 //!
-//! Redis does not guarantee any order, but its small sets have this one and programs have come to
-//! rely on it.
+//! Redis does not guarantee any order, but its small sets are ordered like the packed form, and
+//! programs have come to rely on that.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -22,16 +23,19 @@ use crate::tree::LEAF_BYTES;
 
 const MEMBERS: u8 = b'M';
 
-/// Redis keeps a set in order up to this many integers, or `MOST_PACKED_MEMBERS` short members.
+/// The limits up to which Redis keeps a set in a predictable order. The set may have
+/// `MOST_PACKED_INTEGERS` members if all are integers, or else `MOST_PACKED_MEMBERS` members of at
+/// most `SHORT_BYTES` bytes.
 const MOST_PACKED_INTEGERS: usize = 512;
 const MOST_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
 
-/// A Redis set, in one of the three forms in the table at the top of this file.
+/// A Redis set, in one of the three forms described at the top of this file.
 #[derive(Clone, Default, Debug)]
 pub struct Set {
     entries: Collection,
-    /// `Some` in the integer form: a cache of the members as text, filled on first use.
+    /// A cache of the members as text, filled on first use. It is `Some` exactly if the set is in
+    /// the integer form.
     texts: Option<OnceLock<Box<Collection>>>,
 }
 
@@ -197,8 +201,8 @@ impl Set {
         }
     }
 
-    /// Removes duplicates from `members`. A small result is in the order of a packed set to which
-    /// they were added in turn, a large one in the order of a tree.
+    /// Removes duplicates from `members`. A small result is ordered as if the members had been
+    /// added to a packed set one by one. A large result is in the order of the tree form.
     pub fn distinct(members: Vec<&[u8]>) -> Vec<&[u8]> {
         let with_hash = |(at, member)| (hashed::hash(member), member, at);
         let mut all: Vec<(u32, &[u8], usize)> =

@@ -1,15 +1,17 @@
 //! The sorted set type, whose distinct members are ordered by score and then by their bytes.
 //!
-//! | form | key | value | order |
-//! | --- | --- | --- | --- |
-//! | packed | the member | its compact score | by score, then by member |
-//! | tree, by score | `A`, the ordered score, the member | empty | by key |
-//! | tree, by member | `M`, then the name as in `hashed` | ordered score, separator | by key |
+//! In the packed form, each entry has a member as its key and the compact score as its value. The
+//! tree form is sorted by key, and has two sections with one entry per member in each:
 //!
-//! **A long member is stored only once.** The section by member stores a *name* for each member. A
-//! short member is its own name and has an empty separator. A long member's name is its SHA-256
-//! digest. Its *separator* is a prefix of the member that sorts after all earlier members with the
-//! same score, so a scan can find the member in the section by score with a single search:
+//! - In the *score section*, the key is `A`, the ordered score and the member. The value is empty.
+//! - In the *member section*, the key is `M` followed by the member's name, encoded as in `hashed`.
+//!   The value is the ordered score and a separator.
+//!
+//! **A long member is stored only once**, in the score section. A short member is its own *name*
+//! and has an empty separator. A long member's name is its SHA-256 digest, so a scan of the member
+//! section must look up the member itself in the score section. The *separator* makes that possible
+//! with a single search. It is a prefix of the member that is long enough to sort after all earlier
+//! members with the same score:
 //!
 //! ```text
 //! score  member              separator
@@ -31,7 +33,8 @@ use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::tree::LEAF_BYTES;
 
-/// The section by score comes first, so its ranks equal the ranks of the members.
+/// The first byte of keys in the score section. That section comes first in the tree, so the rank
+/// of an entry in it equals the rank of its member.
 const BY_SCORE: u8 = b'A';
 const BY_MEMBER: u8 = b'M';
 
@@ -51,7 +54,7 @@ pub struct SortedSet {
 
 /// The result of looking up a member.
 struct Found {
-    /// The member's key in the section by member. Empty for the packed form.
+    /// The member's key in the member section. Empty for the packed form.
     key: Vec<u8>,
     /// The rank at which `key` is or would be stored, or the rank of the member's packed entry.
     at: usize,
@@ -97,8 +100,8 @@ impl SortedSet {
         one.1.partial_cmp(&other.1).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(other.0))
     }
 
-    /// Decodes an entry of a sorted set's tree, or returns `None` if it is not in the section by
-    /// score.
+    /// Decodes an entry of a sorted set's tree, or returns `None` if it is not in the score
+    /// section.
     pub fn member_in(entry: Entry<'_>) -> Option<Scored<'_>> {
         let (score, member) =
             entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
@@ -254,7 +257,7 @@ impl SortedSet {
         self.entries.remove_range(ranks);
     }
 
-    /// Decodes a packed entry, or an entry from the section by score.
+    /// Decodes a packed entry, or an entry from the score section.
     fn scored<'a>(&self, entry: Entry<'a>) -> Scored<'a> {
         if self.entries.is_packed() {
             return (entry.key, of_compact(entry.value));
@@ -298,12 +301,15 @@ impl SortedSet {
         self.move_entry(old_rank, self.count_before(new), Entry::new(member, &compact(score)));
     }
 
+    /// Stores a member in both sections of the tree, and lengthens the separator of the next member
+    /// if necessary.
     fn put_in_tree(&mut self, found: &Found, new @ (member, _): Scored<'_>) {
         let old_rank = found.score.map(|old| self.count_before((member, old)));
         let by_score = score_key(new);
         let rank = self.entries.rank(&by_score);
-        // A neighbor may be the member's own old entry. In that case, no member on that side has
-        // the new score.
+        // // The member's old entry is still in the tree, so it may be one of the neighbors. That
+        // is harmless: its score differs from the new one, so no member on that side has the new
+        // score and no separator is affected.
         let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
         let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
         let value = member_value(earlier, new);
@@ -383,8 +389,8 @@ fn member_key(member: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns a member's value in the section by member: its score, and the shortest separator given
-/// that it follows `earlier`.
+/// Returns a member's value in the member section: its score, followed by the shortest separator
+/// that sorts after `earlier`, the preceding member.
 fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec<u8> {
     let tied = earlier.filter(|(_, other)| *other == score && is_long(member));
     let shared =

@@ -53,7 +53,8 @@ pub struct Sections {
     pub history: Option<History>,
     /// The most recent Pub/Sub messages, or `None` if they were omitted.
     pub ring: Option<Ring>,
-    /// The encoded parts of an unfinished series, which must be valid.
+    /// The encoded parts of a *series* (a transaction that spans several entries) whose last part
+    /// has not arrived yet. Each must be a valid encoded part.
     pub parts: Vec<Bytes>,
     /// The state of a program that embeds this server.
     pub program: Bytes,
@@ -80,8 +81,9 @@ impl Frozen {
         self.position.applied
     }
 
-    /// Subtracts the items removed by recent prefix deletes from the sums. If there were such
-    /// deletes, this examines every item.
+    /// Makes the snapshot's totals exact. Items that a prefix delete has removed are still counted
+    /// until the sweep reaches them, so this subtracts them. If there may be such items, it
+    /// examines every item.
     pub fn settled(mut self) -> Self {
         if !self.is_settled {
             self.is_settled = true;
@@ -144,8 +146,9 @@ impl Frozen {
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
 
-    /// Returns this snapshot without its history and its messages, and with the items that `Hidden`
-    /// conceals from reads made visible again. No entry has removed those items yet.
+    /// Returns this snapshot without its history and its messages, and undoes
+    /// `Keystore::hide_until`. Items that were only hidden from reads become visible again, because
+    /// no log entry has removed them yet.
     pub(crate) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = Hidden::default();
         self.without_history()
@@ -316,8 +319,9 @@ impl Restorer {
             return Err("the same key twice");
         }
         let sum = Sum::of(item);
-        // The indexes use the database number only to recognize internal databases, which are never
-        // swapped.
+        // // The item's current database number is not known here, so pass its original one. That
+        // is enough, because the indexes use the number only to recognize internal databases, which
+        // are never swapped.
         let head = item.view_in(item.database().first_number());
         self.indexes.stored(hash, item, &head, Replaced::default());
         self.sum.add(sum);

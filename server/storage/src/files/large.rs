@@ -15,8 +15,8 @@ use super::File;
 // accumulate the data and flush it in bursts, so each small part is written directly to the disk
 // instead.
 
-/// The size of each direct write. Larger writes delay the log more, while smaller ones are hardly
-/// any quicker.
+/// The size of each direct write. Larger writes would delay the log's syncs more, and smaller ones
+/// would hardly shorten that delay.
 const PART_BYTES: usize = 64 * 1024;
 
 /// The number of bytes between syncs when direct writes are unavailable. A single sync at the end

@@ -150,6 +150,7 @@ pub(super) struct Flaw {
     pub(super) what: &'static str,
 }
 
+/// Verifies the checksum of an item block and adds its items to `restorer`.
 pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
     let mut take = || {
         if !block.is_whole() {

@@ -29,9 +29,12 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// million small items take four seconds. At four times this rate, clients are noticeably affected.
 pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 
-/// The minimum number of bytes that a checkpoint writes for each byte that is overwritten before
-/// the checkpoint reaches it. With writes to random items, at most 1 / (8 e), or about a twentieth,
-/// of the items then exist twice in memory.
+/// How far a checkpoint must stay ahead of clients' writes. An item that is overwritten before the
+/// checkpoint has saved it exists twice in memory. The checkpoint therefore ignores its rate limit
+/// until it has written this many bytes for each such byte.
+///
+/// With writes to random items, at most 1 / (8 e) of the items then exist twice, where e is Euler's
+/// number. That is about a twentieth.
 const AHEAD_OF_WRITES: u64 = 8;
 
 /// Statistics about a finished checkpoint.

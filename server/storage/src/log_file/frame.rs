@@ -6,8 +6,8 @@ use bytes::{Buf, BufMut};
 /// The length of the header that precedes a record's body.
 pub(super) const HEAD_BYTES: usize = 20;
 
-/// The last byte of every record. It ensures that a record with a missing tail differs in more than
-/// one bit, whatever its body ends with.
+/// The last byte of every record. Without it, a torn record whose body ends in mostly zeros could
+/// differ from the intact record in only one bit, and would be mistaken for a bit flip on the disk.
 const END: u8 = 0xa5;
 
 /// The length of a record without its body.
@@ -148,8 +148,8 @@ pub(super) struct WrongBit {
 
 /// Locates the flipped bit if the record at the beginning of `bytes` is wrong by exactly one bit.
 ///
-/// Any other corruption mimics a single flip with a probability of 2⁻³² per bit of the record. That
-/// is too likely for the result to be used to correct the record.
+/// Do not use the result to correct the record. Other corruption can produce the same checksum as a
+/// single flip, with a probability of 2⁻³² per bit of the record, which is too high a risk.
 pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<WrongBit> {
     if let Some(head) = head(bytes, seed, offset) {
         let difference = body_difference(bytes, head, seed, offset)?;

@@ -109,8 +109,9 @@ fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
     Ok(bytes)
 }
 
-/// Marks the scan as damaged if `untold` is set, meaning that no source records how far the log had
-/// reached. Records may then be missing from its end, including a vote.
+/// Reports damage in `found` if `untold` is set, which means that neither the high-water files nor
+/// the identity records how far the log had reached. Records could then be missing from the end of
+/// the log unnoticed. One of them could be a vote, so the term and vote become uncertain.
 pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
     if untold {
         let what = "the log's last position cannot be read from this file or its copy".to_owned();
@@ -158,8 +159,9 @@ impl HighWaterFiles {
             open(first).context("cannot open", first)?,
             open(second).context("cannot open", second)?,
         ];
-        // Overwrite the file with the later position last, so that a crash leaves either that
-        // position or the new one intact.
+        // // A crash can destroy the file that is being written, so the other file must hold the
+        // best known position at that moment. If the second file is the older one, update it before
+        // the first is overwritten.
         if read_one(first)? > read_one(second)? {
             write(&files[1], now).context("cannot write", second)?;
         }

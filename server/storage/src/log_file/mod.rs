@@ -12,10 +12,9 @@
 //!
 //! **Errors.**
 //!
-//! | failure | the `LogFile` | the owner |
-//! | --- | --- | --- |
-//! | [`LogError::NoRoom`] | remains usable | may retry the call |
-//! | a failed sync or a disk error | rejects all further calls | must restart from the disk |
+//! - After [`LogError::NoRoom`], the `LogFile` remains usable, and the owner may retry the call.
+//! - After a failed sync or a disk error, the `LogFile` rejects all further calls, and the owner
+//!   must restart from the disk.
 //!
 //! A failed sync is never retried, because the state of the disk is unknown and a second fsync may
 //! report success for pages that the first one dropped. `NoRoom` means that there was no space for
@@ -137,10 +136,11 @@
 //!
 //! Otherwise the range is a torn tail. Nothing in it was acknowledged, and it is discarded.
 //!
-//! **What damage may hide.** The first record after the damage limits what can have been lost. It
-//! counts the promises before it, which reveals a lost promise. If the damaged range is too small
-//! to hold any other record, no other record was lost. A start record or a promise after the damage
-//! restates the lost state.
+//! **What damage may hide.** The first intact record after the damage shows what can have been
+//! lost. Its header counts the promises before it, so a lost promise shows up as a count that is
+//! too high. If the rest of the damaged range is too small to hold a record, nothing else was lost.
+//! A lost promise does not matter if a start record or another promise follows the damage, because
+//! both contain the complete promise.
 //!
 //! Damage at the end of the log has no record after it. The log is then assumed to have contained
 //! as many entries as could fit into the damaged range. The promise is certain only if the header
@@ -158,12 +158,13 @@
 //! from the last start. Without that, nothing is certain.
 //!
 //! **When the high-water files are written.** They are created before the first record. At each
-//! start, they are written after the process has appended a record of its own, which distinguishes
-//! the segment from its state before that start. They are also written after the first batch of a
-//! segment, after each new term or vote, after a reset or compaction, and at shutdown. The thread
-//! that prepares segments writes them once the batch is durable, so no append waits for them. A
-//! rollback to a state between these points can only be detected by other servers, as long as they
-//! remember what this server has acknowledged (`replica::control::membership::incarnations`).
+//! start, the process first appends a stop record and then writes them, so that a copy of the
+//! segment from before that start is recognized as too short. They are also written after the first
+//! batch of a segment, after each new term or vote, after a reset or compaction, and at shutdown.
+//! The thread that prepares segments writes them once the batch is durable, so no append waits for
+//! them. If the log loses only what was written since their last update, this server cannot detect
+//! that. Other servers can, as long as they remember what this server has acknowledged
+//! (`replica::control::membership::incarnations`).
 //!
 //! **Repair** ([`LogOpener::rebuild`]) writes what has survived (the promise, the floor and the
 //! entries after the checkpoint) to a new segment, whose start record declares all earlier segments

@@ -75,7 +75,7 @@ impl LogFile {
     }
 
     /// Like [`LogFile::scan`], but also takes `told`, a position that the log is known to have
-    /// reached according to a source other than its own files.
+    /// reached. It comes from a source outside the log directory, such as the server's identity.
     ///
     /// # Errors
     /// Fails like [`LogFile::scan`].
@@ -360,7 +360,8 @@ fn write_again(file: &File, end: usize) -> io::Result<()> {
 }
 
 /// Durably appends a stop record if the segment has space for it, and returns the number of bytes
-/// written. The record makes the segment distinguishable from its state before this start.
+/// written. The high-water files then point past this record, so a later start notices if the
+/// segment is replaced by a copy from before this start.
 fn write_startup_marker(
     file: &File,
     active: &Segment,
@@ -379,6 +380,8 @@ fn write_startup_marker(
     Ok(record.len())
 }
 
+/// Writes the records of a rebuilt segment: a start record, the entries of `content`, a commit mark
+/// if needed, and a stop record. Returns the offset after the last record.
 fn write_rebuilt(
     file: &File,
     seed: u32,
@@ -390,8 +393,9 @@ fn write_rebuilt(
     let base = Position { index: snapshot.index, term: snapshot.term };
     let mut end = HEADER_BYTES;
     let mut buffer = Vec::with_capacity(PIECE_BYTES);
-    // The count must not be 0, so that if the start record is damaged, the next record reveals that
-    // a promise was lost.
+    // // Each record header counts the promise records (term and vote) before it. The start record
+    // below carries a promise, so make the count nonzero. If the start record is damaged later, the
+    // count in the next record then reveals that a promise was lost.
     let votes = scan.votes.wrapping_add(1).max(1);
     let context = |end: usize, durable: usize| FrameContext {
         seed,

@@ -1,9 +1,10 @@
 //! Syncs that run while later batches are being written. On a slow disk, a batch then waits only
 //! for its own sync, and not also for the remainder of the previous one.
 //!
-//! The kernel reports a failed write once per open file. If two syncs shared an open file, the
-//! wrong one could receive the error while the other reported success. Each sync therefore opens
-//! the segment separately, before its batch is written.
+//! The kernel reports a failed write only once to each open file handle. If two syncs shared a
+//! handle, one of them could consume the error for the other's batch, and the other would wrongly
+//! report success. Each sync therefore uses its own handle, which is opened before its batch is
+//! written.
 
 use std::io;
 

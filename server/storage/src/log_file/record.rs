@@ -34,7 +34,8 @@ pub(super) struct Start {
     pub(super) bytes: u64,
 }
 
-/// The state that a server must never forget: its term, its vote and its floor.
+/// The state that a server must never forget: its term, its vote and its floor. The *floor* records
+/// how far the log reached before part of it was lost (see `crate::recovery`).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Promise {
     pub(super) hard_state: HardState,
@@ -83,7 +84,8 @@ pub(super) const SEAL_BYTES: usize = FRAME_BYTES;
 pub(super) const COMPACTED_BYTES: usize = FRAME_BYTES + 24;
 pub(super) const STOP_BYTES: usize = FRAME_BYTES;
 /// The space reserved at the end of each segment for a compaction mark and a seal. On a full disk,
-/// the compaction mark is what frees the space for the next segment.
+/// the next segment cannot be created until old ones are freed, and freeing them requires writing a
+/// compaction mark first.
 pub(super) const LAST_BYTES: usize = COMPACTED_BYTES + SEAL_BYTES;
 /// The size of the smallest record that changes the log's entries.
 pub(super) const CHANGE_BYTES: usize = FRAME_BYTES + 16;

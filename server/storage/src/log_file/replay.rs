@@ -121,8 +121,8 @@ impl Replay {
     }
 
     /// Uses the header of the next intact record to determine what the preceding damage may have
-    /// hidden. Ends the current stretch unless the damage cannot have hidden a change to the log's
-    /// entries.
+    /// hidden. If the damage may have hidden a change to the log's entries, this ends the current
+    /// stretch.
     fn close(&mut self, head: Head, segment: u64) -> Result<(), String> {
         let lost = head.votes.wrapping_sub(self.votes);
         let Some(open) = self.open.take() else {
@@ -191,6 +191,8 @@ impl Replay {
         Ok(())
     }
 
+    /// Replays a start record, which restates the state of the log. Unless there was damage since
+    /// the previous start record, it must agree with the state replayed so far.
     fn start(&mut self, head: Head, start: Start) -> Result<(), String> {
         let here = Start {
             last: self.last,
@@ -291,6 +293,9 @@ impl Replay {
         stretch.memberships.retain(|(index, _)| *index >= first);
     }
 
+    /// Adds the entry at position `at` to the current stretch, replacing any entries from its index
+    /// on. `location` is its segment number and offset. Fails if the entry contradicts earlier
+    /// records.
     fn entry(&mut self, at: Position, location: (u64, usize)) -> Result<(), String> {
         let Position { index, term } = at;
         if index == 0 {
@@ -308,9 +313,10 @@ impl Replay {
             return Err(format!("entry {index} follows entry {}", stretch.last));
         }
         if index < stretch.first {
-            // The segment with the replaced entries may have been removed, because a later reset in
-            // this segment declares it unnecessary. Without such a reset, this stretch connects to
-            // nothing.
+            // // This entry replaces entries from before the stretch. That is legitimate if their
+            // segment was removed because a later reset in this segment declares it unnecessary.
+            // That reset will start a new stretch. Until then, treat this stretch as not connected
+            // to anything.
             stretch.anew = false;
             stretch.first = index;
             stretch.prev_term = None;
@@ -417,6 +423,8 @@ impl Replay {
         self.gap(u64::MAX, file, gap);
     }
 
+    /// Ends the replay. Damage with no intact record after it is assumed to have hidden as many
+    /// entries as fit into it.
     pub(super) fn finish(&mut self) -> Sum {
         if let Some(open) = self.open.take()
             && !open.kind.is_some_and(is_harmless)
@@ -436,8 +444,10 @@ impl Replay {
         stretches.extend(self.stretch.take());
         let end = match self.hidden {
             0 => self.last,
-            // No lost entry can have a later term than the hard state, which is written first. If a
-            // lost record reset the log for a snapshot, that snapshot is the checkpoint at `after`.
+            // // Estimate the end generously. A term is written to the hard state before any entry
+            // of that term, so no lost entry has a later term. A lost record may also have reset
+            // the log for a snapshot. That snapshot would be the checkpoint at `after`, so count
+            // the lost entries from there if it is later.
             more => Position {
                 index: self.last.index.max(self.after).saturating_add(more),
                 term: self.last.term.max(self.promise.hard_state.term),

@@ -176,8 +176,8 @@ pub(super) fn scan_taking(
     told: Option<LogEnd>,
     take: Option<(Term, Take<'_>)>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
-    // Read the high-water mark first, so that a concurrent writer can only move the log further
-    // past it.
+    // // Read the high-water files before the segments. If a running server appends in between, the
+    // log only grows past the recorded position, so it never appears to have lost its end.
     let high_water = high_water::read(dir)?;
     let known = high_water.map(|high_water| high_water.end).max(told);
     let mut listing = list_if_there(dir)?;
@@ -189,7 +189,8 @@ pub(super) fn scan_taking(
         openings.insert(*number, Opening::read(path, *number)?);
     }
     let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
-    // No record is written before the high-water files exist.
+    // // No record is written before the high-water files exist. A log without them and without any
+    // record is therefore new.
     let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
     let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
     let last_started = started.map(|(number, _)| *number).max();
@@ -255,6 +256,8 @@ pub(super) fn scan_taking(
     Ok((scan, rest))
 }
 
+/// Returns the number of the first segment that belongs to the log. This is normally the highest
+/// `first_segment` in any start record.
 fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<LogEnd>) -> u64 {
     let starts = openings.iter().filter_map(|(number, found)| Some((*number, found.start?.1)));
     let lowest = openings.keys().next().copied().unwrap_or(1);
@@ -348,6 +351,8 @@ impl Reading<'_> {
         })
     }
 
+    /// Replays the segments from `first` to the end of the log, and records missing segments as
+    /// damage. `walked` delivers the segments that the reading thread has verified.
     fn play(
         &mut self,
         first: u64,
@@ -360,8 +365,9 @@ impl Reading<'_> {
                 self.skip(number)?;
                 true
             } else if let Some(wanted) = self.wanted(number) {
-                // Read the segment here if there is no reading thread, or if that thread has
-                // finished. It stops at `last_used`, after which at most one more segment follows.
+                // // If there is no reading thread or it has finished, read the segment on this
+                // thread. The reading thread stops at `last_used`, and at most one more segment
+                // follows that.
                 let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));
                 self.segment(wanted.segment, &walked?)?
             } else if number >= self.last_used {

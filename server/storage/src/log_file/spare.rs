@@ -14,9 +14,9 @@ use crate::files::{self, sync_dir};
 
 /// The number of free segments that the pool may always hold.
 ///
-/// The pool can grow to as many segments as the last checkpoint freed, because the log will need
-/// that many again before the next checkpoint, and a new segment has to be written twice (first
-/// with zeros).
+/// The pool may grow beyond this, to the number of segments that the last checkpoint freed. The log
+/// will need that many again before the next checkpoint. Reusing them is cheaper than creating new
+/// ones, which must first be filled with zeros.
 const POOL: usize = 4;
 
 /// The state of the background thread.

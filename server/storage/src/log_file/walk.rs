@@ -97,8 +97,8 @@ fn next_intact_record(bytes: &[u8], seed: u32, at: usize, found: Found) -> Optio
     next_record(bytes, seed, at + 1)
 }
 
-/// Returns the kind of a record whose header alone is intact, if the record is exactly `bytes`
-/// long.
+/// Returns the kind of a record that has an intact header but a damaged body, provided that the
+/// record is exactly `bytes` long.
 fn kind_of(found: Found, bytes: usize) -> Option<u8> {
     match found {
         Found::HeadAlone(head) if head.total() == bytes => Some(head.kind),
@@ -183,10 +183,14 @@ fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
 /// Returns the header of the record at `at` if the record was completely written and one of its
 /// bits has flipped since.
 ///
-/// A torn record can also be wrong by one bit, if a sector that was not written differs from its
-/// intended contents in only that bit. This is common for sparse bitmaps. In a reused segment the
-/// previous contents are unknown, so a sector counts as possibly unwritten if it repeats a single
-/// byte, either as found or with the bit corrected.
+/// A torn write can look the same. If a sector was never written, and its old contents differ from
+/// the intended ones in only one bit, the record is also wrong by one bit. This is common when a
+/// sparse bitmap is written over zeros. The result is therefore `None` if the sector with the wrong
+/// bit may be unwritten:
+///
+/// - In a segment that was filled with zeros, this is the case if the sector contains only zeros.
+/// - In a reused segment, the old contents are unknown. The sector counts as possibly unwritten if
+///   all of its bytes are equal, either as found or with the bit corrected.
 fn flipped_record(bytes: &[u8], known: Known<'_>, at: usize) -> Option<Head> {
     let bit = one_bit_off(&bytes[at..], known.seed, at)?;
     let sector = (at + bit.at) / SECTOR_BYTES * SECTOR_BYTES;

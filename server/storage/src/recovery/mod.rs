@@ -3,17 +3,25 @@
 //!
 //! # Outcomes
 //!
-//! | found | the server |
-//! | --- | --- |
-//! | no damage | starts |
-//! | damage in entries that the checkpoint covers | starts, and the log begins after the damage |
-//! | damage that hides only commit marks and similar records | starts with the complete log |
-//! | damage after the checkpoint | starts with the entries before the damage, and a floor |
-//! | checkpoint lost, log readable from its first entry | starts and applies the entire log again |
-//! | checkpoint lost otherwise | starts empty with a floor, and receives a snapshot |
-//! | a checkpoint that ends before the log begins | starts from it with a new log and a floor |
-//! | term or vote uncertain, or no log at all | [`Decision::Amnesia`] |
-//! | a new loss, and no other voter | [`Decision::Refuse`], since nobody has the lost data |
+//! A *floor* is the position where the log ended before part of it was lost (see below).
+//!
+//! - If there is no damage, the server starts.
+//! - If the damage is in entries that the checkpoint covers, the server starts, and its log begins
+//!   after the damage.
+//! - If the damage hides only commit marks and similar records, the server starts with the complete
+//!   log.
+//! - If the damage is after the checkpoint, the server starts with the entries before the damage,
+//!   and with a floor.
+//! - If the checkpoint is lost but the log is readable from its first entry, the server starts and
+//!   applies the entire log again.
+//! - If the checkpoint is lost otherwise, the server starts empty with a floor, and receives a
+//!   snapshot.
+//! - If the checkpoint ends before the log begins, the server starts from the checkpoint with a new
+//!   log and a floor.
+//! - If the term or vote is uncertain, or there is no log at all, the result is
+//!   [`Decision::Amnesia`].
+//! - If entries were newly lost and there is no other voter to recover them from, the result is
+//!   [`Decision::Refuse`].
 //!
 //! # Why this is safe
 //!
@@ -74,8 +82,9 @@ impl fmt::Display for Damage {
 /// A run of log records without damage.
 ///
 /// A stretch describes the log as of its last record, so it excludes entries that the stretch
-/// itself replaces or truncates. Damaged bytes that have since been filled also end a stretch. A
-/// run that says nothing about entries (no entry, start record or truncation) is not a stretch.
+/// itself replaces or truncates. A damaged range ends a stretch even if it has been filled in
+/// since. A run of records counts as a stretch only if it says something about entries, that is, if
+/// it contains an entry, a start record or a truncation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stretch<P> {
     /// Whether the log begins in this stretch, either at the first record of the first segment or
@@ -86,8 +95,9 @@ pub struct Stretch<P> {
     pub first: Index,
     /// The term of the entry before `first`, if a record states it.
     ///
-    /// Ideally each leader's first entry (a no-op or membership) states it. Every case can then be
-    /// decided, because all other entries follow an entry of their own term.
+    /// Ideally, the first entry of each leader (a no-op or membership) would state this term. All
+    /// other entries follow an entry of their own term, so recovery could then always tell whether
+    /// two stretches connect.
     pub prev_term: Option<Term>,
     /// The index of the first entry of each term, with that term.
     pub spans: Vec<(Index, Term)>,
@@ -276,8 +286,9 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         }
     };
     let latest = latest_membership(&scan.stretches, checkpoint.as_ref());
-    // A recorded floor means that an earlier start found other voters. That start's repair may have
-    // removed the entries that name them, so `latest` can be out of date.
+    // // If a floor is recorded, an earlier start has already handled this loss and found other
+    // voters to recover from. Its repair may have removed the entries that name those voters, so
+    // `latest` can be out of date and must not cause a refusal.
     let is_resumed = scan.floor.is_some();
     let damaged = !scan.damage.is_empty();
     let end = scan.end;
@@ -462,6 +473,8 @@ impl<P> Log<P> {
         Position { index: self.last, term: self.term_at(self.last).unwrap_or(0) }
     }
 
+    /// Returns whether the terms prove that `next` continues this log. See "Joining the parts of a
+    /// damaged log" in the module documentation.
     fn is_continued_by(&self, next: &Stretch<P>) -> bool {
         let Some(before) = next.first.checked_sub(1) else { return false };
         let here = self.term_at(before);

@@ -1,9 +1,9 @@
 //! Stream entry ids, and a compact encoding of numbers that preserves their order within keys.
 //!
-//! | number | first byte | further bytes |
-//! | --- | --- | --- |
-//! | below 128 | 16 + the number | none |
-//! | else | 144 + 8 × (further bytes - 1) + its highest 3 bits | the rest, big-endian |
+//! - A number below 128 takes one byte, whose value is the number plus 16.
+//! - A larger number takes a first byte and `n` further bytes. The further bytes hold the low `8 ×
+//!   n` bits in big-endian order. The first byte is `144 + 8 × (n - 1)` plus the remaining high
+//!   bits, of which there are at most 3.
 //!
 //! A time in milliseconds thus takes 6 bytes. An id is encoded as its time, followed by its
 //! sequence number unless that is 0. Because the sequence number is optional, an id must be the

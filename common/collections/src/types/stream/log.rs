@@ -268,9 +268,9 @@ impl<'a> StreamEntry<'a> {
         })
     }
 
-    /// Returns the raw encoded values if the entry uses the common names and those are not known.
-    /// The values cannot be split in that case, because finding the last one requires the number of
-    /// names.
+    /// Returns the raw encoded values if the entry uses the stream's common field names but was
+    /// decoded without them. The values cannot be separated in that case: the last one has no
+    /// length prefix, and only the number of names shows which one is last.
     pub fn values_without_names(&self) -> Option<&'a [u8]> {
         self.encoded.strip_prefix(&[0]).filter(|_| self.common_names.is_empty())
     }

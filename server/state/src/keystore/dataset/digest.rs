@@ -1,11 +1,12 @@
 //! The digest, a single number that covers everything that must be equal on all replicas after the
-//! same entry: the index, the items, the cas counter, the clock, the skip count, the sessions, the
-//! settings and the database swaps.
+//! same entry: the index, the items, the cas counter, the clock, the hash of skipped writes, the
+//! sessions, the settings and the database swaps.
 //!
-//! After a prefix delete, the deleted items remain in the sums until they are swept, and each
-//! replica sweeps at its own pace, so the digest is not known immediately. A copy of the sums is
-//! therefore kept, and each deleted item is subtracted from the copy when it leaves the table. The
-//! digest is complete after one full round of the sweep.
+//! The digest is computed from the keystore's running totals. After a prefix delete, those totals
+//! still include the deleted items until they are swept, and each replica sweeps at its own pace.
+//! The digest is therefore not known immediately. Instead, a copy of the totals is kept, and each
+//! deleted item is subtracted from the copy when it leaves the table. The digest is complete after
+//! one full round of the sweep.
 
 use std::sync::Arc;
 

@@ -32,8 +32,8 @@ use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SHAR
 /// Storing a lock again takes about as long as examining this many slots.
 const SLOTS_PER_LOCK: usize = 8;
 
-/// The number of items by which the frontier of the sums advances at a time. Each item costs
-/// `SLOTS_PER_SUMMED`.
+/// The number of items that one call to `advance_frontier` adds to the sums of their expiry steps.
+/// Each item costs `SLOTS_PER_SUMMED`.
 const SUMMED_AT_A_TIME: usize = if cfg!(test) { 2 } else { 32 };
 const SLOTS_PER_SUMMED: usize = 4;
 
@@ -59,8 +59,9 @@ impl Dataset {
         );
     }
 
-    /// Adds the next few items at the frontier to the sums of their expiry steps. Returns the cost
-    /// in slots.
+    /// Adds the next few items to the sums of their expiry steps, starting at `frontier`. The
+    /// *frontier* is the first deadline whose item is not yet included in those sums. Returns the
+    /// cost in slots, the unit of the work budget.
     #[cold]
     pub(crate) fn advance_frontier(&mut self, frontier: Due) -> usize {
         let keyspace = &mut self.keyspace;
@@ -103,8 +104,9 @@ impl Dataset {
             self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
         }
-        // A delayed flush must come last. It stores locks again, which may drop the sums of the
-        // last steps, so the steps that have ended must already have been expired.
+        // // A delayed flush must run after the loop above. The flush stores the locks again, and
+        // adding them may drop the sums of the latest steps. The sums of a step that has ended must
+        // not be dropped that way, so they are subtracted first.
         if (1..=clock_ms).contains(&self.keyspace.position.flush_at_ms) {
             self.flush(0);
         }
@@ -139,8 +141,9 @@ impl Dataset {
         let swept = self.sweeper.swept;
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
-        // Each prefix delete sweeps one shard. A tombstone is removed after at most two rounds of
-        // the sweep, so there are never more than 65,536 tombstones.
+        // // Sweep one shard for each prefix delete, so that the sweep keeps up with the new
+        // tombstones. A tombstone is removed after at most two passes over all shards, so there are
+        // never more than 65,536 tombstones.
         let cost = self.sweep_shard();
         self.budget.extend(cost);
     }

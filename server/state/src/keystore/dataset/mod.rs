@@ -88,8 +88,9 @@ impl Dataset {
 // Lookups for replies to clients.
 
 impl Dataset {
-    /// Returns the plain item under `key` if it is visible to memcached clients or `also` accepts
-    /// it. Otherwise returns the reason for the miss.
+    /// Looks up the plain item (one that memcached clients can use) under `key`. Returns the item
+    /// if it is visible, or if the predicate `also` returns `true` for it. Otherwise returns the
+    /// reason for the miss.
     #[inline]
     pub(crate) fn seen(
         &self,
@@ -130,8 +131,8 @@ pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_>
     let mut item = item.view();
     let mut ttl_s = None;
     if item.deadline_ms != 0 {
-        // Round the TTL up to whole seconds, after subtracting what was added to the deadline by
-        // rounding.
+        // // The deadline was rounded up when it was set. Subtract that margin first, and then
+        // round the TTL up to whole seconds.
         let added_ms = if present.version >= 2 { 1 } else { EXPIRY_STEP_MS };
         let left_ms = item.deadline_ms.saturating_sub(present.clock_ms);
         ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));
@@ -164,7 +165,9 @@ pub(crate) struct Sweeper {
     pub(crate) moves: [u64; 2],
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
-    /// Whether the table may have groups to merge.
+    /// Whether the sweep may have groups to merge. A group of the table that is written while a
+    /// snapshot shares it keeps those writes separately, and they are merged in once it is no
+    /// longer shared.
     pub(crate) is_merging: bool,
     /// The total bytes of items that were still shared when the table dropped them.
     pub(crate) kept: Arc<AtomicU64>,

@@ -159,8 +159,9 @@ pub(crate) trait WriteTarget {
         let has_chosen_token = head.cas != *self.last_token();
         let old = self.item(at).map(ItemRef::view).unwrap_or_default();
         let length = old.string().len();
-        // Keep the value in one piece, because the history looks up versions of chunked strings by
-        // cas token, and a token chosen by the client may not be unique.
+        // // The history looks up old versions of chunked strings by cas token. A token that the
+        // client has chosen may not be unique, so store the value contiguously instead of in
+        // chunks.
         if has_chosen_token && length <= MAX_ITEM_BYTES {
             let value = [&old.string().whole(), more].concat();
             return self.store(event, at.hash, head, NewValue::Whole(&value));
@@ -222,6 +223,8 @@ pub(crate) trait WriteTarget {
         }
     }
 
+    /// Applies a transaction's splices to the tree that `spliced.base` selects, and stores the
+    /// result under `at`. Only the last splices for an item produce an event.
     #[inline(never)]
     fn splice(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>, of: &mut EditContext) {
         let Spliced { deadline_ms, item_type, flags, token, base, is_last, splices, .. } = *spliced;

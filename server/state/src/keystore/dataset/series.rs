@@ -28,8 +28,9 @@ use super::Dataset;
 use super::rules::EditContext;
 use crate::command::{Action, Command, Fragment, RequestId};
 
-/// The maximum amount by which a message's header in the ring is longer than the header of its
-/// change.
+/// The space reserved in front of a collected change. If the change publishes a message, the
+/// message ring reuses the buffer and overwrites the change's header with its own, which is at most
+/// this much longer.
 const HEADROOM_BYTES: usize = 16;
 
 #[derive(Default)]
@@ -120,8 +121,8 @@ impl Series {
         let effects = Effects::decode(&encoded).expect("they were checked");
         applying.apply(&effects, data);
         if applying.reply.is_empty() {
-            // The reply comes after all changes, in pieces of equal length, so its size can be
-            // estimated.
+            // // The reply follows all changes and is split into pieces of equal length. Reserve
+            // space for one such piece per remaining part.
             applying.reply.reserve_exact(effects.reply.len() * (self.parts.len() + 1));
         }
         applying.reply.extend_from_slice(effects.reply);

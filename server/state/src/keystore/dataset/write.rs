@@ -21,7 +21,7 @@ use crate::keystore::items::{
     whole,
 };
 
-/// The cost of one change to the turn's work budget.
+/// The amount that one change takes from the work budget of the current turn of the server's loop.
 const SLOTS_PER_CHANGE: usize = 2;
 
 impl WriteTarget for Dataset {
@@ -199,7 +199,8 @@ impl Dataset {
         self.budget.extend(SLOTS_PER_CHANGE);
         self.edit(effect, hash, of);
         if matches!(effect.edit, Edit::Remove) {
-            // Use this entry's index, because the same transaction may have created the item.
+            // // Record the removal with this entry's index, as if the item had been stored now.
+            // The same transaction may have created the item, and `WATCH` must notice that.
             self.indexes.removals.note(hash, self.keyspace.position.applied);
         }
     }
@@ -311,8 +312,8 @@ impl Dataset {
             let lock = lock.borrowed().view();
             self.store(None, self.keyspace.table.hash(lock.key), lock, NewValue::Whole(lock.value));
         }
-        // Leave a gap in the history of each swapped database. No watch continues past a gap, so
-        // none sees the removal of the locks above.
+        // // Record a gap in the event history of each swapped database. A watch fails when it
+        // reaches the gap, so no watcher sees the temporary removal of the locks above.
         swap.changed().for_each(|db| self.feeds.history.leave_out_database(db as u8));
         let is_swapped = |prefix: &[u8]| {
             prefix.first().is_none_or(|&db| swap.origin(db.into()) != u16::from(db))

@@ -1,10 +1,12 @@
-//! Turns expiries into events, spreading the work over several turns if there are many.
+//! Turns expiries into events. If there are many, the work is spread over several turns of the
+//! server's loop.
 //!
-//! For example, if a million items share a deadline, the entry whose time passes that deadline
-//! produces a million events, in an order that must not depend on this server's hash seed. The
-//! entry therefore waits while `Keystore::prepare` sorts the events and appends them to a copy of
-//! the history. Applying the entry then only swaps in the copy. Keyspace notifications and the
-//! message ring are handled in the same way.
+//! For example, suppose that a million items share a deadline. The entry whose time passes that
+//! deadline produces a million events. They must be sorted, so that their order does not depend on
+//! this server's hash seed. That takes too long for one turn, so the entry waits while
+//! `Keystore::prepare` sorts the events and appends them to a copy of the history. Applying the
+//! entry then only swaps in the copy. Keyspace notifications are added to a copy of the message
+//! ring in the same way.
 //!
 //! **Invariant.** Preparing changes nothing that a client or a checkpoint can observe, and produces
 //! the same events as applying the entry directly.
@@ -46,7 +48,7 @@ type Expired = (u64, Db, Box<[u8]>);
 
 /// The expiries of an entry that have not been recorded yet.
 pub(super) struct Expiries {
-    /// The index of the entry. `events` selects the notifications that it publishes.
+    /// The index of the log entry that causes the expiries.
     pub(super) index: u64,
     pub(super) events: KeyspaceEvents,
     /// The time of the entry.

@@ -5,13 +5,13 @@
 //! an omission marker in its place. Checkpoints include the ring, so a port can resume at any new
 //! leader, even one that has just started.
 //!
-//! Beyond [`IDLE_BYTES`], the ring keeps only what a port may still fetch:
+//! The ring always keeps [`IDLE_BYTES`] of messages. Beyond that, it keeps only what a port may
+//! still fetch, according to the replicated registry of subscriptions:
 //!
-//! | the subscription registry has | the ring keeps |
-//! | --- | --- |
-//! | no port | nothing more |
-//! | only ports that are polling | the last minute of messages, counting only time with a leader |
-//! | a note that a port with subscribers went silent | everything that fits |
+//! - If no port is registered, it keeps nothing more.
+//! - If all registered ports are polling, it keeps the last minute of messages. Only time with a
+//!   leader counts toward that minute.
+//! - If a port with subscribers has stopped polling, it keeps everything that fits.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -267,18 +267,17 @@ impl Ring {
     }
 }
 
-// Burst control, which keeps a flood of messages from pushing those of other channels out of the
-// ring.
+// Burst control, which keeps a flood of messages from pushing the messages of other channels out of
+// the ring.
 //
-// | messages | the ring keeps |
-// | --- | --- |
-// | the first `CALM_BYTES` of a second | all |
-// | further ones | those that have a subscriber in the registry |
-// | those of one entry beyond `MAX_ENTRY_MESSAGE_BYTES` | `TOPIC_BYTES` for each subscribed topic |
+// - In each second, the first `CALM_BYTES` of messages are kept.
+// - Further messages in that second are kept only if the registry has a subscriber for them.
+// - Once the messages of a single log entry exceed `MAX_ENTRY_MESSAGE_BYTES`, only `TOPIC_BYTES`
+//   more are kept for each subscribed channel or pattern.
 //
-// **Invariant.** A port that may want an omitted message encounters an `Omission` before it passes
-// that message's id. Omitted messages still consume their ids, so servers need not agree on what
-// they omit.
+// **Invariant.** If a port may want an omitted message, it reads an `Omission` marker before it
+// passes that message's id. Omitted messages still consume their ids, so servers need not agree on
+// what they omit.
 
 /// The number of bytes per second up to which messages are kept without consulting the subscription
 /// registry.
@@ -299,7 +298,8 @@ type Topic = (TopicKind, Vec<u8>);
 /// What the ring does with a message.
 pub(super) enum BurstDecision {
     Keep,
-    /// Omit the message. No subscriber misses it, apart from those already told of an omission.
+    /// Omit the message without naming any topic. Either nobody subscribes to it, or an earlier
+    /// marker has already reported an omission to its subscribers.
     Omit,
     /// Omit the message, and add an omission marker with this payload in its place.
     Replace(Vec<u8>),
@@ -313,12 +313,15 @@ pub(super) struct Burst {
     index: u64,
     /// The number of bytes that the ring has kept from the entry at `index`.
     entry_bytes: usize,
-    /// The number of bytes that each topic has received beyond the limit for the current entry, or
-    /// `None` once the topic is flooded.
+    /// The bytes counted for each topic since the current entry exceeded `MAX_ENTRY_MESSAGE_BYTES`.
+    /// The value is `None` once an omission has been reported for the topic, after which its
+    /// messages from this entry are no longer needed.
     topics: BTreeMap<Topic, Option<usize>>,
 }
 
 impl Burst {
+    /// Counts `message` toward the limits per second and per entry, and decides whether the ring
+    /// keeps it.
     pub(super) fn judge(&mut self, keyspace: &Keyspace, message: &Message<'_>) -> BurstDecision {
         if self.index != message.id.revision {
             self.index = message.id.revision;
@@ -329,7 +332,8 @@ impl Burst {
             self.second = keyspace.clock_ms() / 1000;
             self.second_bytes = 0;
         }
-        // Cap the payload size, because the ring grows to accommodate a larger message.
+        // // Count at most `MAX_ITEM_BYTES` of the payload. The ring gets extra capacity for a
+        // larger message, so that message does not push out others.
         let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
         let is_calm =
@@ -344,6 +348,8 @@ impl Burst {
     }
 
     #[cold]
+    /// Decides on a message of `bytes` bytes that exceeds one of the limits, given the subscribed
+    /// topics that match it.
     fn judge_for(&mut self, mut topics: Vec<Topic>, bytes: usize) -> BurstDecision {
         topics.retain(|topic| self.topics.get(topic) != Some(&None));
         if topics.is_empty() {

@@ -16,7 +16,8 @@ const LEAF_LEN: usize = if cfg!(test) { 8 } else { 128 };
 /// A leaf grows by this many deadlines at a time.
 const GROWTH: usize = if cfg!(test) { 2 } else { LEAF_LEN / 8 };
 
-/// A [`Due`] without the upper 32 bits of its time. Within an era, both sort in the same order.
+/// A [`Due`] without the upper 32 bits of its time. Packed values sort like the original ones as
+/// long as those bits are equal (see `era_of`).
 type Packed = [u32; 3];
 
 fn pack(Due { ms, hash }: Due) -> Packed {
@@ -39,7 +40,7 @@ pub(crate) struct Deadlines {
     /// The leaves, keyed by lower bound. Each leaf holds the deadlines up to the next bound, all
     /// within one era, and is never empty.
     leaves: BTreeMap<Due, Vec<Packed>>,
-    /// The time up to which the clock has passed all deadlines.
+    /// The clock's time at the last update. All deadlines up to this time have passed.
     passed_ms: u64,
     /// The first deadline after `passed_ms`, or `u64::MAX` if there is none.
     next_ms: u64,

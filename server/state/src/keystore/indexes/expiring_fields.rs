@@ -1,10 +1,12 @@
 //! An index of the hashes that have expiring fields, ordered by their earliest deadline.
 //!
-//! Commands hide a field once the replicated clock reaches its deadline. The keystore only
-//! determines which reads must wait for that clock and which hashes the leader must prune.
+//! The commands themselves hide a field once the replicated clock reaches its deadline. The
+//! keystore uses this index for only two purposes: to determine which reads must wait for that
+//! clock to advance, and to find the hashes from which the leader must remove expired fields.
 //!
-//! **Invariant.** The index contains all live hashes with expiring fields. It may also contain dead
-//! ones, so it is not part of the replicated state.
+//! **Invariant.** The index contains all live hashes with expiring fields. It may also contain
+//! expired or flushed hashes that this server has not swept yet, so it is not part of the
+//! replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +28,8 @@ pub(crate) struct ExpiringFields {
 }
 
 impl ExpiringFields {
-    /// Updates the index for a stored item that has a tree, or replaces an item with a tree.
+    /// Updates the index for an item that was stored. Call this if the new item or the item that it
+    /// replaces has a tree.
     pub(crate) fn stored(&mut self, hash: u64, item: ItemRef<'_>) {
         let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
         self.set(hash, first_ms.map(|first_ms| (first_ms, item.database())));

@@ -26,8 +26,9 @@ use crate::keystore::items::{Keyspace, SHARDS};
 /// microseconds.
 const LEAF_KEYS: usize = 256;
 
-/// The minimum number of keys by which an index may grow before it is abandoned. This applies to
-/// small keystores.
+/// The minimum number of keys that a complete index accepts before it becomes outdated. The
+/// allowance is normally the number of keys in the keystore, so this minimum only matters for small
+/// keystores.
 const MIN_GROWTH: usize = 64 * 1024;
 
 /// The costs of the index's operations, in units of the time needed to examine one table slot.
@@ -112,7 +113,8 @@ impl KeyIndex {
         let (passed, found) = keyspace.table.next_items(next_shard);
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
-        // This limit amortizes the cost of a rebuild to a few slots per added key.
+        // // Let the index grow by at least as many keys as the keystore has before it must be
+        // rebuilt. The cost of a rebuild is then amortized to a few slots per added key.
         let most_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {
             SHARDS => IndexState::Complete { most_keys },

@@ -33,8 +33,8 @@ const BUCKETS_PER_TABLE: usize = 16;
 const BUCKETS: usize = 2 * TYPES.len() * BUCKETS_PER_TABLE;
 const CANDIDATES_PER_BUCKET: usize = 8;
 
-/// The bucket capacity for public queues. With [`REPORTED_PUBLIC`] keys, a bucket overflows in
-/// fewer than one in ten million tables.
+/// The bucket capacity for public queues. If [`REPORTED_PUBLIC`] keys are hashed into one table,
+/// the probability that a bucket overflows is less than one in ten million.
 const PUBLIC_CANDIDATES_PER_BUCKET: usize = 26;
 
 const MEASURE_EVERY_MS: u64 = 500;
@@ -71,8 +71,8 @@ struct Candidate {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Weight {
     behind: u64,
-    /// The queue's length. Until a stream has been measured, this includes the entries of its
-    /// groups.
+    /// The queue's length. For a stream that has not been measured yet, this is an overestimate,
+    /// because it also counts the entries that store the stream's consumer groups.
     length: usize,
 }
 
@@ -260,14 +260,15 @@ impl Longest {
     }
 }
 
-// Measuring queues. Comparing two measurements shows whether a consumer has drained the queue in
-// between, so a pop needs no bookkeeping.
+// Measuring queues. Comparing two measurements shows whether a consumer has taken anything from the
+// queue in between ("drained" it), so a pop needs no bookkeeping.
 //
-// | type | what is waiting | counts as drained if |
-// | --- | --- | --- |
-// | list | every element | it is shorter, or both ends have changed (pushes change only one) |
-// | sorted set | every member, or only the due ones if the scores are times | it is smaller, or its first member has changed |
-// | consumer group | its lag and its pending entries | it has fewer pending entries, or has read further |
+// - In a list, every element is waiting. The list was drained if it is shorter or if both ends have
+//   changed, because pushes change only one end.
+// - In a sorted set, every member is waiting. If the scores are times, only the members that are
+//   due count. The set was drained if it is smaller or if its first member has changed.
+// - In a consumer group, the unread entries and the pending entries are waiting. The group was
+//   drained if it has fewer pending entries or has read further.
 
 /// The maximum number of consumer groups measured per stream.
 const MAX_GROUPS: usize = 100;
@@ -280,8 +281,8 @@ const COMPARED_BYTES: usize = 200;
 /// unit and nanoseconds.
 const TIME_SCALES: [f64; 5] = [1e-3, 1.0, 1e3, 4096.0, 1e6];
 
-/// The position of the consumers of a list, sorted set or group at a time when work was waiting for
-/// them.
+/// Records how far the consumers of a list, sorted set or consumer group had progressed while work
+/// was waiting. If the next measurement finds the same position, the consumers have stalled.
 #[derive(Clone, Copy, Default)]
 struct Mark {
     /// The fingerprint of the group's name.

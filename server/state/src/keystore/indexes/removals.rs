@@ -1,21 +1,26 @@
 //! Remembers when removed items were last stored, so that `WATCH` notices a key that was created
 //! and deleted again.
 //!
-//! Keys are spread over buckets. Each bucket remembers its most recently stored keys, and only the
-//! highest index of all others. The only possible error is therefore a false positive. A key may
-//! wrongly count as stored if more than about 250,000 other keys were both created and removed in
-//! the same period, or if this server has started from a checkpoint since.
+//! For each removed key, this module records the log index of the entry that last stored it. Keys
+//! are spread over buckets of limited size. A full bucket keeps the keys that were stored most
+//! recently. For all keys that it has dropped, it keeps a single number, the highest of their log
+//! indexes, and assumes that any key may have been stored that late.
 //!
-//! The index takes at most 7 MiB. With a memory limit below 384 MiB, it takes less and remembers
-//! fewer keys. It is not part of the replicated state, because only the leader's result enters the
-//! log.
+//! The only possible error is therefore a false positive. A key may wrongly count as stored during
+//! a `WATCH` if more than about 250,000 other keys were both created and removed during that time,
+//! or if this server has started from a checkpoint since the `WATCH`.
+//!
+//! The buckets take at most 7 MiB. With a memory limit below 384 MiB, they take less and remember
+//! fewer keys. They are not part of the replicated state, because only the leader evaluates
+//! `WATCH`, and only its result enters the log.
 
 use triomphe::Arc;
 
 const BUCKETS: usize = 1 << 13;
 const KEYS_PER_BUCKET: usize = 64;
 
-/// A bucket holds one key for every this many bytes of the memory limit, and at least four keys.
+/// Scales the buckets with the memory limit. A bucket's capacity is the limit divided by this
+/// value, rounded down to a power of two between 4 and `KEYS_PER_BUCKET`.
 const LIMIT_BYTES_PER_KEY: u64 = 6 << 20;
 
 /// The number of parts that the buckets are divided into. Parts are allocated on first use and
@@ -36,7 +41,7 @@ struct Bucket {
     keys: Vec<u32>,
     /// The index of the last entry that stored each key in `keys`.
     indexes: Vec<u64>,
-    /// The highest index at which any key that no longer fits in the bucket was stored.
+    /// The highest log index among the keys that did not fit in this bucket.
     others: u64,
 }
 
@@ -68,12 +73,12 @@ impl Default for Removals {
 }
 
 impl Removals {
-    /// Creates the index for a keystore that starts from a checkpoint at `index`.
+    /// Creates an empty record for a keystore that starts from a checkpoint at log index `index`.
     pub(crate) fn after(index: u64) -> Self {
         Removals { unknown_until: index, keys_per_bucket: KEYS_PER_BUCKET, parts: Vec::new() }
     }
 
-    /// Limits the further growth of the index according to the server's memory limit.
+    /// Limits the further growth of the buckets according to the server's memory limit.
     pub(crate) fn fit(&mut self, limit_bytes: Option<u64>) {
         let keys = limit_bytes.unwrap_or(u64::MAX) / LIMIT_BYTES_PER_KEY;
         self.keys_per_bucket = 1 << keys.clamp(4, KEYS_PER_BUCKET as u64).ilog2();

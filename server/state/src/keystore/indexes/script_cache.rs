@@ -2,7 +2,8 @@
 //! recently used ones like other [victims](crate::keystore::Victims). Scripts from `SCRIPT LOAD`
 //! are never evicted.
 //!
-//! Recency is measured in entries instead of seconds, because `EVALSHA` must find a script right
+//! Recency is measured by log index instead of in seconds. Many scripts can be used within one
+//! second, and the latest must not be evicted first, because `EVALSHA` must find a script right
 //! after its `EVAL`. The order is not replicated, so a new leader starts with the order in which
 //! the scripts were stored.
 
@@ -34,7 +35,7 @@ pub(crate) struct ScriptCache {
 
 #[derive(Default)]
 struct Order {
-    /// The index of each script's last use, and its memory.
+    /// For each script, the log index of its last use and its memory in bytes.
     by_sha: BTreeMap<Arc<[u8]>, (u64, u64)>,
     by_use: BTreeSet<(u64, Arc<[u8]>)>,
 }

@@ -20,8 +20,9 @@ use super::item::Item;
 /// Hashing this many bytes takes about as long as examining an item.
 pub(crate) const BYTES_PER_SLOT: usize = 1024;
 
-/// A kind of work. The discriminant is a number of quarters: a step of this kind may start only
-/// while less than that fraction of the budget has been spent.
+/// A kind of work, with the share of the budget that it may use. The discriminant is that share in
+/// quarters. For example, a `Background` step may start only while less than three quarters of the
+/// budget are spent.
 #[derive(Clone, Copy, Debug)]
 pub enum Share {
     /// Choosing the items to evict.
@@ -78,7 +79,7 @@ impl Budget {
 /// The maximum number of leaves in a tree that is freed immediately instead of by the sweep.
 const FEW_LEAVES: usize = 4;
 
-/// The approximate number of nodes that are freed immediately from any tree before the sweep gets
+/// The approximate number of nodes of a removed tree that are freed immediately. The sweep frees
 /// the rest.
 const FEW_NODES: usize = 128;
 
@@ -102,8 +103,9 @@ impl Garbage {
     }
 
     pub(crate) fn add_remains(&mut self, mut remains: Remains) {
-        // An earlier version of a tree exclusively owns only one path of nodes. Free that path
-        // immediately, because writes would produce such paths faster than the sweep frees them.
+        // // A replaced version of a tree shares all but one path of nodes with the new version.
+        // Free such a path immediately, because writes would produce these paths faster than the
+        // sweep frees them.
         remains.nth(FEW_NODES);
         if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
             self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));

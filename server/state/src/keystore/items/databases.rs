@@ -95,7 +95,8 @@ impl Databases {
         self.0.get(usize::from(db)).map_or(DatabaseId::first_of(db), |it| it.id)
     }
 
-    /// Returns the current number of the database `id`, by following its cycle in the permutation.
+    /// Returns the current number of the database `id`. The mapping is a permutation, so applying
+    /// it repeatedly eventually reaches the number that maps to `id`.
     pub(crate) fn number(&self, id: DatabaseId) -> Db {
         let mut db = id.first_number();
         while self.id(db) != id {

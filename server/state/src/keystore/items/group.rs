@@ -48,8 +48,9 @@ pub(crate) struct Group(Arc<Parts>);
 struct Parts {
     shards: [Arc<HashTable<Handle>>; SHARDS_PER_GROUP],
     base: Arc<Slabs>,
-    /// Every slot of the base that no shard points to. Because slots move and disappear, the list
-    /// may also include slots that are in use again or no longer exist.
+    /// The base slots that no shard points to, and that wait to be freed. The list is complete but
+    /// may have stale entries: removals move items between slots, so a listed slot may be in use
+    /// again or no longer exist.
     dead: Vec<Handle>,
     fresh: Slabs,
 }
@@ -255,8 +256,9 @@ impl Group {
     #[cold]
     fn copy(&mut self) {
         let parts = Arc::make_mut(&mut self.0);
-        // Copy the base too if many slots are unmerged. Otherwise they would never be merged while
-        // one frozen keystore follows another without a pause.
+        // // If many slots are unmerged, copy the base too, so that it is no longer shared. Slots
+        // can only be merged into an unshared base, and if snapshots follow each other without a
+        // pause, the base would otherwise always be shared.
         if parts.unmerged() >= parts.base.len().div_ceil(2) {
             Arc::make_mut(&mut parts.base);
         }
@@ -304,7 +306,8 @@ impl Parts {
         let mut freed = slot;
         if last != slot && !self.rename(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
         {
-            // The slab's last slot is dead as well, so free it now and leave `slot` for later.
+            // // A slot is freed by moving the slab's last item into it, but the last slot is dead
+            // too. Free the last slot now and leave `slot` for later.
             self.dead.push(slot);
             freed = last;
         }

@@ -79,6 +79,8 @@ impl Keyspace {
         Stamp { clock_ms: self.now_ms(), ..self.position.stamp() }
     }
 
+    /// Returns when the item under `key` will expire or be removed by a delayed flush, whichever
+    /// comes first. Returns `None` if neither will happen or the item is already gone.
     pub(crate) fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
         let item = self.table.get_in(db, key)?;
         let stays = db != 0 || (self.position.keeps_locks() && item.view().is_lock());

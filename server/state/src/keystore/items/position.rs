@@ -30,11 +30,12 @@ pub struct Position {
     pub version: u32,
     /// The time of a pending delayed flush on the replicated clock, or 0 if there is none.
     pub flush_at_ms: u64,
-    /// A hash of the entries (from format 3 on) whose writes were skipped. See `machine/apply.rs`.
+    /// A hash of the log indexes of all writes that were skipped as duplicates or for lack of a
+    /// session, from format 3 on. See `machine/apply.rs`.
     pub skips: u64,
     /// The number of client writes that have changed a key or a setting, counted from format 7 on.
     pub writes: u64,
-    /// The sums of the live items.
+    /// The totals of the live items: their count, memory and content hash.
     pub sum: Sum,
 }
 
@@ -229,12 +230,14 @@ impl Tombstones {
         !self.0.is_empty() && self.search(item.database(), item.key(), item.index())
     }
 
-    /// Returns whether a tombstone newer than `index` covers `key`.
+    /// Returns whether a tombstone newer than the log index `index` covers `key`.
     ///
-    /// In sorted order, a prefix comes directly before everything that starts with it. Any
-    /// tombstone that is a prefix of the key is therefore also a prefix of the last tombstone up to
-    /// the key. If that last tombstone does not match, the search continues with the bytes that it
-    /// shares with the key.
+    /// The search finds the tombstones that are prefixes of `key` without examining all others. It
+    /// starts with the greatest tombstone that does not sort after the key. Every matching
+    /// tombstone must also be a prefix of that one, because a prefix sorts directly before all
+    /// strings that start with it. If the tombstone does not match, the search shortens the key to
+    /// the bytes that they have in common, and repeats. For example, if the key is `user/71` and
+    /// the search finds `user/70`, it continues with `user/7`.
     fn search(&self, database: DatabaseId, key: &[u8], index: u64) -> bool {
         let Some(prefixes) = self.0.get(&database) else { return false };
         let mut key = key;

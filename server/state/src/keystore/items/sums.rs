@@ -1,15 +1,17 @@
-//! Running totals of the live items, per database and per *step* (the half second in which an item
-//! expires). They reduce expiring or flushing any number of items to one subtraction (see
-//! `expiry`).
+//! Running totals (*sums*) of the live items, per database and per *step* (the half second in which
+//! an item expires). With these sums, expiring or flushing any number of items takes a single
+//! subtraction (see `expiry`).
 //!
 //! If deadlines are spread over weeks, each item has a step to itself, and the step's sums would
-//! take more memory than the item. Only the earliest steps therefore have sums, namely those of the
-//! items before the *frontier*. As these steps pass, the frontier advances through the index of
-//! deadlines.
+//! take more memory than the item. Sums are therefore kept only for the earliest steps. The
+//! *frontier* is the position in deadline order where they end. As time passes, the frontier
+//! advances, and the items that it passes are added to the sums of their steps.
 //!
-//! **Invariants.** The steps' sums count exactly the live items whose [`Due`] is before the
-//! frontier. Items are added only while none of these steps has ended, because adding an item may
-//! drop a step.
+//! **Invariants.**
+//!
+//! - The steps' sums count exactly the live items whose [`Due`] is before the frontier.
+//! - Steps that have ended are expired before any item is added. Adding an item may exceed the
+//!   limit on steps and drop the latest ones, which must not happen to a step that has ended.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +69,7 @@ pub(crate) struct Sums {
     /// Items that are due at or after this point are not counted in `steps`. `None` if `steps`
     /// counts all expiring items.
     frontier: Option<Due>,
-    /// The first step that has sums, or else the frontier's step.
+    /// The earliest step that has sums. If there is none, the step that contains the frontier.
     first_ms: Option<u64>,
 }
 

@@ -88,8 +88,8 @@ impl Table {
         self.databases.number(item.database())
     }
 
-    /// Returns the log index since which `item` has been in database `db`: the index of its write,
-    /// or that of a later swap.
+    /// Returns the log index at which `item` appeared in database `db`. That is the index of the
+    /// entry that stored it, or of a later swap of the database.
     #[inline(always)]
     pub(crate) fn changed_at(&self, db: Db, item: ItemRef<'_>) -> u64 {
         item.index().max(self.databases.swapped_at(db))
@@ -247,8 +247,9 @@ impl Table {
     /// Like `next_items`, but finds the next shard that may have live items of `database`. The
     /// result includes the shard's other items.
     ///
-    /// `at` is the [position](position_of) of a key's hash before [`in_db`]. All databases thus
-    /// list their keys in the same order, and a scan can continue after `SWAPDB`.
+    /// `at` is the same for a key in every database: it is the [position](position_of) of the key's
+    /// hash before [`in_db`] mixes in the database. All databases thus list their keys in the same
+    /// order, and a scan can continue after `SWAPDB`.
     pub(crate) fn next_items_of(
         &self,
         database: DatabaseId,
@@ -376,8 +377,8 @@ impl Table {
         black_box(places.fold(0, |all, (hash, handle)| all ^ group(hash).touch(handle)));
     }
 
-    /// Returns the first tree that `command` changes and the splices, if the tree is so large that
-    /// it is probably not in the CPU cache.
+    /// If the first change of `command` is to a large tree, returns that tree and the splices to
+    /// apply to it. A large tree is probably not in the CPU cache, so it is worth prefetching.
     #[inline]
     pub(crate) fn cold_change<'a>(
         &self,

@@ -16,8 +16,9 @@ const MAX_USES: u32 = 31;
 const SECOND_SHIFT: u32 = 6;
 const SECONDS: u32 = 1 << (u32::BITS - SECOND_SHIFT);
 
-/// The maximum idle time. A last use that appears to be up to a month in the future means that the
-/// clock was set back, not that the item has been idle for almost two years.
+/// The longest idle time that is believed. Timestamps wrap around after two years, so a last use
+/// that lies slightly in the future looks almost two years old. An apparent idle time within the
+/// last month of that range is taken to mean that the clock was set back, and counts as 0.
 const MAX_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
 
 const HALF_LIFE_S: u32 = 256;

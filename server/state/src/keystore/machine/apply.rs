@@ -50,13 +50,16 @@ pub enum Applied {
     /// The transaction's effects were not applied, because the leader ran it on a different state.
     /// The transaction may be run again.
     Outdated,
-    /// The entry ends a series. Call [`Keystore::apply_more`] until it returns a different result.
+    /// The entry is the last of a *series*, a transaction that is split across several entries.
+    /// Call [`Keystore::apply_more`] until it returns a different result.
     Unfinished,
 }
 
 /// Extends the hash of skipped entries, `skips`, with the entry at `index`.
 pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
-    // Checkpoints of older formats do not store the hash, so it must not change.
+    // // Checkpoints of formats before `TRANSACTIONS` do not store the hash. Entries of those
+    // formats must leave it unchanged, or a server that loaded such a checkpoint would compute a
+    // different one.
     if command.version < TRANSACTIONS { skips } else { hash::chained(&index.to_le_bytes(), skips) }
 }
 
@@ -111,8 +114,8 @@ impl Keystore {
     #[inline]
     pub fn begin(&mut self, index: u64, command: &Command<'_>) {
         self.advance(index);
-        // Charge an eviction to the budget first, because advancing the clock may trigger a flush
-        // that exhausts the budget.
+        // // Charge an eviction entry to the work budget before the clock advances. Advancing the
+        // clock may trigger a delayed flush, which can use up the rest of the budget.
         if matches!(command.action, Action::Evict { .. }) {
             self.data.budget.spend(1);
         }
@@ -206,15 +209,16 @@ impl Keystore {
         command.id.is_none_or(|id| self.look_up(id, command.stamp()) == Known::New)
     }
 
-    /// Returns what the session table would report for the write `id` if it were in the next entry,
-    /// with the given stamp.
+    /// Looks up the write `id` in the session table as if the write were in the next entry. `stamp`
+    /// holds that entry's time and format version.
     #[inline]
     pub fn look_up(&self, id: RequestId, stamp: Stamp) -> Known {
         self.sessions.look(id, stamp.clock_ms, self.session_clock_ms(stamp))
     }
 
-    /// Returns the time against which the current sessions would be checked for expiry at an entry
-    /// with the given stamp.
+    /// Returns the time to use for checking whether a session has expired, if the next entry has
+    /// the given stamp. This is the entry's time, minus the part of a long pause that does not
+    /// count toward a session's age.
     #[inline]
     pub fn session_clock_ms(&self, stamp: Stamp) -> u64 {
         self.clock_ms().max(stamp.clock_ms - uncounted_ms(self.clock_ms(), stamp))
@@ -249,8 +253,8 @@ impl Keystore {
         Applied::Done(outcome)
     }
 
-    /// Like [`Keystore::execute`], but produces the same item as converting a format 0 checkpoint
-    /// would.
+    /// Like [`Keystore::execute`], for a write from a format 0 log. The resulting item is the same
+    /// as if it had been loaded from a format 0 checkpoint.
     #[cold]
     fn execute_format0(
         &mut self,
@@ -301,7 +305,8 @@ impl Keystore {
         self.end_effects(command.id, effects.reply)
     }
 
-    /// Captures the item that the reply refers to, before the effects change it.
+    /// Looks up and keeps the item that the reply refers to. Such a reply names an item instead of
+    /// containing its value, so this must happen before the effects change the item.
     #[cold]
     fn resolve_reference(&mut self, effects: &Effects<'_>, hash: u64) {
         let keyspace = &self.data.keyspace;

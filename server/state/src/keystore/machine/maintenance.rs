@@ -64,8 +64,9 @@ impl Keystore {
         }
     }
 
-    /// Checks for groups that were written while frozen and are no longer shared, so that the sweep
-    /// merges them and frees the overwritten items. Call this several times a second.
+    /// Checks whether the table has groups to merge. Writes to a group are kept separately while a
+    /// frozen snapshot shares it. Once the group is no longer shared, the sweep merges those writes
+    /// into it and frees the overwritten items. Call this several times a second.
     pub fn look_for_thawed(&mut self) {
         self.data.sweeper.is_merging = self.data.keyspace.table.mergeable().is_some();
     }
@@ -76,8 +77,8 @@ impl Keystore {
         self.data.apply_settings();
     }
 
-    /// Gives each turn a work budget of `slots` slots, but at least 4. A new keystore has an
-    /// unlimited budget.
+    /// Limits the work in each turn of the server's loop to `slots`, but at least 4. The unit is
+    /// the time needed to examine one slot of the table. A new keystore has an unlimited budget.
     pub fn limit_work(&mut self, slots: usize) {
         self.data.budget = Budget { slots: slots.max(4), work: Work::default() };
     }
@@ -191,11 +192,12 @@ impl Keystore {
     /// Frees the memory of removed items, if there are any. Works for about as long as examining
     /// `slots` slots of the table takes, or until the turn's budget is spent.
     pub fn sweep(&mut self, slots: usize) {
-        // Measure progress by the budget, because a step also charges it directly for any hash
-        // versions that it keeps.
+        // // Measure the work by the remaining budget instead of adding up the costs that the steps
+        // return. A step that keeps an old version of a hash for the event history charges the
+        // budget directly.
         let end = self.data.budget.left(Share::Background).saturating_sub(slots);
-        // Do not sweep in the middle of a series: a later part may still need the tree of an item
-        // that the series has flushed.
+        // // Do not sweep while a transaction that spans several entries is half applied. A later
+        // part may still need the tree of an item that an earlier part has flushed.
         while self.data.budget.left(Share::Background) > end
             && self.is_to_be_swept()
             && !self.is_half_applied()
@@ -237,8 +239,9 @@ impl Keystore {
         cost + SLOTS_PER_MOVE * passed.map(defragment).sum::<usize>()
     }
 
-    /// Makes the next round of the sweep reallocate all items. The allocator fills one page after
-    /// another, so the pages that deletes have left sparse become free.
+    /// Makes the next round of the sweep reallocate all items. The allocator packs the new
+    /// allocations into one page after another, so pages that deletes have left mostly empty can be
+    /// freed.
     pub fn defragment(&mut self) {
         self.data.sweeper.defragments_until = self.data.sweeper.swept + SHARDS;
     }
@@ -286,8 +289,9 @@ impl Keystore {
         !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.waits(*swept))
     }
 
-    /// Returns whether the sums cover exactly the visible items. This is false until the items of
-    /// all deleted prefixes have been swept.
+    /// Returns whether the keystore's totals (item count, memory and content hash) cover exactly
+    /// the visible items. After a prefix delete, this is false until the sweep has removed the
+    /// deleted items.
     pub fn is_settled(&self) -> bool {
         self.data.keyspace.tombstones.is_empty()
     }

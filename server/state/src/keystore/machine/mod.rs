@@ -32,8 +32,8 @@ pub struct Keystore {
     program: ProgramState,
     /// The index of the last entry whose write was skipped since this server started.
     last_skipped: u64,
-    /// The last applied reply that refers to an item. It is kept here because its write may have no
-    /// session.
+    /// The most recent reply that refers to an item instead of containing its value. The session
+    /// table cannot be relied on for this, because the write may have no session.
     last_referring: Option<Arc<ReferringReply>>,
     /// Whether only the [first half](Keystore::begin) of the last entry has been applied.
     pub(super) is_begun: bool,
@@ -153,8 +153,9 @@ impl Keystore {
         Ok(())
     }
 
-    /// Takes over from `old`, which this keystore replaces. This carries over the history limits
-    /// and the work budget, and restores the program of `old`, if any, from this keystore's state.
+    /// Prepares this keystore to replace `old`. It takes over the history limits and the work
+    /// budget. If `old` runs an embedding program, that program moves to this keystore and is
+    /// restored from the state saved here.
     ///
     /// # Errors
     /// Fails like [`Keystore::run`].

@@ -241,8 +241,8 @@ impl Keystore {
         sums.in_use().filter_map(|id| Some((databases.number(id), sums.mean_step_ms(id)?)))
     }
 
-    /// Returns the longest and the public queues: lists, then streams, then sorted sets, each by
-    /// descending length.
+    /// Returns the longest queues, and the queues that match the `public-queues` setting. Lists
+    /// come first, then streams, then sorted sets, each in order of descending length.
     pub fn longest(&self) -> &[Measured] {
         &self.data.indexes.longest.measured
     }
@@ -272,9 +272,10 @@ impl Keystore {
         self.data.keyspace.table.prefetch_hashes(hashes);
     }
 
-    /// Prefetches the tree nodes for those commands that begin by changing a large tree. Each
-    /// command is paired with [its hash](Keystore::hash_of). Earlier commands shift the ranks of
-    /// later ones, but rarely into another leaf.
+    /// Prefetches tree nodes into the CPU cache for each command whose first change is to a large
+    /// tree. Each command is paired with [its hash](Keystore::hash_of). The prefetch ignores that
+    /// earlier commands shift the positions of elements, because that rarely moves an element into
+    /// another leaf.
     pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
         let changes = commands
             .filter_map(|(command, hash)| self.data.keyspace.table.cold_change(command, hash));

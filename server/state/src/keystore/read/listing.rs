@@ -103,8 +103,8 @@ impl Query {
 const SLOTS_PER_LOOKUP: usize = 2;
 const SLOTS_PER_LINE: usize = 2;
 
-/// The number of keys without an item after which a page ends, if it is allowed to end early. After
-/// a flush, there may be millions of such keys.
+/// If a page may end early, it ends after skipping this many indexed keys that have no item to
+/// list. After a flush, the index may hold millions of such keys.
 const MAX_SKIPPED: usize = 64 * 1024;
 
 struct Walk {
@@ -289,8 +289,8 @@ impl Scan {
     }
 }
 
-// Pages of the initial items for a watch, which include all types with their values as of one
-// revision.
+// Pages of the items that a watcher loads before it starts to follow events. These pages include
+// items of all types, with their values as of one revision.
 
 /// Finding the item of a key takes about as long as examining this many slots.
 const SLOTS_PER_KEY: usize = 4;

@@ -12,14 +12,19 @@
 //! ```
 //!
 //! **Invariant.** The keystore combined with its lookahead shows the same items as the keystore
-//! will after applying the same entries. If it does not, [`Lookahead::guard`] differs from the
-//! guard that the keystore will then have (see `machine/apply.rs`). The lookahead interprets log
-//! entries with the same `rules` as the keystore, and only when a transaction needs them.
+//! will after applying the same entries. The exception is a write that the keystore unexpectedly
+//! skips, and that case is detected. Each transaction carries a [`Lookahead::guard`], the hash of
+//! the writes that were expected to be skipped, and the keystore rejects the transaction if its own
+//! hash differs (see `machine/apply.rs`).
+//!
+//! The lookahead interprets log entries with the same `rules` as the keystore, and only when a
+//! transaction needs them.
 //!
 //! The lookahead's version of a large collection initially shares all leaves with the keystore's,
-//! and each side copies the leaves that it changes. The lookahead is therefore rebuilt
-//! periodically, before its version of a busy key grows into a full second copy. A key that is not
-//! busy needs no separate version, because its change is [`Deferred`].
+//! and each side copies the leaves that it changes. For a key that is written constantly, the
+//! lookahead's version would grow into a full second copy, so the lookahead is rebuilt
+//! periodically. A key with only one unapplied change needs no separate version, because that
+//! change is [`Deferred`].
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -42,8 +47,8 @@ use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
 
-/// Applied changes are dropped once the lookahead exceeds twice its size after the last drop, plus
-/// this many bytes.
+/// Controls how often the lookahead drops the changes that the keystore has already applied. It
+/// does so once its size exceeds twice the size that remained last time, plus this many bytes.
 const MIN_GROWTH_BYTES: u64 = 16 * 1024;
 
 /// The lookahead is rebuilt once its copied leaves exceed twice their size after the last rebuild,
@@ -94,7 +99,9 @@ impl Lookahead {
         self.through
     }
 
-    /// Returns the guard to attach to effects that are computed from this lookahead.
+    /// Returns the guard to attach to effects that are computed from this lookahead. The guard is
+    /// the expected hash of all skipped writes, and the effects are applied only if it turns out to
+    /// be correct.
     pub fn guard(&self) -> u64 {
         self.skips
     }
@@ -553,14 +560,14 @@ impl Keyed for WriteId {
 ///
 /// The lookahead shares trees with the keystore, so each splice would copy a path of the tree. That
 /// work is wasted unless a transaction reads the key before the entry is applied, so it is
-/// postponed until such a read. If there is none, the leader computes the change only once and in
-/// place, like a follower.
+/// postponed until such a read. If there is no such read, the leader computes the change only once,
+/// when it applies the entry to its keystore, just like a follower.
 ///
 /// **Invariant.** No earlier unapplied entry changes the key. The keystore therefore holds either
 /// the item that the splices apply to or their result, and the cas token shows which.
 ///
-/// No data flows from here into the keystore, so a wrong guard or a lost entry cannot corrupt the
-/// keystore.
+/// No data flows from here into the keystore, so a wrong prediction or a lost entry cannot corrupt
+/// the keystore.
 pub(crate) struct Deferred {
     /// The new item's fields, with the splices stored in place of its value.
     change: Item,

@@ -27,10 +27,12 @@ use crate::keystore::sessions::ReferringReply;
 /// The maximum number of bits in a cursor, chosen so that a JavaScript number can hold it.
 const CURSOR_BITS: u32 = 53;
 
-/// The maximum work of applying one part, as a multiple of the work of copying it.
+/// Limits the work of applying one part of a large transaction. A part ends once its estimated
+/// work, in bytes, reaches this multiple of the target part size.
 const WORK_PER_BYTE: usize = 4;
 
-/// The size, in parts, above which a single change is split into fragments.
+/// A single change is split into fragments if it is larger than this many times the target part
+/// size.
 const MAX_PARTS_PER_CHANGE: usize = 5;
 
 /// The state that a transaction reads: the keystore, and on a leader optionally the entries that
@@ -49,7 +51,8 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// Appends the reply of a transaction that ran on this view. The encoded reply may refer to an
-    /// item instead of repeating its value, so the entry must have a guard.
+    /// item instead of repeating its value. The entry must therefore have a guard, which ensures
+    /// that it is applied only if the item is as this view predicted.
     #[inline(never)]
     pub fn encode_reply(&self, done: &Done, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
@@ -66,7 +69,7 @@ impl View<'_> {
     }
 
     /// Appends the reply of a `GET` on this view as a reference to its item. The entry must have a
-    /// guard.
+    /// guard, which ensures that it is applied only if the item is as this view predicted.
     #[inline(never)]
     pub fn encode_read(&self, reply: &Reply, (db, key): (u8, &[u8]), out: &mut Vec<u8>) {
         match self.item(db.into(), key) {
@@ -187,11 +190,12 @@ impl View<'_> {
         changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
     }
 
-    /// Returns the cursor of the first shard.
+    /// Returns the scan cursor of the first shard. The cursors of the other shards follow it.
     ///
-    /// A table's order depends on its seed, so tables with different seeds must use different
-    /// cursors. The same holds for releases that scan in a different order, which is why the hashed
-    /// text includes a version.
+    /// The order of a scan depends on the table's hash seed, so a cursor from a table with another
+    /// seed is meaningless here. The cursors are therefore derived from the seed, which makes a
+    /// foreign cursor recognizable. The hashed text includes a version for the same reason, because
+    /// another release may scan in a different order.
     fn first_cursor(&self) -> u64 {
         let name = hash::chained(b"cursor 2", self.keyspace().table.hasher().seed());
         (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
@@ -227,8 +231,8 @@ impl Source for View<'_> {
     }
 
     fn revision(&self) -> u64 {
-        // A read that directly precedes a write in its batch does not see the changes of that
-        // write's entry.
+        // // If the last entry has only begun, this is a read that precedes that entry's write in
+        // its batch. The read does not see the write, so report the previous entry.
         let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
         self.lookahead.map_or(applied, Lookahead::through)
     }
@@ -261,7 +265,8 @@ impl Source for View<'_> {
         if databases.swapped_at(db) <= revision {
             return self.has_had(db, key, revision);
         }
-        // Any of the swapped databases may have had the number `db` in the meantime.
+        // // The database was swapped since `revision`. Any of the swapped databases may have had
+        // the number `db` in the meantime, so check all of them.
         let mut swapped = databases.swapped_after(revision).map(Db::from);
         swapped.any(|db| self.item(db, key).is_some() || self.has_had(db, key, revision))
     }
@@ -323,8 +328,9 @@ impl Source for View<'_> {
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
-        // Report a key that is not in the table yet with the shard that will hold it once its entry
-        // is applied. Otherwise a scan that spans that moment could miss the key.
+        // // Also report keys that exist only in the lookahead, together with the shard that will
+        // hold them. Otherwise a scan could pass that shard just before the key's entry is applied,
+        // and miss the key.
         if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
             let (keys, sorted) = changes.keys_at(at..at + passed);
             examined += sorted;

@@ -20,7 +20,8 @@ pub(crate) enum Body {
     },
     /// A longer reply, which frozen keystores share.
     Long(Arc<[u8]>),
-    /// The reply to a series, which may be too long to copy in one turn.
+    /// The reply of a transaction that spans several log entries. It may be too long to copy in one
+    /// turn of the server's loop, so it stays in the buffer in which it was collected.
     Collected(Arc<Bytes>),
     Referring(Arc<ReferringReply>),
 }
@@ -95,8 +96,9 @@ impl Eq for Body {}
 //
 // The session keeps a shared pointer to the item. Checkpoints and digests use the full reply.
 //
-// **Invariant.** Effects with such a reply have a guard and no flush. Just before they are applied,
-// the key therefore holds exactly the string that the leader omitted.
+// **Invariant.** Effects with such a reply contain no flush, and they have a guard, so they are
+// applied only to the state that the leader predicted. Just before they are applied, the key
+// therefore holds exactly the string that the leader omitted.
 
 /// The first byte of a reply with a reference. No ordinary reply begins with either code.
 const CODE: u8 = 255;

@@ -87,8 +87,8 @@ const REPLY_OVERHEAD_BYTES: usize = 48;
 /// update it on every write.
 const USE_STEP_MS: u64 = 1000;
 
-/// The time since its last use for which a session cannot be evicted by a new client session, in
-/// microseconds. No sender asks for the outcome of a write for longer than this.
+/// How long a session is protected after its last use, in microseconds. During this time, a new
+/// client session cannot evict it. No sender asks for the outcome of a write for longer than this.
 pub const SPARED_US: u64 = 10_000_000;
 
 /// The limits of the session table, which must be equal on all replicas.
@@ -100,8 +100,8 @@ pub struct Limits {
     pub replies: usize,
     /// The maximum memory for transaction replies, in bytes.
     pub reply_bytes: usize,
-    /// The time since its last use for which a session cannot be evicted by a new client session,
-    /// in microseconds.
+    /// How long a session is protected from eviction by a new client session after its last use, in
+    /// microseconds.
     pub spared_us: u64,
 }
 
@@ -487,8 +487,9 @@ fn is_stale(then_ms: u64, clock_ms: u64) -> bool {
     then_ms.saturating_add(SESSION_TTL_MS) < clock_ms
 }
 
-// Sessions barely age while the cluster writes nothing, so the sender of a pop still gets its reply
-// after hours without a leader.
+// A long pause between two entries counts as only `LONGEST_PAUSE_MS` toward a session's age.
+// Sessions therefore survive hours without a leader, and a sender that retries a pop afterwards
+// still gets the original reply:
 //
 // ```text
 // entry 7   at 12:00:00   a pop in session 3

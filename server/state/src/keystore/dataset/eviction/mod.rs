@@ -33,11 +33,12 @@ use super::saved_usages::SavedUsages;
 use crate::keystore::items::{BYTES_PER_SLOT, Keyspace, Share};
 use sample::{Candidate, Cursor, Sample};
 
-/// Evicting an item takes about as long as examining this many slots.
+/// The cost of evicting one item. The work budget is measured in *slots*, where one slot is the
+/// time needed to examine one slot of the table.
 const SLOTS_PER_EVICTED: usize = 8;
 
-/// The maximum amount of needed memory that one entry frees. This bounds the size of the entry's
-/// key list.
+/// The maximum memory that one eviction entry tries to free, not counting `MAX_EXTRA_BYTES`. This
+/// bounds the size of the entry's key list.
 const MAX_BYTES_PER_ENTRY: u64 = 1 << 20;
 
 /// The maximum amount of memory freed beyond what is needed.
@@ -95,9 +96,9 @@ pub struct Evicted {
     pub scripts: u64,
 }
 
-/// Returns the lowest-ranked percentage of a sample from which victims are drawn. Redis samples
-/// five keys per victim, which corresponds to 20%. A larger share admits new keys sooner, while a
-/// smaller share retains more of the keys in use.
+/// Returns the percentage of a sample that may become victims, counting from the lowest rank. Redis
+/// samples five keys per victim, which corresponds to 20%. With a larger percentage, new keys
+/// displace old ones sooner. With a smaller one, more of the keys in use are retained.
 fn victim_percent(order: EvictionOrder) -> usize {
     if order == EvictionOrder::LeastFrequent { 21 } else { 25 }
 }
@@ -114,7 +115,9 @@ fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
     candidates.select_nth_unstable_by_key(count - 1, sort_key);
     let lowest_bytes: u64 = candidates[..count].iter().map(|candidate| candidate.bytes).sum();
     if *is_exhaustive && lowest_bytes < needed_bytes {
-        // Another sample would find nothing better than the remaining candidates.
+        // // The lowest-ranked candidates do not free enough memory. The sample already covers
+        // every item, so another search would find nothing better. Keep all candidates, lowest rank
+        // first.
         candidates.sort_unstable_by_key(sort_key);
         return;
     }
@@ -133,6 +136,8 @@ impl Eviction {
         used.saturating_add_signed(change).saturating_sub(limit)
     }
 
+    /// Samples the items and chooses victims that free all or part of `missing_bytes`. The key
+    /// `stored` is being written and is never chosen. The victims count as removed from now on.
     pub(crate) fn choose_victims(
         &mut self,
         data: &mut Dataset,

@@ -1,11 +1,13 @@
 //! Collects the candidates for one choice of victims.
 //!
-//! The search normally skips a random seven eighths of the items. A search that examined every item
-//! in turn would reach each one after a fixed number of writes, so a new key whose next read comes
-//! later than that would never be hit.
+//! The search normally skips a random seven eighths of the items. If it examined every item in
+//! turn, it would reach each new key after a fixed number of writes, and could evict it then. A key
+//! that is first read later than that would always miss. Skipping gives some of these keys more
+//! time.
 //!
 //! Nothing is skipped if there are few items, if a large part of them must be evicted, or if the
-//! previous search found no candidate. Only such a search can show that nothing is left to evict.
+//! previous search found no candidate. Only a search that skips nothing can show that nothing is
+//! left to evict.
 
 use model::settings::EvictionOrder;
 
@@ -25,7 +27,8 @@ const MIN_CANDIDATES: usize = 64;
 const MIN_ITEMS_TO_SKIP: u64 = 256;
 
 /// A search skips nothing if it must free more than `1 / MIN_PARTS_TO_SKIP` of the evictable
-/// memory, because the lowest quarter of an eighth of the items might not free that much.
+/// memory. A search that skips examines only an eighth of the items, and only about a quarter of
+/// that sample can become victims, which might not free enough.
 const MIN_PARTS_TO_SKIP: u64 = 64;
 
 /// On average, a search skips this many items for each one that it examines.

@@ -65,8 +65,9 @@ impl Gap {
         self.last = id;
         self.stems.insert(self.stem(db, key));
         if self.stems.len() > MAX_STEMS {
-            // Truncating to the median common prefix makes at least half of the stems equal to a
-            // neighbor.
+            // // Measure the prefix that each stem shares with the next one, and truncate all stems
+            // to the median of those lengths. At least half of the stems then equal a neighbor and
+            // are merged.
             let pairs = self.stems.iter().zip(self.stems.iter().skip(1));
             let mut shared: Vec<_> = pairs.map(|(a, b)| common_prefix(a, b).len()).collect();
             self.stem_bytes = *shared.select_nth_unstable(MAX_STEMS / 2).1;
@@ -81,8 +82,9 @@ impl History {
         self.gaps.iter().map(|gap| &**gap).filter(move |gap| gap.last > position)
     }
 
-    /// Returns a copy that begins after the last burst gap, because a checkpoint cannot store gaps.
-    /// The gaps of swaps are [recreated](History::restore_swaps) when the checkpoint is loaded.
+    /// Returns a copy of the history for a checkpoint, which cannot store gaps. The copy begins
+    /// after the last gap that a burst caused. Gaps that database swaps caused are
+    /// [recreated](History::restore_swaps) when the checkpoint is loaded.
     pub(crate) fn after_gaps(&self) -> History {
         let mut history = self.clone();
         if let Some(gap) = std::mem::take(&mut history.gaps).iter().rfind(|gap| !gap.is_swap) {
@@ -110,7 +112,8 @@ impl History {
         }
         self.seal();
         let gap = Gap::of_swap(self.next, db);
-        // The new gap stops every watch that an earlier swap gap of the same database would stop.
+        // // Remove any earlier swap gap of the same database. The new gap stops the same watches,
+        // so the earlier one is redundant.
         self.gaps.retain(|old| !old.is_swap || old.stems != gap.stems);
         self.gaps.push(Arc::new(gap));
         self.newest = self.next;

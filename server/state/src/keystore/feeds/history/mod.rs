@@ -41,8 +41,9 @@ pub(crate) use versions::event_value;
 /// segment in which it starts.
 const SEGMENT_BYTES: usize = 32 * 1024;
 
-/// The minimum number of segments in a small history, which matters because an entire segment is
-/// dropped at a time.
+/// The minimum number of segments that a full history is divided into. Old events are dropped one
+/// segment at a time, so a small history needs small segments to avoid losing most of its events at
+/// once.
 const MIN_SEGMENTS: u64 = 16;
 
 /// The factor by which the history is smaller until the first watch.
@@ -66,21 +67,24 @@ pub struct History {
     /// The offset that is added to an entry's index to get its revision.
     offset: u64,
     gaps: Vec<Arc<Gap>>,
-    /// The start of the current burst, if it began in the middle of its revision.
+    /// The id at which the current burst began, if that was in the middle of an entry. A *burst* is
+    /// either the expiries of one entry or its other events (see `gaps.rs`).
     burst_from: EventId,
     limit_bytes: u64,
     /// This server's size limit, which applies unless the cluster's settings specify one.
     pub(crate) own_limit_bytes: u64,
     /// Whether `own_limit_bytes` applies in full only after the cluster's first watch.
     pub(crate) starts_small: bool,
-    /// Whether the history has held events from a release that did not record whether anybody
-    /// watches. Watchers of those events may still return.
+    /// Whether the history has held events that were recorded before format `UNWATCHED_FEEDS`.
+    /// Those formats did not record whether anybody watches, so a watcher may still ask for these
+    /// events, and the history must keep its full size.
     has_older_events: bool,
     awaits_watch: bool,
     pub(crate) versions: Versions,
     /// Whether the cluster's format version supports deferred events (see `versions.rs`).
     pub(crate) defers_hashes: bool,
-    /// The maximum size of a tree of fields or chunks whose value is included in events.
+    /// The maximum size of a value in an event, for hashes and strings that are stored as trees.
+    /// The events of larger items carry no value.
     pub(crate) most_value_bytes: usize,
 }
 
@@ -143,8 +147,9 @@ impl History {
         self.awaits_watch && !self.has_older_events
     }
 
-    /// Returns the position before which a watcher is at risk of falling out of the history,
-    /// because at least three quarters of a full history follow it.
+    /// Returns the position before which a watcher risks losing events. The events after this
+    /// position fill at least three quarters of the size limit, so older ones are the next to be
+    /// dropped.
     pub fn at_risk_before(&self) -> EventId {
         self.position_before(self.limit_bytes / 4 * 3)
     }
@@ -232,8 +237,9 @@ impl History {
             return false;
         }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / MIN_SEGMENTS) as usize);
-        // Give a large event a segment of its own size. Otherwise so much of the segment could stay
-        // empty that sealing would copy it.
+        // // Give a large event a segment of exactly its size. In a segment of the usual size, it
+        // could leave so much unused capacity that `seal` would have to copy the segment to release
+        // it.
         let is_large = bytes > SEGMENT_BYTES / 8;
         self.open = Vec::with_capacity(if is_large { bytes } else { bytes.max(usual) });
         self.trim(bytes as u64);
@@ -300,8 +306,9 @@ impl History {
     ) {
         self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
         if self.oldest.revision < self.offset {
-            // The existing positions belong to an earlier cluster, which may have had further
-            // events.
+            // // The positions in this history were issued by the cluster that this one replaces.
+            // That cluster may have had later events that are missing here, so start with an empty
+            // history.
             let History { offset, own_limit_bytes, starts_small, .. } = *self;
             let oldest = EventId::end_of(self.revision_of(at.applied));
             let new = History { offset, own_limit_bytes, starts_small, ..History::after(oldest) };

@@ -1,8 +1,10 @@
-//! Earlier versions of hashes and strings, keyed by cas token.
+//! Earlier versions of hashes and strings, keyed by cas token. The event of a large value is
+//! *deferred*: it is recorded without the value, which is reconstructed from these versions when a
+//! watcher asks for it.
 //!
-//! A large tree is shared instead of copied, so that the time of `RENAME` and `DEL` does not depend
-//! on its size. It still counts toward the limit with its full size, and a checkpoint stores it
-//! like any other version.
+//! A version that is a large tree is shared instead of copied, so that the time of `RENAME` and
+//! `DEL` does not depend on the tree's size. Its full size still counts toward the size limit of
+//! the versions, and a checkpoint stores it like any other version.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,10 +22,12 @@ use crate::keystore::items::{ItemRef, Table, hash};
 /// The tags that a version starts with. An undo tag is followed by the token of the next version.
 const PACKED: u8 = 0;
 const TREE: u8 = 1;
-/// Continues with `front:number back:number`, and the bytes that go between the first `front` and
-/// the last `back` bytes of the next version.
+/// The tag of an undo record for a packed value. The next version's token is followed by
+/// `front:number back:number` and some bytes. The old value consists of the first `front` bytes of
+/// the next version, then these bytes, then the last `back` bytes of the next version.
 const PACKED_UNDO: u8 = 2;
-/// Continues with the splices that undo the change.
+/// The tag of an undo record for a tree. The next version's token is followed by the splices that
+/// undo the change.
 const TREE_UNDO: u8 = 3;
 
 /// The minimum size of a tree that is shared instead of copied. Each shared tree adds to the time
@@ -192,7 +196,9 @@ const DEFERRED: &[u8] = &[0xff];
 /// The maximum size of a hash whose fields are stored directly in its event.
 const SHORT_BYTES: usize = LEAF_BYTES;
 
-/// The approximate amortized cost, in bytes per change, of occasionally keeping a full version.
+/// Controls how often a version is kept in full instead of as an undo record. For a value of `n`
+/// bytes, this happens about once in `n / WHOLE_BYTES_PER_CHANGE` changes, so full versions cost
+/// about this many bytes per change on average.
 const WHOLE_BYTES_PER_CHANGE: usize = 128;
 
 /// Returns the value that watchers receive for an item: the bytes of a string or the packed fields
@@ -261,10 +267,13 @@ impl History {
         let old = old.view();
         let splices = std::mem::take(&mut self.versions.expected);
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
-        // A memcached client may reuse the old token for a new value, which is always contiguous.
+        // // An unchanged token normally means an unchanged value. However, a memcached client may
+        // reuse the old token for a new value. Such a value is always contiguous, so detect this
+        // case by the missing tree.
         let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
         let is_same = old.cas == token && !has_lost_tree;
-        // Beyond the limit, further versions would only push out those of the same entry.
+        // // If this entry alone has exceeded the size limit, another version would only push out
+        // one that the same entry added.
         if is_same || self.versions.added_bytes > most_bytes {
             return 0;
         }
@@ -318,8 +327,8 @@ impl History {
     /// be undone.
     fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
         let Event { db, key, item_type, cas: mut token, .. } = event;
-        // Include flushed and expired items, because their versions are only kept once they are
-        // swept.
+        // // Also use the stored item if it is flushed or expired. Its version is only added to
+        // `versions` when the sweep removes it from the table.
         let stored = table.get_in(db.into(), key).map(ItemRef::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
         });
@@ -369,8 +378,9 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
             let mut tree = tree.clone();
             let mut undoings = Vec::new();
-            // Apply splices lazily: a splice that ends before the unapplied ones finds the same
-            // entries without them.
+            // // To undo a splice, we need the entries that it removes from the tree. Earlier
+            // splices do not affect those entries if they all lie further back in the tree, so
+            // apply the pending splices only when the next one reaches past the start of the last.
             let mut unapplied: Vec<Splice<'_>> = Vec::new();
             for splice @ Splice { at, removed, inserted } in splices {
                 let end = at.saturating_add(removed);
