@@ -101,8 +101,8 @@ impl<'a> Entries<'a> {
     pub(crate) fn find_key(self, key: &[u8]) -> Option<(usize, &'a [u8])> {
         // Keys often share their length and prefix, so checking the last byte first avoids most
         // comparisons.
-        let is_meant = |other: &[u8]| other.last() == key.last() && other == key;
-        self.enumerate().find(|(_, it)| is_meant(it.key)).map(|(rank, it)| (rank, it.value))
+        let is_match = |other: &[u8]| other.last() == key.last() && other == key;
+        self.enumerate().find(|(_, it)| is_match(it.key)).map(|(rank, it)| (rank, it.value))
     }
 
     /// Iterates over the entries as `(key, value)` pairs.

@@ -142,7 +142,7 @@ impl Node {
     /// must be sorted.
     pub(super) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let wanted = prefix(key);
-        let begins_in_time = |child: &Node| {
+        let starts_at_or_before_key = |child: &Node| {
             child.first == wanted
                 && Entries(child.leaf_at(0).0).next().unwrap_or_default().key <= key
         };
@@ -159,7 +159,7 @@ impl Node {
                     // loads do not depend on each other and can overlap.
                     let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
                     if children.get(at + 1).is_some_and(|child| child.first == wanted) {
-                        at += children[at + 1..].partition_point(begins_in_time);
+                        at += children[at + 1..].partition_point(starts_at_or_before_key);
                     }
                     start += children[..at].iter().map(|child| child.totals.len).sum::<usize>();
                     node = &children[at];

@@ -243,8 +243,8 @@ fn count_ones(bytes: &[u8]) -> u64 {
     let blocks: &[Block] = bytes.as_chunks().0.as_chunks().0.as_chunks().0;
     let (words, rest) = bytes[size_of_val(blocks)..].as_chunks();
     let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    let behind = in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
-    if blocks.is_empty() { behind } else { count_in_blocks(blocks) + behind }
+    let in_rest = in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    if blocks.is_empty() { in_rest } else { count_in_blocks(blocks) + in_rest }
 }
 
 fn count_in_leaves<'a>(leaves: impl Iterator<Item = &'a [u8]>) -> u64 {

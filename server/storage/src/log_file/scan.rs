@@ -214,15 +214,15 @@ pub(super) fn scan_taking(
     }
     let Reading { mut replay, torn, active, .. } = reading;
     let sum = replay.finish();
-    let behind = match &active {
+    let upcoming = match &active {
         Some(active) => active.segment.number + 1,
         None if is_new => 0,
         None => u64::MAX,
     };
-    let needed = replay.first_segment.max(first)..behind;
+    let needed = replay.first_segment.max(first)..upcoming;
     let good = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
-    let spare = openings.get(&behind).filter(good).and_then(Opening::segment);
-    let left = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != behind);
+    let spare = openings.get(&upcoming).filter(good).and_then(Opening::segment);
+    let left = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != upcoming);
     let leftovers = listing.segments.iter().filter(|(number, _)| left(number)).cloned().collect();
     let scan = LogScan {
         hard_state: replay.promise.hard_state,

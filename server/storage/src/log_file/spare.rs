@@ -139,9 +139,9 @@ impl SpareMaker {
     /// Waits until the thread has handled all requests.
     #[cfg(any(test, feature = "faults"))]
     pub(super) fn settle(&self) {
-        let (done, told) = channel();
+        let (done, finished) = channel();
         if self.send(Task::Tell(done)) {
-            let _ = told.recv();
+            let _ = finished.recv();
         }
     }
 
@@ -203,7 +203,7 @@ impl Yard {
             // If the removal fails, the next start removes the file.
             let _ = files::remove_file(&path);
         }
-        segments.retain(|(number, path)| self.is_stuck(*number, path, room));
+        segments.retain(|(number, path)| self.must_retry_free(*number, path, room));
         // Sync once for all segments, because a request for a new segment may be waiting. If a
         // crash undoes a move, the next start repeats it.
         if self.keep
@@ -214,7 +214,7 @@ impl Yard {
     }
 
     /// Tries to dispose of a segment. Returns `true` if that failed and must be retried later.
-    fn is_stuck(&mut self, number: u64, path: &Path, room: usize) -> bool {
+    fn must_retry_free(&mut self, number: u64, path: &Path, room: usize) -> bool {
         match self.free(number, path, room) {
             Ok(()) => false,
             // An earlier attempt renamed the file and failed at a later step.

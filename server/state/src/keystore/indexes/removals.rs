@@ -51,10 +51,10 @@ impl Bucket {
         self.keys.contains(&key).then(|| self.keys.iter().position(|known| *known == key))?
     }
 
-    fn note(&mut self, key: u32, index: u64, most_keys: usize) {
+    fn note(&mut self, key: u32, index: u64, max_keys: usize) {
         if let Some(at) = self.find(key) {
             self.indexes[at] = self.indexes[at].max(index);
-        } else if self.keys.len() < most_keys {
+        } else if self.keys.len() < max_keys {
             self.keys.push(key);
             self.indexes.push(index);
         } else if let Some((at, &oldest)) = self.indexes.iter().enumerate().min_by_key(|it| *it.1) {

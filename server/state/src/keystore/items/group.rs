@@ -317,11 +317,11 @@ impl Parts {
     /// Merges one slot. Returns `false` if none is left. The base must not be shared.
     fn merge_one(&mut self, hasher: KeyHasher, garbage: &mut Garbage) -> bool {
         if let Some(slot) = self.dead.pop() {
-            let is_named = || {
+            let is_referenced = || {
                 let hash = hash_at(slot, &self.base, &self.fresh, hasher);
                 self.shards[shard_of(hash)].find(hash, |it| *it == slot).is_some()
             };
-            if self.base.last_beside(slot).is_some() && !is_named() {
+            if self.base.last_beside(slot).is_some() && !is_referenced() {
                 self.release(slot, hasher, garbage);
             }
             if self.dead.is_empty() {

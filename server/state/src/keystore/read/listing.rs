@@ -222,7 +222,7 @@ const SLOTS_PER_KEPT: usize = 4;
 #[derive(Default)]
 struct Scan {
     /// The number of shards examined so far.
-    looked: usize,
+    examined_shards: usize,
     page: BTreeSet<Box<[u8]>>,
     bytes: usize,
     /// The smallest key known not to fit on the page.
@@ -236,8 +236,8 @@ impl Scan {
     fn go_on(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots {
-            if self.looked < SHARDS {
-                cost += self.look(query, out);
+            if self.examined_shards < SHARDS {
+                cost += self.examine_shard(query, out);
             } else if let Some(listed) = self.page.pop_first() {
                 let Query { frozen, .. } = query;
                 let hash = in_db(frozen.hasher().hash(&listed), frozen.sections.databases.id(0));
@@ -254,21 +254,21 @@ impl Scan {
     }
 
     /// Examines the next shard.
-    fn look(&mut self, query: &Query, out: &impl Page) -> usize {
+    fn examine_shard(&mut self, query: &Query, out: &impl Page) -> usize {
         let List { prefix, after, .. } = &query.list;
         let mut cost = 1;
         let mut fitting = Vec::new();
-        for item in query.frozen.shard(self.looked) {
+        for item in query.frozen.shard(self.examined_shards) {
             cost += 1;
             let key = item.key();
-            let is_behind = self.end.as_ref().is_some_and(|end| key >= &end[..]);
+            let is_past_end = self.end.as_ref().is_some_and(|end| key >= &end[..]);
             let is_plain = || item.is_plain() && query.frozen.db_of(item) == 0;
-            if key.starts_with(prefix) && key > &after[..] && !is_behind && is_plain() {
+            if key.starts_with(prefix) && key > &after[..] && !is_past_end && is_plain() {
                 fitting.push(key.into());
             }
         }
         cost += fitting.len() * SLOTS_PER_KEPT;
-        self.looked += 1;
+        self.examined_shards += 1;
         for listed in fitting {
             self.keep(query, listed, out);
         }

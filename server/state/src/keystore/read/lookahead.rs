@@ -133,8 +133,8 @@ impl Lookahead {
             self.clear();
         }
         self.followed = applied;
-        let is_behind = self.through <= applied;
-        if is_behind {
+        let is_done = self.through <= applied;
+        if is_done {
             let position = &keystore.data.keyspace.position;
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
             self.flush_at_ms = position.flush_at_ms;
@@ -143,7 +143,7 @@ impl Lookahead {
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
         let limit =
-            if is_behind { 0 } else { most_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
+            if is_done { 0 } else { most_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
         if self.bytes > limit {
             self.wipes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);
@@ -238,9 +238,9 @@ impl Lookahead {
             None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(*item))?,
         };
         let wipes = |wipe: &Wipe| {
-            let is_meant =
+            let is_covered =
                 item.index() < wipe.index && wipe.db == db && key.starts_with(&wipe.prefix);
-            is_meant && !item.view_in(db).is_lock()
+            is_covered && !item.view_in(db).is_lock()
         };
         let is_gone = (1..=clock_ms.max(self.clock_ms)).contains(&item.deadline_ms())
             || (db == 0 && self.is_flush_due(clock_ms) && !item.view().is_lock())

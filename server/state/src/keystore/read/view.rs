@@ -212,7 +212,7 @@ impl View<'_> {
 
     /// Like [`Source::was_stored_after`], but only for the database that currently has the number
     /// `db`.
-    fn has_had(&self, db: Db, key: &[u8], revision: u64) -> bool {
+    fn may_have_had(&self, db: Db, key: &[u8], revision: u64) -> bool {
         let changed = self.lookahead.and_then(|it| it.change_of(db, key));
         let hash = self.keyspace().table.hash_in(db, key);
         changed.is_some_and(|changed| changed.index > revision)
@@ -263,12 +263,12 @@ impl Source for View<'_> {
     fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool {
         let databases = &self.keyspace().table.databases;
         if databases.swapped_at(db) <= revision {
-            return self.has_had(db, key, revision);
+            return self.may_have_had(db, key, revision);
         }
         // // The database was swapped since `revision`. Any of the swapped databases may have had
         // the number `db` in the meantime, so check all of them.
         let mut swapped = databases.swapped_after(revision).map(Db::from);
-        swapped.any(|db| self.item(db, key).is_some() || self.has_had(db, key, revision))
+        swapped.any(|db| self.item(db, key).is_some() || self.may_have_had(db, key, revision))
     }
 
     fn locks(&self) -> BTreeSet<Bytes> {
