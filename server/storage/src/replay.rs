@@ -359,15 +359,15 @@ impl Replaying {
         let first = restored.spans.first().map(|(first, _)| *first);
         if *repair == LogRepair::Keep && (!is_ahead || first.is_some_and(|at| at <= index + 1)) {
             if is_ahead && index > 0 && first == Some(index + 1) {
-                // // The log begins directly after the checkpoint on disk. Tell the Raft core the
-                // term of the checkpoint's last entry. Without that term, the core could not send
-                // the log's first entry to peers, and would consider the checkpoint too old to send
-                // to them.
+                // The log begins directly after the checkpoint on disk. Tell the Raft core the term
+                // of the checkpoint's last entry. Without that term, the core could not send the
+                // log's first entry to peers, and would consider the checkpoint too old to send to
+                // them.
                 restored.spans.insert(0, (index, term));
             }
             return Ok(());
         }
-        // // Apply the remaining committed entries. Because of damage, the scan may not have known
+        // Apply the remaining committed entries. Because of damage, the scan may not have known
         // that they were committed.
         let applied = self.take(&mut restored.entries, restored.commit).index;
         restored.memberships.retain(|(index, _)| *index > applied);

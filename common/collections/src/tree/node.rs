@@ -155,8 +155,8 @@ impl Node {
                     return search_packed(packed, key, start);
                 }
                 Below::Children(children) => {
-                    // // A linear scan is faster than a binary search here, because its memory
-                    // loads do not depend on each other and can overlap.
+                    // A linear scan is faster than a binary search here, because its memory loads
+                    // do not depend on each other and can overlap.
                     let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
                     if children.get(at + 1).is_some_and(|child| child.first == wanted) {
                         at += children[at + 1..].partition_point(starts_at_or_before_key);

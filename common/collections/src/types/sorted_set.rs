@@ -307,9 +307,9 @@ impl SortedSet {
         let old_rank = found.score.map(|old| self.count_before((member, old)));
         let by_score = score_key(new);
         let rank = self.entries.rank(&by_score);
-        // // The member's old entry is still in the tree, so it may be one of the neighbors. That
-        // is harmless: its score differs from the new one, so no member on that side has the new
-        // score and no separator is affected.
+        // The member's old entry is still in the tree, so it may be one of the neighbors. That is
+        // harmless: its score differs from the new one, so no member on that side has the new score
+        // and no separator is affected.
         let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
         let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
         let value = member_value(earlier, new);

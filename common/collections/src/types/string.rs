@@ -194,8 +194,8 @@ impl<'a> StringView<'a> {
         let Range { start, end } = self.clamp(range);
         let full = start.div_ceil(CHUNK_BYTES)..end / CHUNK_BYTES;
         match self {
-            // // Count the bits of entire leaves, and then subtract the bits in the entries' keys
-            // and length prefixes. This is much faster than counting chunk by chunk.
+            // Count the bits of entire leaves, and then subtract the bits in the entries' keys and
+            // length prefixes. This is much faster than counting chunk by chunk.
             StringView::Chunked(tree) if !full.is_empty() => {
                 let in_entries = count_in_leaves(tree.pieces_of(full.clone()));
                 let at_ends = by_parts(start..full.start * CHUNK_BYTES)

@@ -319,8 +319,8 @@ impl Restorer {
             return Err("the same key twice");
         }
         let sum = Sum::of(item);
-        // // The item's current database number is not known here, so pass its original one. That
-        // is enough, because the indexes use the number only to recognize internal databases, which
+        // The item's current database number is not known here, so pass its original one. That is
+        // enough, because the indexes use the number only to recognize internal databases, which
         // are never swapped.
         let head = item.view_in(item.database().first_number());
         self.indexes.stored(hash, item, &head, Replaced::default());

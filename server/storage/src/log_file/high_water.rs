@@ -159,9 +159,9 @@ impl HighWaterFiles {
             open(first).context("cannot open", first)?,
             open(second).context("cannot open", second)?,
         ];
-        // // A crash can destroy the file that is being written, so the other file must hold the
-        // best known position at that moment. If the second file is the older one, update it before
-        // the first is overwritten.
+        // A crash can destroy the file that is being written, so the other file must hold the best
+        // known position at that moment. If the second file is the older one, update it before the
+        // first is overwritten.
         if read_one(first)? > read_one(second)? {
             write(&files[1], now).context("cannot write", second)?;
         }

@@ -393,7 +393,7 @@ fn write_rebuilt(
     let base = Position { index: snapshot.index, term: snapshot.term };
     let mut end = HEADER_BYTES;
     let mut buffer = Vec::with_capacity(PIECE_BYTES);
-    // // Each record header counts the promise records (term and vote) before it. The start record
+    // Each record header counts the promise records (term and vote) before it. The start record
     // below carries a promise, so make the count nonzero. If the start record is damaged later, the
     // count in the next record then reveals that a promise was lost.
     let votes = scan.votes.wrapping_add(1).max(1);

@@ -313,7 +313,7 @@ impl Replay {
             return Err(format!("entry {index} follows entry {}", stretch.last));
         }
         if index < stretch.first {
-            // // This entry replaces entries from before the stretch. That is legitimate if their
+            // This entry replaces entries from before the stretch. That is legitimate if their
             // segment was removed because a later reset in this segment declares it unnecessary.
             // That reset will start a new stretch. Until then, treat this stretch as not connected
             // to anything.
@@ -444,10 +444,10 @@ impl Replay {
         stretches.extend(self.stretch.take());
         let end = match self.hidden {
             0 => self.last,
-            // // Estimate the end generously. A term is written to the hard state before any entry
-            // of that term, so no lost entry has a later term. A lost record may also have reset
-            // the log for a snapshot. That snapshot would be the checkpoint at `after`, so count
-            // the lost entries from there if it is later.
+            // Estimate the end generously. A term is written to the hard state before any entry of
+            // that term, so no lost entry has a later term. A lost record may also have reset the
+            // log for a snapshot. That snapshot would be the checkpoint at `after`, so count the
+            // lost entries from there if it is later.
             more => Position {
                 index: self.last.index.max(self.after).saturating_add(more),
                 term: self.last.term.max(self.promise.hard_state.term),

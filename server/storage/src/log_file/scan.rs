@@ -176,7 +176,7 @@ pub(super) fn scan_taking(
     told: Option<LogEnd>,
     take: Option<(Term, Take<'_>)>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
-    // // Read the high-water files before the segments. If a running server appends in between, the
+    // Read the high-water files before the segments. If a running server appends in between, the
     // log only grows past the recorded position, so it never appears to have lost its end.
     let high_water = high_water::read(dir)?;
     let known = high_water.map(|high_water| high_water.end).max(told);
@@ -189,7 +189,7 @@ pub(super) fn scan_taking(
         openings.insert(*number, Opening::read(path, *number)?);
     }
     let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
-    // // No record is written before the high-water files exist. A log without them and without any
+    // No record is written before the high-water files exist. A log without them and without any
     // record is therefore new.
     let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
     let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
@@ -365,7 +365,7 @@ impl Reading<'_> {
                 self.skip(number)?;
                 true
             } else if let Some(wanted) = self.wanted(number) {
-                // // If there is no reading thread or it has finished, read the segment on this
+                // If there is no reading thread or it has finished, read the segment on this
                 // thread. The reading thread stops at `last_used`, and at most one more segment
                 // follows that.
                 let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));

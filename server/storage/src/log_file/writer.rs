@@ -166,7 +166,7 @@ impl LogFile {
         self.order_spare();
         if self.started && self.active.capacity > 2 * self.segment_bytes {
             self.roll(0)?;
-            // // Write the new segment's start record now. Compaction always keeps the last segment
+            // Write the new segment's start record now. Compaction always keeps the last segment
             // that has a start record, so it could not free the oversized segment otherwise.
             self.begin(0)?;
             self.write()?;

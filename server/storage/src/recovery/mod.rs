@@ -286,9 +286,9 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         }
     };
     let latest = latest_membership(&scan.stretches, checkpoint.as_ref());
-    // // If a floor is recorded, an earlier start has already handled this loss and found other
-    // voters to recover from. Its repair may have removed the entries that name those voters, so
-    // `latest` can be out of date and must not cause a refusal.
+    // If a floor is recorded, an earlier start has already handled this loss and found other voters
+    // to recover from. Its repair may have removed the entries that name those voters, so `latest`
+    // can be out of date and must not cause a refusal.
     let is_resumed = scan.floor.is_some();
     let damaged = !scan.damage.is_empty();
     let end = scan.end;

@@ -104,7 +104,7 @@ impl Dataset {
             self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
         }
-        // // A delayed flush must run after the loop above. The flush stores the locks again, and
+        // A delayed flush must run after the loop above. The flush stores the locks again, and
         // adding them may drop the sums of the latest steps. The sums of a step that has ended must
         // not be dropped that way, so they are subtracted first.
         if (1..=clock_ms).contains(&self.keyspace.position.flush_at_ms) {
@@ -141,7 +141,7 @@ impl Dataset {
         let swept = self.sweeper.swept;
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
-        // // Sweep one shard for each prefix delete, so that the sweep keeps up with the new
+        // Sweep one shard for each prefix delete, so that the sweep keeps up with the new
         // tombstones. A tombstone is removed after at most two passes over all shards, so there are
         // never more than 65,536 tombstones.
         let cost = self.sweep_shard();

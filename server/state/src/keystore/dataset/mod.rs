@@ -131,8 +131,8 @@ pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_>
     let mut item = item.view();
     let mut ttl_s = None;
     if item.deadline_ms != 0 {
-        // // The deadline was rounded up when it was set. Subtract that margin first, and then
-        // round the TTL up to whole seconds.
+        // The deadline was rounded up when it was set. Subtract that margin first, and then round
+        // the TTL up to whole seconds.
         let added_ms = if present.version >= 2 { 1 } else { EXPIRY_STEP_MS };
         let left_ms = item.deadline_ms.saturating_sub(present.clock_ms);
         ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));

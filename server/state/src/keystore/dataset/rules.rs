@@ -159,7 +159,7 @@ pub(crate) trait WriteTarget {
         let has_chosen_token = head.cas != *self.last_token();
         let old = self.item(at).map(ItemRef::view).unwrap_or_default();
         let length = old.string().len();
-        // // The history looks up old versions of chunked strings by cas token. A token that the
+        // The history looks up old versions of chunked strings by cas token. A token that the
         // client has chosen may not be unique, so store the value contiguously instead of in
         // chunks.
         if has_chosen_token && length <= MAX_ITEM_BYTES {

@@ -121,8 +121,8 @@ impl Series {
         let effects = Effects::decode(&encoded).expect("they were checked");
         applying.apply(&effects, data);
         if applying.reply.is_empty() {
-            // // The reply follows all changes and is split into pieces of equal length. Reserve
-            // space for one such piece per remaining part.
+            // The reply follows all changes and is split into pieces of equal length. Reserve space
+            // for one such piece per remaining part.
             applying.reply.reserve_exact(effects.reply.len() * (self.parts.len() + 1));
         }
         applying.reply.extend_from_slice(effects.reply);

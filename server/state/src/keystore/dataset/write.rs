@@ -199,8 +199,8 @@ impl Dataset {
         self.budget.extend(SLOTS_PER_CHANGE);
         self.edit(effect, hash, of);
         if matches!(effect.edit, Edit::Remove) {
-            // // Record the removal with this entry's index, as if the item had been stored now.
-            // The same transaction may have created the item, and `WATCH` must notice that.
+            // Record the removal with this entry's index, as if the item had been stored now. The
+            // same transaction may have created the item, and `WATCH` must notice that.
             self.indexes.removals.note(hash, self.keyspace.position.applied);
         }
     }
@@ -312,8 +312,8 @@ impl Dataset {
             let lock = lock.borrowed().view();
             self.store(None, self.keyspace.table.hash(lock.key), lock, NewValue::Whole(lock.value));
         }
-        // // Record a gap in the event history of each swapped database. A watch fails when it
-        // reaches the gap, so no watcher sees the temporary removal of the locks above.
+        // Record a gap in the event history of each swapped database. A watch fails when it reaches
+        // the gap, so no watcher sees the temporary removal of the locks above.
         swap.changed().for_each(|db| self.feeds.history.leave_out_database(db as u8));
         let is_swapped = |prefix: &[u8]| {
             prefix.first().is_none_or(|&db| swap.origin(db.into()) != u16::from(db))

@@ -72,8 +72,8 @@ pub(crate) fn notify_expired(
             ring.add(entry, Audience::Channel, channel, payload);
         });
     };
-    // // A hash also expires when its last field does. Report that as a field expiry and a
-    // deletion, not as an expiry of the key.
+    // A hash also expires when its last field does. Report that as a field expiry and a deletion,
+    // not as an expiry of the key.
     if item.field_deadlines().is_some_and(|fields| fields.item_ms() != item.deadline_ms()) {
         notify(Class::Hash, "hexpired");
         notify(Class::Generic, "del");

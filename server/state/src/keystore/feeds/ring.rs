@@ -332,8 +332,8 @@ impl Burst {
             self.second = keyspace.clock_ms() / 1000;
             self.second_bytes = 0;
         }
-        // // Count at most `MAX_ITEM_BYTES` of the payload. The ring gets extra capacity for a
-        // larger message, so that message does not push out others.
+        // Count at most `MAX_ITEM_BYTES` of the payload. The ring gets extra capacity for a larger
+        // message, so that message does not push out others.
         let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
         let is_calm =

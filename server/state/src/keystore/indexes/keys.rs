@@ -113,7 +113,7 @@ impl KeyIndex {
         let (passed, found) = keyspace.table.next_items(next_shard);
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
-        // // Let the index grow by at least as many keys as the keystore has before it must be
+        // Let the index grow by at least as many keys as the keystore has before it must be
         // rebuilt. The cost of a rebuild is then amortized to a few slots per added key.
         let most_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {

@@ -103,9 +103,9 @@ impl Garbage {
     }
 
     pub(crate) fn add_remains(&mut self, mut remains: Remains) {
-        // // A replaced version of a tree shares all but one path of nodes with the new version.
-        // Free such a path immediately, because writes would produce these paths faster than the
-        // sweep frees them.
+        // A replaced version of a tree shares all but one path of nodes with the new version. Free
+        // such a path immediately, because writes would produce these paths faster than the sweep
+        // frees them.
         remains.nth(FEW_NODES);
         if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
             self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));

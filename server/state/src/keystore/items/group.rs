@@ -256,9 +256,9 @@ impl Group {
     #[cold]
     fn copy(&mut self) {
         let parts = Arc::make_mut(&mut self.0);
-        // // If many slots are unmerged, copy the base too, so that it is no longer shared. Slots
-        // can only be merged into an unshared base, and if snapshots follow each other without a
-        // pause, the base would otherwise always be shared.
+        // If many slots are unmerged, copy the base too, so that it is no longer shared. Slots can
+        // only be merged into an unshared base, and if snapshots follow each other without a pause,
+        // the base would otherwise always be shared.
         if parts.unmerged() >= parts.base.len().div_ceil(2) {
             Arc::make_mut(&mut parts.base);
         }
@@ -306,7 +306,7 @@ impl Parts {
         let mut freed = slot;
         if last != slot && !self.rename(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
         {
-            // // A slot is freed by moving the slab's last item into it, but the last slot is dead
+            // A slot is freed by moving the slab's last item into it, but the last slot is dead
             // too. Free the last slot now and leave `slot` for later.
             self.dead.push(slot);
             freed = last;

@@ -57,9 +57,9 @@ pub enum Applied {
 
 /// Extends the hash of skipped entries, `skips`, with the entry at `index`.
 pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
-    // // Checkpoints of formats before `TRANSACTIONS` do not store the hash. Entries of those
-    // formats must leave it unchanged, or a server that loaded such a checkpoint would compute a
-    // different one.
+    // Checkpoints of formats before `TRANSACTIONS` do not store the hash. Entries of those formats
+    // must leave it unchanged, or a server that loaded such a checkpoint would compute a different
+    // one.
     if command.version < TRANSACTIONS { skips } else { hash::chained(&index.to_le_bytes(), skips) }
 }
 
@@ -114,7 +114,7 @@ impl Keystore {
     #[inline]
     pub fn begin(&mut self, index: u64, command: &Command<'_>) {
         self.advance(index);
-        // // Charge an eviction entry to the work budget before the clock advances. Advancing the
+        // Charge an eviction entry to the work budget before the clock advances. Advancing the
         // clock may trigger a delayed flush, which can use up the rest of the budget.
         if matches!(command.action, Action::Evict { .. }) {
             self.data.budget.spend(1);

@@ -192,12 +192,12 @@ impl Keystore {
     /// Frees the memory of removed items, if there are any. Works for about as long as examining
     /// `slots` slots of the table takes, or until the turn's budget is spent.
     pub fn sweep(&mut self, slots: usize) {
-        // // Measure the work by the remaining budget instead of adding up the costs that the steps
+        // Measure the work by the remaining budget instead of adding up the costs that the steps
         // return. A step that keeps an old version of a hash for the event history charges the
         // budget directly.
         let end = self.data.budget.left(Share::Background).saturating_sub(slots);
-        // // Do not sweep while a transaction that spans several entries is half applied. A later
-        // part may still need the tree of an item that an earlier part has flushed.
+        // Do not sweep while a transaction that spans several entries is half applied. A later part
+        // may still need the tree of an item that an earlier part has flushed.
         while self.data.budget.left(Share::Background) > end
             && self.is_to_be_swept()
             && !self.is_half_applied()

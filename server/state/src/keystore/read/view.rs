@@ -231,8 +231,8 @@ impl Source for View<'_> {
     }
 
     fn revision(&self) -> u64 {
-        // // If the last entry has only begun, this is a read that precedes that entry's write in
-        // its batch. The read does not see the write, so report the previous entry.
+        // If the last entry has only begun, this is a read that precedes that entry's write in its
+        // batch. The read does not see the write, so report the previous entry.
         let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
         self.lookahead.map_or(applied, Lookahead::through)
     }
@@ -265,8 +265,8 @@ impl Source for View<'_> {
         if databases.swapped_at(db) <= revision {
             return self.may_have_had(db, key, revision);
         }
-        // // The database was swapped since `revision`. Any of the swapped databases may have had
-        // the number `db` in the meantime, so check all of them.
+        // The database was swapped since `revision`. Any of the swapped databases may have had the
+        // number `db` in the meantime, so check all of them.
         let mut swapped = databases.swapped_after(revision).map(Db::from);
         swapped.any(|db| self.item(db, key).is_some() || self.may_have_had(db, key, revision))
     }
@@ -328,9 +328,9 @@ impl Source for View<'_> {
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
-        // // Also report keys that exist only in the lookahead, together with the shard that will
-        // hold them. Otherwise a scan could pass that shard just before the key's entry is applied,
-        // and miss the key.
+        // Also report keys that exist only in the lookahead, together with the shard that will hold
+        // them. Otherwise a scan could pass that shard just before the key's entry is applied, and
+        // miss the key.
         if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
             let (keys, sorted) = changes.keys_at(at..at + passed);
             examined += sorted;

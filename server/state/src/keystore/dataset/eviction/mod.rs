@@ -115,8 +115,8 @@ fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
     candidates.select_nth_unstable_by_key(count - 1, sort_key);
     let lowest_bytes: u64 = candidates[..count].iter().map(|candidate| candidate.bytes).sum();
     if *is_exhaustive && lowest_bytes < needed_bytes {
-        // // The lowest-ranked candidates do not free enough memory. The sample already covers
-        // every item, so another search would find nothing better. Keep all candidates, lowest rank
+        // The lowest-ranked candidates do not free enough memory. The sample already covers every
+        // item, so another search would find nothing better. Keep all candidates, lowest rank
         // first.
         candidates.sort_unstable_by_key(sort_key);
         return;

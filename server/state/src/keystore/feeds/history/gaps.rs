@@ -65,9 +65,9 @@ impl Gap {
         self.last = id;
         self.stems.insert(self.stem(db, key));
         if self.stems.len() > MAX_STEMS {
-            // // Measure the prefix that each stem shares with the next one, and truncate all stems
-            // to the median of those lengths. At least half of the stems then equal a neighbor and
-            // are merged.
+            // Measure the prefix that each stem shares with the next one, and truncate all stems to
+            // the median of those lengths. At least half of the stems then equal a neighbor and are
+            // merged.
             let pairs = self.stems.iter().zip(self.stems.iter().skip(1));
             let mut shared: Vec<_> = pairs.map(|(a, b)| common_prefix(a, b).len()).collect();
             self.stem_bytes = *shared.select_nth_unstable(MAX_STEMS / 2).1;
@@ -112,8 +112,8 @@ impl History {
         }
         self.seal();
         let gap = Gap::of_swap(self.next, db);
-        // // Remove any earlier swap gap of the same database. The new gap stops the same watches,
-        // so the earlier one is redundant.
+        // Remove any earlier swap gap of the same database. The new gap stops the same watches, so
+        // the earlier one is redundant.
         self.gaps.retain(|old| !old.is_swap || old.stems != gap.stems);
         self.gaps.push(Arc::new(gap));
         self.newest = self.next;

@@ -237,7 +237,7 @@ impl History {
             return false;
         }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / MIN_SEGMENTS) as usize);
-        // // Give a large event a segment of exactly its size. In a segment of the usual size, it
+        // Give a large event a segment of exactly its size. In a segment of the usual size, it
         // could leave so much unused capacity that `seal` would have to copy the segment to release
         // it.
         let is_large = bytes > SEGMENT_BYTES / 8;
@@ -306,8 +306,8 @@ impl History {
     ) {
         self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
         if self.oldest.revision < self.offset {
-            // // The positions in this history were issued by the cluster that this one replaces.
-            // That cluster may have had later events that are missing here, so start with an empty
+            // The positions in this history were issued by the cluster that this one replaces. That
+            // cluster may have had later events that are missing here, so start with an empty
             // history.
             let History { offset, own_limit_bytes, starts_small, .. } = *self;
             let oldest = EventId::end_of(self.revision_of(at.applied));

@@ -267,13 +267,13 @@ impl History {
         let old = old.view();
         let splices = std::mem::take(&mut self.versions.expected);
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
-        // // An unchanged token normally means an unchanged value. However, a memcached client may
+        // An unchanged token normally means an unchanged value. However, a memcached client may
         // reuse the old token for a new value. Such a value is always contiguous, so detect this
         // case by the missing tree.
         let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
         let is_same = old.cas == token && !has_lost_tree;
-        // // If this entry alone has exceeded the size limit, another version would only push out
-        // one that the same entry added.
+        // If this entry alone has exceeded the size limit, another version would only push out one
+        // that the same entry added.
         if is_same || self.versions.added_bytes > most_bytes {
             return 0;
         }
@@ -327,7 +327,7 @@ impl History {
     /// be undone.
     fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
         let Event { db, key, item_type, cas: mut token, .. } = event;
-        // // Also use the stored item if it is flushed or expired. Its version is only added to
+        // Also use the stored item if it is flushed or expired. Its version is only added to
         // `versions` when the sweep removes it from the table.
         let stored = table.get_in(db.into(), key).map(ItemRef::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
@@ -378,9 +378,9 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
             let mut tree = tree.clone();
             let mut undoings = Vec::new();
-            // // To undo a splice, we need the entries that it removes from the tree. Earlier
-            // splices do not affect those entries if they all lie further back in the tree, so
-            // apply the pending splices only when the next one reaches past the start of the last.
+            // To undo a splice, we need the entries that it removes from the tree. Earlier splices
+            // do not affect those entries if they all lie further back in the tree, so apply the
+            // pending splices only when the next one reaches past the start of the last.
             let mut unapplied: Vec<Splice<'_>> = Vec::new();
             for splice @ Splice { at, removed, inserted } in splices {
                 let end = at.saturating_add(removed);
