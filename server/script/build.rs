@@ -10,8 +10,8 @@ use std::{env, fs};
 
 /// The files to patch, each with a list of texts and their replacements.
 const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
-    // Lua hashes at most 32 bytes of a string, so interning strings that differ only in other bytes
-    // takes quadratic time.
+    // Lua hashes at most 32 bytes of a string. Long strings that differ only in the remaining bytes
+    // all collide, so interning them takes quadratic time.
     ("lstring.c", &[("for (l1=l; l1>=step; l1-=step)", HASH_ALL_BYTES)]),
     // CVE-2025-49844: the name of a chunk must be on the stack, or the collector may free it.
     (
@@ -29,9 +29,9 @@ const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
     ("lvm.c", &[("int temp = strcoll(l, r);", COMPARE_BYTES)]),
     // CVE-2025-46817: the computation overflows for the smallest index.
     ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
-    // In Redis, `redis.call` accepts the 7,999 values from `unpack` plus further arguments. mlua
-    // needs a stack slot for each, in addition to its own. Lua's pseudo-indexes limit the stack to
-    // 9,999 slots.
+    // Raise the stack limit. In Redis, `redis.call` accepts the 7,999 values that `unpack` can
+    // return, plus further arguments. mlua needs a stack slot for each argument, and some slots of
+    // its own. The limit must stay below 10,000, where Lua's pseudo-indexes begin.
     ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK)]),
 ];
 

@@ -216,8 +216,9 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Returns whether the command is non-destructive, and may therefore default to the only host
-    /// on this machine when no cluster is specified.
+    /// Returns whether the command may default to the only host on this machine when no cluster is
+    /// specified. This is not allowed for commands that delete keys or that can write arbitrary
+    /// amounts of data, because the guess might be wrong.
     pub(super) fn may_guess(&self) -> bool {
         match self {
             Command::Request(request) => !matches!(request, Request::Delete(_) | Request::Flush(_)),
@@ -231,9 +232,9 @@ impl Command {
 
     /// Returns whether the command exits when its output pipe is closed.
     ///
-    /// Writes keep running, because their exit code reports whether they took effect. So does
-    /// `client shell` when it reads a script, which may contain writes, and so does a watch that
-    /// runs a command.
+    /// Writes keep running, because their exit code reports whether they took effect. `client
+    /// shell` also keeps running when it reads a script, because the script may contain writes. A
+    /// watch keeps running if it runs a command for each event.
     pub(crate) fn ends_with_reader(&self, is_interactive: bool) -> bool {
         match self {
             Command::Request(request) => !request.is_write(),

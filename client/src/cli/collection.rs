@@ -66,6 +66,7 @@ impl Printer<'_, '_> {
         }
     }
 
+    /// Fetches and prints a collection page by page, and warns if it changed in the meantime.
     async fn pages(
         &mut self,
         database: &Database,

@@ -172,8 +172,8 @@ impl Executor<'_, '_> {
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
             return Ok(SAID_NO);
         };
-        // Apply the item size limit in every database, even though a transaction could store a
-        // larger value.
+        // Outside database 0, values are stored with transactions, which allow larger values.
+        // Enforce the item size limit here, so that all databases behave alike.
         if self.database.chosen.is_some_and(|db| db != 0)
             && value.len() > DEFAULT_MAX_VALUE_BYTES
             && let Some(limit) = self.value_limit().await.filter(|limit| value.len() > *limit)

@@ -30,8 +30,8 @@ use super::text::shown;
 /// The time after which a store without transactions is probed again, in case it has been upgraded.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// The time after which a pending read triggers a check for oversized strings. Most reads finish
-/// sooner and so take only one request.
+/// If a `get` is still pending after this time, the client checks whether one of the strings is too
+/// large for a memcached reply. Most reads finish sooner and so take only one request.
 const SUSPECT_LONG_AFTER: Duration = Duration::from_millis(300);
 
 /// A key with its item.
@@ -97,8 +97,9 @@ impl Database {
         Ok(hits)
     }
 
-    /// Returns whether a slow `get` includes a string that is too large for its reply. The server
-    /// closes the connection in that case, which looks the same as an outage.
+    /// Waits briefly, and then returns whether any of `keys` holds a string that is too large for a
+    /// memcached reply. A `get` cannot detect this by itself, because the server just closes the
+    /// connection, which looks the same as an outage.
     async fn has_long_string(&self, keys: &[Vec<u8>]) -> bool {
         sleep(SUSPECT_LONG_AFTER).await;
         let lengths = keys.iter().map(|key| Op::command([b"item.get", &key[..], b"0"]));
@@ -249,9 +250,11 @@ impl Database {
         Ok(self.run(self.begin().then(types)).await?.results.iter().any(is_collection))
     }
 
-    /// Returns whether to try memcached commands for these keys. In database 0 of a store without
-    /// transactions, they are used even for keys that they cannot carry, and then report the
-    /// invalid key.
+    /// Returns whether to try memcached commands for these keys. That requires database 0, and keys
+    /// that fit in a text protocol line.
+    ///
+    /// A store without transactions offers no alternative. For its database 0, this therefore
+    /// returns `true` even for other keys, and the memcached command then reports the invalid key.
     pub(super) async fn is_plain(&self, keys: &[impl AsRef<[u8]>]) -> Result<bool, Stop> {
         if let Some(why) = keys.iter().find_map(|key| flaw_of_key(key.as_ref())) {
             return Err(Stop::Usage(why));
@@ -311,8 +314,9 @@ impl Database {
         while let Some(old) = read.item() {
             let value = change(old.value().ok_or_else(|| no_string(key, &old.content))?)?;
             let write = match old.flags {
-                // A `touch` since the read would not have changed the token. Only `KEEPTTL`
-                // preserves the expiry that it set.
+                // Another client may have changed the expiry time since the read. That does not
+                // change the token, so the condition would not notice. `KEEPTTL` preserves the new
+                // expiry time.
                 0 => Op::command([b"set", key, &value, b"keepttl"]),
                 flags => {
                     Op::set_with(key, &value, flags, old.expires.map_or(Expiry::Never, Expiry::At))

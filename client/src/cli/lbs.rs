@@ -49,7 +49,7 @@ pub(crate) fn resolve_each(lists: &[String], port: u16) -> Result<Vec<Vec<Socket
 /// The command-line options that specify load balancers.
 #[derive(Args, Clone, Default, Debug)]
 pub struct LbNames {
-    /// Load balancers to contact, e.g. `a:5002,b` [default: those of the variable STORE_LB, or
+    /// Load balancers to contact, e.g. `a:5002,b` [default: the value of STORE_LB, or
     /// 127.0.0.1:5002]
     #[arg(long, global = true, value_delimiter = ',', value_name = "HOST[:PORT]")]
     lb: Vec<String>,

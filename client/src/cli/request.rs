@@ -52,8 +52,8 @@ pub(crate) enum Request {
     Version,
     /// Read a key, and print which server replied and how long it took
     Ping {
-        /// Any key that the user is permitted to read; it need not exist [default: ping, if the
-        /// user may]
+        /// Any key that the user is permitted to read; it need not exist [default: the key `ping`,
+        /// if the user may read it]
         key: Option<OsString>,
     },
 }
@@ -142,7 +142,8 @@ pub(crate) struct ValueArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct StoreArgs {
-    /// Key of 1 to 250 bytes without spaces, or with --db any bytes up to 64 KiB
+    /// Key of 1 to 250 bytes without spaces. With --db, the key may contain any bytes and be up to
+    /// 64 KiB long
     #[arg(required_unless_present = "key_option", conflicts_with = "key_option")]
     key: Option<OsString>,
     /// Value to store; `-` reads it from standard input, including any newline that `echo` adds

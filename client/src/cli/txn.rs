@@ -348,8 +348,9 @@ fn warn(executor: &mut Executor<'_, '_>, warning: Option<&str>) -> Result<(), St
     executor.console.warn(warning).map_err(|error| error.to_string())
 }
 
-/// Splits a Redis command into arguments as the shell does, except that [`words_without_escapes`]
-/// takes precedence whenever it succeeds, because scripts rely on it.
+/// Splits a Redis command into arguments. This first tries [`words_without_escapes`], because
+/// existing scripts rely on its rules, and warns if `client shell` would split the text
+/// differently. If that fails, the shell's rules apply.
 fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
     let in_shell = line::quoted_words(text);
     let Some(words) = words_without_escapes(text) else { return Ok(in_shell?) };

@@ -18,8 +18,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Default, Debug)]
 pub(super) struct Backend {
     pub(super) at: Vec<SocketAddr>,
-    /// Only the TLS settings apply to client connections, because each client supplies its own
-    /// login.
+    /// The settings for connecting to the store. Connections made on behalf of a client use only
+    /// the TLS settings, because each client supplies its own login.
     pub(super) access: Access,
 }
 

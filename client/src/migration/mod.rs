@@ -52,8 +52,8 @@ use dirty_keys::DirtyKeys;
 /// this time.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// The switch proceeds only after a copy round that took no longer than this, because clients are
-/// held back during the next round.
+/// The switch proceeds only after a copy round that took no longer than this. Clients are held back
+/// during the final round, and a short round suggests that the next one will be short too.
 const MAX_FINAL_ROUND_TIME: Duration = Duration::from_millis(250);
 
 /// The pause after a failed copy round. A write that got no reply may still execute for a few
@@ -232,7 +232,8 @@ impl Migration {
         Ok(items + MemoryStats::of(&self.cluster).await?.evictions.saturating_sub(counter))
     }
 
-    /// Switches all clients to the cluster. `told` is called with the result of each copy round.
+    /// Switches all clients to the cluster. `on_round` is called with the result of each copy
+    /// round.
     ///
     /// Returns how long the clients were held back, or `None` if they write faster than items can
     /// be copied, in which case they keep using the memcached server.
@@ -351,8 +352,8 @@ async fn check_logins(
         }
     }
     let login = accepted?;
-    // Try the login only if the cluster requires one, because an open port would store it as an
-    // item.
+    // Try the login only if the cluster requires one. A memcached login has the form of a `set`
+    // command, so a port that requires no login would store the credentials as an item.
     if !cluster_asks || cluster.connect(Some(&login)).await.is_err() {
         return Err(format!(
             "the load balancer at {lb} does not have the users of the memcached, whose clients log \
@@ -376,9 +377,9 @@ async fn check_empty(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Returns the key of the marker item which records in the cluster that this memcached server's
-/// clients have been switched. Without the marker, a second run would start over with the old
-/// items. The key's suffix protects the item from eviction.
+/// Returns the key of the marker item. The marker is stored in the cluster and records that this
+/// memcached server's clients have been switched. Without it, a second run would start over with
+/// the old items. The key's suffix protects the item from eviction.
 fn mark(memcached_at: &[SocketAddr]) -> String {
     migration_mark(memcached_at[0])
 }

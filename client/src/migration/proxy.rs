@@ -142,6 +142,7 @@ async fn exchange(
     Ok(())
 }
 
+/// Forwards the store's replies to the client, up to but excluding the sentinel reply.
 async fn pass_on(
     store: &mut ReadHalf<&mut Stream>,
     client: &mut TcpStream,
@@ -171,8 +172,9 @@ async fn pass_on(
 
 /// Returns whether the last reply shows that the cluster currently cannot execute anything.
 ///
-/// In that case, the sentinel request got the same error, so its normal reply will never arrive. A
-/// client might mistake such an error for a missing item, but it does notice a closed connection.
+/// In that case, the sentinel request got the same error, so its normal reply will never arrive.
+/// The proxy then closes the client's connection instead of forwarding the error. A client might
+/// mistake the error for a missing item, but it always notices a closed connection.
 fn ends_with_failure(replies: &[u8]) -> bool {
     let Some(replies) = replies.strip_suffix(b"\r\n") else { return false };
     let line = replies.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();

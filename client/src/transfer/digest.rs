@@ -22,7 +22,7 @@ pub(super) fn fingerprint(value: impl Hash) -> u128 {
 /// stream's consumers.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Digest {
-    /// The sum of the fingerprints of everything that the other fields do not cover.
+    /// The sum of the fingerprints of all contents except those in `details` and `expiring`.
     pub(super) sum: u128,
     /// The sum of the fingerprints of the details that Redis does not replicate: a HyperLogLog's
     /// cached count, consumers without pending entries, and stream counters.
@@ -85,7 +85,8 @@ impl Digest {
             && is_within(other, self)
     }
 
-    /// Returns when the last field expires, if all fields expire.
+    /// Returns the time at which the last field expires, if the item is a hash whose fields all
+    /// expire.
     pub(super) fn end_ms(&self) -> Option<u64> {
         self.expiring.values().copied().max().filter(|_| self.count == 0)
     }

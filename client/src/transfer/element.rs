@@ -14,9 +14,11 @@ use super::text::{Pairs, Text};
 /// The overhead assumed for each element, in addition to its names and values.
 const ELEMENT_BYTES: usize = 16;
 
-/// An [`Element`] as it appears in a dump, with numbers as text and without any details that the
-/// source does not report. A stream's elements come in the order of these variants, or group by
-/// group.
+/// An [`Element`] as it appears in a dump. Numbers are kept as text, and details that the source
+/// does not report are `None`.
+///
+/// A stream's elements come in the order of these variants. Alternatively, each group may be
+/// followed directly by its own consumers and pending entries.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum DumpedElement {
     /// An element of a list or a set.

@@ -19,7 +19,9 @@ use super::spool::{Spool, spool_failed};
 /// The tolerance for expiry times, in seconds.
 const INEXACT_S: u64 = 2;
 
-/// In the spool, each key follows a two-byte prefix: whether the item is plain, and its database.
+/// The length of the prefix that precedes each recorded key. The first byte says whether the item
+/// is *plain*, which means a string in database 0 that meta commands can read. The second byte is
+/// the item's database.
 const PREFIX_BYTES: usize = 2;
 
 /// The prefix of a plain item's key.
@@ -63,8 +65,9 @@ impl MemoryStats {
         (self.limit > 0).then(|| self.limit.saturating_sub(self.bytes))
     }
 
-    /// Returns whether the store is about as full as it would be after evicting to make space for
-    /// an item of `bytes`.
+    /// Returns whether the store is so full that it may have evicted items to make space for one of
+    /// size `bytes`. That is assumed if adding such an item would leave at most a sixteenth of the
+    /// memory limit free.
     fn is_full(self, bytes: u64) -> bool {
         self.limit > 0 && self.bytes + bytes + self.limit / 16 >= self.limit
     }

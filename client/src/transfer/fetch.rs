@@ -10,9 +10,9 @@ use super::record::{Entry, now};
 /// Reads the items with these keys. An entry is `None` if the item no longer exists or has no valid
 /// value.
 ///
-/// The first reader of an invalidated item, and only that reader, is told to recompute the value.
-/// Only a real client can do that, so if this function wins that right, it invalidates the item
-/// again to pass the right on.
+/// The server tells only the first reader of an invalidated item to recompute its value. This
+/// function cannot recompute anything. If it happens to be that first reader, it invalidates the
+/// item again, so that the next real client is told instead.
 pub(super) async fn get_valid(
     cluster: &Cluster,
     keys: &[Listed],
@@ -47,7 +47,7 @@ fn is_valid(item: &Item) -> bool {
     !item.is_stale && !is_place
 }
 
-/// Reads those of the listed items that still exist.
+/// Reads the listed items, skipping any that no longer exist.
 pub(super) async fn fetch(cluster: &Cluster, keys: Vec<Listed>) -> Result<Vec<Entry>, Error> {
     let found = get_valid(cluster, &keys).await?;
     let now = now();

@@ -171,6 +171,7 @@ impl<'a> Line<'a> {
         members.into_iter().filter_map(|(name, is_there)| is_there.then_some(name))
     }
 
+    /// Validates the line's value or collection and converts it, decoding base64 if necessary.
     fn into_contents(self) -> Result<Contents, String> {
         let mut holders = self.holders();
         let holder = holders.next().unwrap_or_default();

@@ -33,8 +33,8 @@ pub(super) struct Listing<'a> {
     prefix: &'a [u8],
     /// The keys that have been received but not yet returned.
     received: Received,
-    /// The last key of the pages received so far. If a failover to an older server ends paging, the
-    /// listing continues after this key.
+    /// The last key of the pages received so far. After a failover, the new server may be too old
+    /// to support pages. It then sends all keys, and only the keys after this one are used.
     last: Vec<u8>,
 }
 
@@ -67,12 +67,14 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Requests the next page, or all remaining keys at once if the server does not support pages.
     async fn receive(&mut self, cursor: Option<&[u8]>) -> Result<Received, Error> {
         // A request cannot carry a longer prefix, so `next` filters by the full prefix.
         let asked = &self.prefix[..self.prefix.len().min(ENCODED_KEY_BYTES)];
         let mut attempts = 0;
         loop {
-            // After an interrupted listing, this request also finds a responsive server.
+            // If the previous attempt was interrupted, this request also moves the client to a
+            // server that responds.
             match self.cluster.prompt_page(SHORT_PAGE_KEYS, asked, "s x", cursor).await {
                 Ok(page) => {
                     if let Some(last) = page.items.last() {
@@ -156,7 +158,8 @@ impl Known {
 /// Returns the databases that contain items, or all databases if the user is not permitted to count
 /// other users' items.
 pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
-    // `DBSIZE` is included because it is refused for such a user.
+    // `INFO` lists the databases. `DBSIZE` is sent only because it fails for a user who may not
+    // count other users' items.
     let sizes = [Op::command(["dbsize"]), Op::command(["info", "keyspace"])];
     match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
         Ok(done) => {

@@ -17,9 +17,10 @@ use super::written::Written;
 /// Copies the selected items from `from` to `to`, including their values, flags, expiry times and
 /// cas tokens.
 ///
-/// An item is deleted from `to` if `from` does not have it or `to` refuses it, because clients
-/// notice a missing item but not an outdated value. Items whose keys a meta command cannot carry
-/// count as refused. `progress` is called with the number of newly completed items.
+/// An item is deleted from `to` if `from` does not have it. It is also deleted if `to` refuses the
+/// new value, because clients notice a missing item but not an outdated one. An item counts as
+/// refused if its key cannot be used in a meta command. `progress` is called with the number of
+/// newly completed items.
 ///
 /// # Errors
 /// Fails if a store cannot be reached or the outcome of a write is unknown.
@@ -47,6 +48,7 @@ pub(crate) async fn mirror(
     Ok(written)
 }
 
+/// Copies or deletes the items with these keys, and then deletes any whose write was refused.
 async fn mirror_batch(
     from: &Cluster,
     to: &Cluster,

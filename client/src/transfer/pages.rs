@@ -15,8 +15,9 @@ use super::record::{Contents, Extended};
 use super::text::{Pairs, Text};
 use super::whole::{Gathered, PART_BYTES, Purpose, STRING_PART_BYTES, Whole};
 
-/// The page size for each successive attempt. It grows because a collection that fits in one page
-/// cannot change between pages.
+/// The page size for each successive attempt to read a collection. An attempt fails if the
+/// collection changes between two pages. Later attempts use larger pages, because fewer pages make
+/// that less likely.
 const PAGE_BYTES: [usize; 4] = [2 * PART_BYTES, 2 * PART_BYTES, 8 * PART_BYTES, 32 * PART_BYTES];
 
 /// The maximum combined size of the first pages of the collections read in one request.
@@ -117,8 +118,8 @@ impl Items<'_> {
         self,
         keys: &[Vec<u8>],
     ) -> Result<Vec<FoundItem>, TransactionError> {
-        // A cluster of format 3 does not support pages, but returns all of its items completely
-        // here.
+        // A cluster with data format 3 does not support `item.page`. It returns the complete
+        // contents of every item in this first reply, so no page is requested from it.
         let mut all = self.heads(keys, SMALL_BYTES).await?;
         let is_open = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
         let open =
@@ -146,8 +147,9 @@ impl Items<'_> {
     /// Reads the rest of an [unfinished](FoundItem::Unfinished) item. The item remains unfinished
     /// if it keeps changing.
     ///
-    /// Removing expired fields also changes a hash's token. Such a hash is accepted if two passes
-    /// differ only in expired fields.
+    /// Normally, all pages must have the same cas token. However, a hash also gets a new token when
+    /// the server removes expired fields from it. A hash whose token changed is therefore accepted
+    /// if two consecutive reads differ only in expired fields.
     pub(super) async fn finish(
         self,
         key: &[u8],

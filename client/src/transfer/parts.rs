@@ -176,8 +176,9 @@ pub(super) fn is_staging(key: &[u8]) -> bool {
 pub(super) struct Staging {
     db: u8,
     key: Vec<u8>,
-    /// The suffix of the temporary key. A staged hash also has it as a field, which keeps the hash
-    /// alive if all its other fields expire.
+    /// The suffix of the temporary key. A staged hash also gets an extra field with this name, so
+    /// that the hash is not deleted if all of its real fields expire. The field is removed at the
+    /// end.
     suffix: Vec<u8>,
     has_begun: bool,
 }

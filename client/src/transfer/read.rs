@@ -76,8 +76,10 @@ pub(crate) async fn read_records(
     read_extended(from, prefix, large, out).await
 }
 
-/// Reads the plain items. Returns the items whose keys a meta command cannot carry, and the keys of
-/// the items skipped as too large.
+/// Reads the plain items, which are the strings in database 0 that meta commands can read.
+///
+/// Returns two values. The first reports the keys that cannot be used in a meta command as refused.
+/// The second lists the keys of the items that were skipped because they are too large.
 async fn read_plain<T: From<Entry> + Send + 'static>(
     from: &Cluster,
     which: Which,
@@ -111,8 +113,8 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
             Ok((Written::default(), large))
         });
     }
-    // Leave only the tasks holding the channels, so that the listing stops once no task receives
-    // its keys.
+    // Drop this function's channel handles, so that only the tasks hold any. The listing then stops
+    // once no task is left to receive its keys.
     drop((out, batches));
     let mut unread = Written::default();
     let mut large = Vec::new();

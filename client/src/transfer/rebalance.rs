@@ -201,8 +201,8 @@ pub enum RebalanceError {
         /// The underlying error.
         error: Error,
     },
-    /// Two names refer to the same cluster, so an item would be mistaken for its own copy and
-    /// deleted.
+    /// Two names refer to the same cluster. If the run continued, it would mistake each item for
+    /// its own copy and delete it.
     #[error("{0} and {1} are the same cluster: name each cluster once")]
     SameCluster(String, String),
     /// The named store reports no cluster id, so it cannot be distinguished from the others.
@@ -272,8 +272,9 @@ enum Step {
     /// The owner has a different item: delete the original.
     Discard,
     Conflict,
-    /// The original disappeared after it was copied. Either a client deleted it, or another run did
-    /// and now relies on the copy as the only item, so the copy is kept.
+    /// The original disappeared after it was copied. A client may have deleted it. But another
+    /// rebalancing run may also have deleted it after seeing the copy, in which case the copy is
+    /// the only remaining item. The copy is therefore kept.
     Orphaned,
 }
 
@@ -307,6 +308,8 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    /// Moves a batch of keys. After a failed attempt, the batch is split in half. A single key that
+    /// clients keep changing is retried a limited number of times.
     async fn move_batch(
         &mut self,
         keys: &[Vec<u8>],
@@ -337,8 +340,9 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// Runs the three steps once. Returns `false` without counting anything if an item changed in
-    /// the meantime or a large item shares the batch with others.
+    /// Makes one attempt to read, copy and delete these keys. Returns `false` without counting
+    /// anything if an item changed in the meantime, or if the batch has several keys and one of
+    /// them is large.
     async fn attempt(&mut self, keys: &[Vec<u8>], report: &mut Report) -> Result<bool, Failed> {
         let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
@@ -417,6 +421,8 @@ impl<'a> Mover<'a> {
         Ok(copied.is_met)
     }
 
+    /// Stages a large item's parts at the owner, and gives it its final key if the conditions are
+    /// met.
     async fn copy_large(
         &mut self,
         copy: Transaction,
@@ -449,8 +455,8 @@ impl<'a> Mover<'a> {
                 .then([Op::command([b"pexpiretime", &key[..]]), Op::delete(key)]);
         }
         let done = self.send(self.from, &delete).await?;
-        // Changing an expiry time does not change the token, so the condition cannot detect it.
-        // Apply any such change to the copy.
+        // A client may have changed an original's expiry time since it was read. That does not
+        // change the token, so the condition cannot detect it. Apply any such change to the copy.
         for (moved, results) in moving.iter().zip(done.results.chunks(2)) {
             let item = &moved.original.last;
             let last_ms = results[0].number().and_then(|ms| u64::try_from(ms).ok());
@@ -465,6 +471,7 @@ impl<'a> Mover<'a> {
         Ok(done.is_met)
     }
 
+    /// Decides what to do with a key, given the misplaced original and the owner's item.
     fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
         let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
         let lasts = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);

@@ -143,8 +143,9 @@ impl Extended {
         expiry_at(self.expires_ms)
     }
 
-    /// Returns the operations that store the item in the selected database. Any item that format 3
-    /// supports takes a single `item.put`.
+    /// Returns the operations that store the item in the selected database. A string, or a hash
+    /// whose fields do not expire, takes a single `item.put`, which also works in a cluster with
+    /// data format 3.
     pub(super) fn put(&self) -> Vec<Op> {
         let key = &self.key;
         let expiry = self.expiry();
@@ -190,7 +191,7 @@ pub(super) async fn put_all(
 }
 
 /// Returns the operations that store items with distinct keys. Strings without flags or expiry
-/// share one `MSET`, for which the leader needs no lookups.
+/// share one `MSET`. That is faster, because the leader does not have to look up their keys.
 fn put_each(items: &[Extended]) -> Vec<Op> {
     let mut bare = vec![&b"mset"[..]];
     let mut operations = Vec::new();
@@ -224,7 +225,8 @@ pub(super) fn select(db: u8) -> Op {
     Op::command(["select", &db.to_string()])
 }
 
-/// A plain item in transit between stores and files.
+/// A plain item in transit between stores and files. An item is plain if it is a string in database
+/// 0 that memcached's meta commands can access.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Entry {
     /// The key, which may contain any bytes.

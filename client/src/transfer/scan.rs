@@ -128,8 +128,9 @@ impl Scanner<'_> {
     }
 }
 
-/// Returns how many items to read next, given that the last request read `keys` items totaling
-/// `bytes` under a limit of `before`.
+/// Returns how many items to read in the next request. The last request was allowed `before` items,
+/// and it read `keys` items with a total size of `bytes`. The result aims at a reply of
+/// `REPLY_BYTES`, but is at most twice `before`.
 pub(super) fn keys_at_once(before: usize, keys: usize, bytes: usize) -> usize {
     (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MOST_KEYS.min(2 * before))
 }

@@ -1,7 +1,8 @@
 //! Assembles an item from the pages of any source, and splits it into parts.
 //!
-//! Only the last page reveals whether the item changed while it was being read, so the parts wait
-//! in a spool until then. Spooling also keeps a slow receiver from prolonging the read.
+//! Only the last page reveals whether the item changed while it was being read. Until then, the
+//! parts wait in a spool, which is a buffer that overflows into a temporary file. The spool also
+//! keeps a slow receiver from prolonging the read.
 
 use std::mem::take;
 
@@ -145,6 +146,7 @@ impl Whole {
 
 pub(super) type Wholes = mpsc::Receiver<Vec<Whole>>;
 
+/// The sending half of the channel, which collects complete items into batches.
 pub(super) struct Outlet {
     pub(super) purpose: Purpose,
     batch: Batch<Whole>,

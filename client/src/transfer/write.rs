@@ -68,6 +68,7 @@ pub(crate) async fn write_records(
     Ok((written, copied.evicted(to).await?))
 }
 
+/// Distributes the records by key over several tasks, each of which writes its share in order.
 async fn write_all(
     to: &Cluster,
     mut batches: mpsc::Receiver<Vec<impl Into<Record>>>,
@@ -138,6 +139,7 @@ enum Existing {
     KeepAnyType,
 }
 
+/// Stores complete items, using meta commands for plain strings and transactions for all others.
 async fn store(
     cluster: &Cluster,
     mut records: Vec<Record>,
@@ -181,8 +183,10 @@ async fn store(
     Ok(())
 }
 
-/// Returns how many leading records can safely be regrouped by kind and database, that is, the
-/// number before the first repeated key. If all records are plain, they keep their order anyway.
+/// Returns how many records at the start of `records` can be written in any order. The caller
+/// regroups these by kind and database. The count stops before the first repeated key, because
+/// writes to one key must stay in order. If all records are plain strings, regrouping does not
+/// reorder them, so all are counted.
 fn reorderable(records: &[Record]) -> usize {
     if records.iter().all(|record| matches!(record, Record::Plain(_))) {
         return records.len();
@@ -232,8 +236,9 @@ async fn store_plain(
     Ok(())
 }
 
-/// Stores items of one database in a single transaction. If the transaction has no effect, the
-/// items are split in half and retried until the ones that cause this are found.
+/// Stores items of one database in a single transaction. The whole transaction has no effect if one
+/// item is refused, or if `keep` is set and one key exists. The items are then split in half and
+/// retried until the responsible items are found.
 async fn store_extended(
     cluster: &Cluster,
     items: &[Extended],

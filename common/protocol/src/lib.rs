@@ -112,9 +112,9 @@ impl Protocol {
         }
     }
 
-    /// Strips the terminator from another node's reply to the first half of a split request, which
-    /// that node answered as a complete request. Returns `None` if the reply is a refusal. Only
-    /// memcached requests are split.
+    /// Strips the `END` line from a relayed reply. A memcached request can be split in two. The
+    /// node that answers the first half treats it as a complete request, so its reply ends with
+    /// `END`, which the client must not see yet. Returns `None` if the reply is a refusal.
     pub fn without_end(self, relayed: &Bytes) -> Option<Bytes> {
         Memcached::without_end(relayed)
     }

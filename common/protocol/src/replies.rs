@@ -27,8 +27,8 @@ pub struct Replies {
     causes: Option<Box<Causes>>,
 }
 
-/// The cause of an error that the store itself generated. An identical error text from a script has
-/// no cause.
+/// The cause of an error that the store itself generated. A script can return an error with the
+/// same text, but no cause is recorded for that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorCause {
     /// The cluster could not serve the request. The refusal says whether the request may have been
@@ -103,7 +103,8 @@ impl Replies {
         if hit.found.item.tree.is_some() {
             self.put_chunks(hit);
         } else if self.shares(value) {
-            // A value from a slab is a fresh copy, so its memory is charged to this buffer.
+            // A value that is stored in a slab cannot be shared, so `share` returns a new copy of
+            // it. Such a copy has no other owner, and its memory is charged to this buffer.
             let value = (hit.share)();
             if value.is_unique() { self.append(value) } else { self.share(value) }
         } else {
@@ -287,8 +288,9 @@ impl Replies {
         count
     }
 
-    /// Returns an empty buffer for re-encoding this buffer's content. It inherits the memory
-    /// charged for large values.
+    /// Returns an empty buffer into which the caller can move or rewrite this buffer's replies. The
+    /// new buffer starts with the memory charge of this buffer's large values, because moving a
+    /// value does not charge it again.
     pub fn successor(&self) -> Replies {
         let text = BytesMut::with_capacity(self.text.len());
         Replies { text, own_bytes: self.own_bytes, ..Replies::default() }

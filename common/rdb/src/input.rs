@@ -97,6 +97,8 @@ impl<R: BufRead> Input<R> {
         self.announced_string(most, |_| Ok(()))
     }
 
+    /// Reads a string, or skips it if it is too long. Before a compressed string is expanded, the
+    /// callback receives the expanded length and may refuse it.
     fn announced_string(
         &mut self,
         most: usize,
@@ -223,8 +225,9 @@ pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
 /// The state for reading one value.
 ///
 /// After an element that is too large, the rest of the value is read without being visited, so that
-/// reading can continue with the next key. It is still validated, because a pass that skips all
-/// values must find every error that would stop a later pass.
+/// reading can continue with the next key. That rest is still validated. A caller may check a file
+/// first in a pass that skips all values, and that pass must find every error that would stop the
+/// real one.
 pub(crate) struct Reading<'a, R> {
     pub(crate) input: &'a mut Input<R>,
     pub(crate) visitor: &'a mut dyn Visitor,

@@ -100,8 +100,8 @@ impl<'a> Node<'a> {
             _ => return Err(Error::Damaged(MALFORMED)),
         };
         let length = before - self.rest.len();
-        // At the boundaries between encoded sizes, an element's trailing length may have a leading
-        // zero.
+        // A listpack element ends with its own length. For the lengths in `BORDERS`, some servers
+        // write it with an extra leading zero.
         let padding = usize::from(self.rest.first() == Some(&0));
         let digits = self.take(padding + length.ilog(128) as usize + 1)?;
         let own = digits.iter().fold(0, |own, digit| own << 7 | usize::from(digit & 127));
@@ -160,8 +160,9 @@ pub(crate) struct Listpack {
     pub(crate) is_at_border: bool,
 }
 
-/// The element lengths that Redis 7 encodes with one more byte than newer servers. No encoding of
-/// them works for both.
+/// The element lengths for which servers disagree on the encoding. A listpack element ends with its
+/// own length. For these values, Redis 7 writes that length with one more byte than newer servers
+/// do, and no encoding works for both.
 const BORDERS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
 impl Listpack {

@@ -151,8 +151,8 @@ impl<R: BufRead> Snapshot<R> {
                 }
                 code => {
                     let name = input.string(MAX_TEXT_BYTES);
-                    // Report an unknown type code before any error in the name, because anything
-                    // may follow such a code.
+                    // Report an unknown type code before any error in the name. After such a code,
+                    // the next bytes may not be a name at all.
                     let (value_type, layout) = value::begin(code, self.dialect, input)?;
                     self.unread = Some(layout);
                     let key = Key { db: self.db, name: name?, expires_ms, value_type };

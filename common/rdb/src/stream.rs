@@ -38,8 +38,9 @@ struct EntriesSoFar {
     top_id: StreamId,
 }
 
-/// A group's pending entries, sorted by id. Each holds its delivery time and count until a consumer
-/// claims it.
+/// A group's pending entries, sorted by id. The file lists them first with their delivery times and
+/// counts, and names their consumers later. An entry's details become `None` once its consumer has
+/// been read.
 type Unowned = [(StreamId, Option<(u64, u64)>)];
 
 pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
@@ -103,6 +104,7 @@ fn texts<'a>(node: &mut Node<'a>, count: u64) -> Result<Vec<Cow<'a, [u8]>>> {
     (0..count).map(|_| node.text()).collect()
 }
 
+/// Visits the entries of one node, skipping those that are marked as deleted.
 fn entries(
     value: &mut Reading<'_, impl BufRead>,
     mut node: Node<'_>,
@@ -138,6 +140,7 @@ fn entries(
     require(!node.has_more()?, BAD_ENTRIES)
 }
 
+/// Reads a consumer group with its consumers and their pending entries.
 fn group(
     value: &mut Reading<'_, impl BufRead>,
     version: u8,

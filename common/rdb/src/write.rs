@@ -97,8 +97,11 @@ impl Outline {
     }
 
     /// Creates an empty outline for a compressed file, which may turn out shorter than
-    /// [`Outline::bytes`]. If `has_field_expiry` is `false`, hash fields are written without their
-    /// TTLs, which the base of an AOF can leave to later commands.
+    /// [`Outline::bytes`].
+    ///
+    /// If `has_field_expiry` is `false`, hash fields are written without their TTLs. This suits the
+    /// snapshot at the start of an append-only file, because later commands in that file can set
+    /// the TTLs.
     pub fn of_file(format: Format, has_field_expiry: bool) -> Self {
         let mut outline = Outline { is_compressed: true, ..Outline::new(format) };
         outline.body.out.has_field_expiry = has_field_expiry;
@@ -390,8 +393,9 @@ const NODE_BYTES: usize = 4096;
 
 const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
-/// Returns the oldest stream encoding (1 to 3) from which a server can derive all of the stream's
-/// state, as far as `format` allows.
+/// Returns the oldest stream encoding (1 to 3) that loses none of the stream's state. Older
+/// encodings omit some fields, which is harmless if the loading server would derive the same
+/// values. If `format` does not support the required encoding, this returns an older one.
 fn version_for(stream: &Stream, format: Format) -> u8 {
     let length = stream.len() as u64;
     // If active times are not written, a server takes a consumer's seen time as its active time.

@@ -20,8 +20,8 @@ pub struct Limits {
     /// The maximum size of a source in bytes. This limit is needed because the compiler cannot be
     /// interrupted.
     pub source_bytes: usize,
-    /// The maximum number of steps in the compiler's quadratic parts. Each step takes less than a
-    /// nanosecond.
+    /// The maximum estimated work of compiling a source, in steps of less than a nanosecond. Only
+    /// the parts of the compiler that take quadratic time are counted (see `source.rs`).
     pub compiler_steps: usize,
     /// The maximum size of a reply in bytes.
     pub reply_bytes: usize,

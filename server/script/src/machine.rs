@@ -146,12 +146,13 @@ impl Machine {
             }
             Err(other) => Err(other),
         };
-        // Charge for the compilation after caching, so that the function is kept even if this run
-        // is out of time.
+        // Charge for the compilation only after the function is cached. Charging may abort this run
+        // for exceeding its time, and the next run then does not have to compile again.
         self.meter.spend(&self.lua, source.len())?;
         result
     }
 
+    /// Runs a compiled script or function, and converts its result or error to a reply.
     pub(crate) fn run(
         &self,
         function: &Function,

@@ -1,10 +1,11 @@
 //! Enforces the time and memory limits of a running script, and collects its garbage.
 //!
 //! A single instruction can be slow: concatenating two 100 MB strings copies and hashes them. The
-//! more memory a script uses, the fewer instructions therefore run between two checks.
+//! limits are therefore checked more often when a script uses more memory.
 //!
-//! Lua's automatic collector is stopped, and collections run only from this module. This ensures
-//! that no finalizer runs in a place where its error would jump across Rust frames.
+//! Lua's automatic collector is stopped, and collections run only from this module. A collection
+//! runs finalizers, and Lua raises their errors with `longjmp`. An automatic collection could start
+//! anywhere, so such an error could jump across Rust frames.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,6 +83,7 @@ impl Readings {
         mlua::Error::runtime("aborted")
     }
 
+    /// Schedules the next collection, at the latest for when half of the remaining memory is used.
     fn plan_collection(&mut self, used_bytes: usize) {
         self.collect_at_bytes =
             next_collection(used_bytes).min(used_bytes.midpoint(self.most_bytes));
@@ -237,8 +239,8 @@ impl Meter {
 }
 
 /// Lets Rust code allocate without a limit until the next [`Meter::check`]. That code must call
-/// [`Meter::spend`] instead. Without a memory limit, mlua does not need a protected call for each
-/// string and table.
+/// [`Meter::spend`] regularly to check the memory itself. This is faster, because with a memory
+/// limit mlua makes a protected call for each string and table that it creates.
 pub(crate) fn lift_memory_limit(lua: &Lua) -> Result<()> {
     lua.set_memory_limit(0).map(drop)
 }
@@ -263,9 +265,10 @@ fn next_collection(used_bytes: usize) -> usize {
 // machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
 // slower than CPU time, so it is used to decide when to read the CPU time.
 //
-// The time before the first reading may have been spent in one slow instruction or waiting for a
-// CPU. At most one millisecond of it counts toward the limit, but all of it is reported to the
-// server for pacing.
+// Only the wall time is known for the period before the first reading. The thread may have spent
+// that period in one slow instruction, or just waiting for a CPU. At most one millisecond of it
+// therefore counts toward the limit. All of it is reported to the server, which uses it to pace its
+// work.
 
 /// A transaction that finishes within this time never reads the CPU clock.
 const SHORT: Duration = Duration::from_millis(1);

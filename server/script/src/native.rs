@@ -123,7 +123,8 @@ impl<'a> Native<'a> {
     ) -> Result<Value> {
         if strings.len() <= FEW_STRINGS && strings.clone().all(|it| it.len() < BYTES_PER_STEP) {
             self.spend(strings.len())?;
-            // mlua passes a `&str` straight to Lua, but creates a reference first for other bytes.
+            // Prefer `&str`, because it is faster. mlua pushes it directly onto Lua's stack,
+            // whereas for other bytes it first creates a reference to a Lua string.
             let values = strings.map(|bytes| match str::from_utf8(bytes) {
                 Ok(text) => Either::Left(text),
                 Err(_) => Either::Right(LuaString::wrap(bytes)),

@@ -35,6 +35,7 @@ impl Kind {
     }
 }
 
+/// Fails if the source is too large, or if compiling it could exceed the limit of compiler steps.
 pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
     if source.len() > limits.source_bytes {
         return Err(Limit::Source);

@@ -214,6 +214,7 @@ impl<'a> Load<'a> {
         }
     }
 
+    /// Handles a readiness event: completes a pending connect, or sends and receives what it can.
     fn serve(&mut self, index: usize, writable: bool) {
         let lane = &mut self.lanes[index];
         if !lane.connected {

@@ -17,8 +17,9 @@ pub(super) const SCRIPT_SHA: &str = "644e68fbfbe2f6c28d6a8b0c7f771e02d16d0a2f";
 /// The encoded command `WAITAOF 1 1 0`.
 pub(super) const WAITAOF: &[u8] = b"*4\r\n$7\r\nWAITAOF\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n0\r\n";
 
-/// A placeholder for the bytes of the key, at which a request is split into a template. No other
-/// part of a request contains this byte.
+/// A placeholder for each byte of the key. A request is encoded with this placeholder and then
+/// split at it, which yields the parts of a template. No other part of a request contains this
+/// byte.
 const KEY_BYTE: u8 = 0;
 
 /// The expected form of one line of a reply.

@@ -185,9 +185,11 @@ impl Random {
 /// Samples the Zipf distribution by Hörmann and Derflinger's rejection-inversion method, which
 /// needs no table.
 ///
-/// The curve x^-alpha is convex, so the area under it from k - 0.5 to k + 0.5 is at least k^-alpha.
-/// Each draw picks a point in the total area. The draw yields rank k if the point falls in the last
-/// k^-alpha of that rank's strip, and is repeated otherwise, which is rare.
+/// Rank k must be drawn with a probability proportional to k^-alpha. It is assigned the strip under
+/// the curve x^-alpha from k - 0.5 to k + 0.5. The curve is convex, so the strip's area is at least
+/// k^-alpha. Each draw picks a random point in the total area of all strips. The point is accepted
+/// if it lies in the last part of its strip, whose area is exactly k^-alpha. Otherwise the draw is
+/// repeated, which is rare.
 #[derive(Clone, Debug)]
 struct Zipf {
     alpha: f64,

@@ -73,8 +73,8 @@ pub struct AccessArgs {
         )
     )]
     pub tls_ca: Option<PathBuf>,
-    /// Name to expect in the servers' certificates, if they contain neither the given host name nor
-    /// the servers' addresses
+    /// Name to expect in the servers' certificates. Needed if a certificate contains neither the
+    /// host name that you specified nor the server's IP address
     #[cfg_attr(
         feature = "cli",
         arg(
@@ -327,9 +327,11 @@ fn name_of(address: SocketAddr, given: &Option<ServerName<'static>>) -> ServerNa
     given.clone().unwrap_or_else(|| ServerName::IpAddress(address.ip().into()))
 }
 
-/// Reads this client's certificate and private key, and also returns the most likely reason for a
-/// server to reject the certificate. A flawed certificate is still presented, because other servers
-/// accept more than this project's do.
+/// Reads this client's certificate and private key. Also returns the most likely reason why a
+/// server might reject the certificate, for use in error messages.
+///
+/// A flawed certificate is still presented. The peer may be another product, such as Redis, which
+/// accepts more certificates than this store does.
 fn identity(path: &Path) -> Result<(SingleCertAndKey, String), FileError> {
     let file = PkiFile::read(path)?;
     let own = pki::identity(&file, &file, Usage::Client)?;
@@ -475,6 +477,7 @@ impl User {
         Ok(User { doubt, ..user })
     }
 
+    /// Parses a line of the login file, keeping each plausible interpretation of the password.
     fn of_line(line: &str) -> Option<Self> {
         let (name, password) = line.split_once(':')?;
         let mut user = User::new(name, password);

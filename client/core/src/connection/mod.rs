@@ -43,8 +43,8 @@ const READ_BYTES: usize = 4096;
 /// have closed it, in which case a write would needlessly end with an unknown outcome.
 const CHECK_AFTER_IDLE: Duration = Duration::from_millis(20);
 
-/// A probe request that every port supports, but that a password-protected port rejects before
-/// login.
+/// A harmless request that tests whether a port grants access. Every port supports it, but a
+/// password-protected port rejects it before login.
 pub(crate) const ANYTHING: &[u8] = b"version\r\n";
 
 /// The minimum timeout for the reply to a login. A server takes half a second to reject a wrong
@@ -91,6 +91,8 @@ impl Connection {
         }
     }
 
+    /// Connects and logs in. If the port denies access to a client without a login, this connects
+    /// again with the fallback settings, if there are any.
     async fn enter(address: SocketAddr, wait: Duration, access: &Access) -> io::Result<Self> {
         let mut connection = Self::dial(address, wait, access).await?;
         let until = Instant::now() + wait.max(LOGIN_WAIT);
@@ -153,8 +155,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Connection { stream, input, used_at: Instant::now(), line_bytes: MAX_REPLY_LINE_BYTES }
     }
 
-    /// Logs in if the port requires it. A port without passwords would store the login as an item,
-    /// which would put the password into the log and backups of every server.
+    /// Logs in if the port requires it. A memcached login has the form of a `set` command. A port
+    /// without passwords would store it as an item, which would put the password into the log and
+    /// backups of every server.
     async fn log_in(&mut self, access: &Access, until: Instant) -> io::Result<()> {
         match self.refusal(until).await? {
             None => return Ok(()),

@@ -21,8 +21,9 @@ pub(crate) const TOKEN_BYTES: usize = 64;
 /// The prefix of the error message used for an `ERROR` reply.
 pub(crate) const UNKNOWN_COMMAND: &str = "the server does not know this command: ERROR";
 
-/// A transaction with no conditions or commands, used as a probe. It is harmless even if the server
-/// does not know `txn` and therefore parses the data block as another command.
+/// A transaction with no conditions or commands, which tests whether a server supports
+/// transactions. It is harmless even if the server does not know `txn` and therefore parses the
+/// data block as another command.
 pub(crate) const EMPTY_TRANSACTION: &[u8] = b"txn 4\r\n\x02\0\0\0\r\n";
 
 /// One line of a reply, without its line ending.

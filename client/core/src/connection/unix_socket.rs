@@ -19,9 +19,10 @@ pub const ADDRESS: SocketAddr = Tried::UNIX_SOCKET;
 pub(crate) const ADVICE: &str = "check that a node is running with this path as its --unix-socket, and that its \
      --unix-mask gives this user access";
 
-/// Connects without waiting and returns a non-blocking stream. The stream is wrapped in
-/// `TcpStream`, which only reads, writes and polls its descriptor, so that the same code handles
-/// both kinds of socket.
+/// Connects to the Unix socket without waiting, and returns a non-blocking stream.
+///
+/// The descriptor is wrapped in a `TcpStream`, so that the same code handles both kinds of socket.
+/// This works because that code only reads, writes and polls the descriptor.
 pub(crate) fn connect(path: &Path) -> io::Result<TcpStream> {
     match mio::net::UnixStream::connect(path) {
         Ok(stream) => Ok(OwnedFd::from(stream).into()),

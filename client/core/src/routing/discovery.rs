@@ -78,6 +78,7 @@ impl Discovery {
         });
     }
 
+    /// Performs one lookup and records its result. The first usable reply wins.
     async fn ask(&self, wait: Duration, deadline: Option<Instant>) {
         let asked = self.known().begin(Instant::now());
         let addresses: Vec<_> = asked.iter().map(|(address, _)| *address).collect();

@@ -18,11 +18,11 @@ use crate::error::Tried;
 /// The result recorded for a node that knows no leader.
 pub(crate) const NO_LEADER: &str = "knows no leader";
 
-/// How long a server is tried last after it fails. The load balancers that list it may not have
-/// noticed the failure yet.
+/// After a server fails, it is moved to the end of the list for this long. The load balancers may
+/// not have noticed the failure yet and may still list the server first.
 const SHUN_SERVER: Duration = Duration::from_secs(1);
 
-/// How long a load balancer is asked last after it fails. An unresponsive load balancer would
+/// After a load balancer fails, it is asked last for this long. An unresponsive load balancer would
 /// otherwise delay every lookup.
 const SHUN_SOURCE: Duration = Duration::from_secs(10);
 
@@ -107,8 +107,10 @@ impl KnownServers {
         self.said.iter().any(|tried| tried.said == NO_LEADER)
     }
 
-    /// Returns whether the current result is fresh enough for a caller that started waiting after
-    /// `seen` lookups.
+    /// Returns whether the caller can use the result of the last lookup instead of starting
+    /// another. `seen` is the number of lookups that had completed when the caller started waiting.
+    /// The result is usable if a lookup has completed since then, or if the last one is very
+    /// recent.
     pub(crate) fn stands(&self, seen: u64, now: Instant) -> bool {
         self.lookups != seen || self.ended.is_some_and(|ended| now < ended + MIN_RESULT_LIFETIME)
     }
@@ -169,8 +171,9 @@ impl KnownServers {
         &self.said
     }
 
-    /// Completes a lookup of the addresses `asked`, in which `by` replied with `servers`. A server
-    /// that knows no leader replies with an empty list and then becomes the first choice itself.
+    /// Completes a successful lookup. `asked` lists the addresses in the order in which they were
+    /// asked, and `by` is the one that replied with `servers`. A server that knows no leader
+    /// replies with an empty list and then becomes the first choice itself.
     pub(crate) fn named(
         &mut self,
         asked: &[(SocketAddr, NodeKind)],
@@ -230,8 +233,11 @@ impl KnownServers {
     }
 
     /// Returns whether a connection to `server` should be replaced by a connection to another
-    /// server. The connection was opened after `seen` lookups, and `first` says whether `server`
-    /// was the first choice at that time.
+    /// server. `seen` is the number of lookups that had completed when the connection was opened,
+    /// and `first` says whether `server` was the first choice at that time.
+    ///
+    /// The connection is replaced if a newer list omits `server`, or if `server` was only a
+    /// fallback and still is not first. It is kept if the new first choice has failed recently.
     pub(crate) fn is_better(
         &self,
         server: SocketAddr,

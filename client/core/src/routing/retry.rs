@@ -13,8 +13,9 @@ use crate::error::{ADVICE_ACCESS, ADVICE_PASSWORD, Error, Tried, WRONG_PASSWORD,
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 const MAX_WAIT: Duration = Duration::from_millis(200);
 
-/// A request is not retried if less than this much time remains. A reply that misses the deadline
-/// would turn a write that was definitely not executed into one with an unknown outcome.
+/// A request is not retried if less than this much time remains. So far, the caller may know that
+/// its write was not executed. If the reply to one more attempt missed the deadline, the outcome
+/// would become unknown.
 const MIN_TIME_FOR_RETRY: Duration = Duration::from_millis(50);
 
 /// How long to keep retrying if every address refuses the connection and none has ever replied.
@@ -32,8 +33,8 @@ pub(crate) struct Attempts {
     only_refused: bool,
     /// Whether a server replied but did not execute the request.
     was_answered: bool,
-    /// For pipelined requests that each have their own deadline, the time allowed from one reply to
-    /// the next.
+    /// The time allowed from one reply to the next. It is set only if each pipelined request has
+    /// its own deadline.
     each: Option<Duration>,
     /// The number of attempts that timed out.
     pub(crate) timeouts: u32,

@@ -159,6 +159,7 @@ impl Router {
         self.run_within(calls, attempts).await
     }
 
+    /// Retries the requests until each has a result or no further attempt is possible.
     async fn run_within(
         &mut self,
         mut calls: Vec<Call>,
@@ -243,8 +244,8 @@ impl Router {
         }
     }
 
-    /// Opens a session if one is needed and the server supports sessions. An error leaves no doubt
-    /// about the writes, because they have not been sent yet.
+    /// Opens a session if one is needed and the server supports sessions. If this fails, the writes
+    /// have not been sent yet, so this attempt definitely did not execute them.
     async fn open_session(
         &mut self,
         held: &mut Held,
@@ -270,10 +271,10 @@ impl Router {
         Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
-    /// Probes whether the server supports transactions before the first one is sent on a
-    /// connection. A server without support would parse the keys and values in the data block as
-    /// commands. If the server rejects the probe, the transactions among `calls` fail with its
-    /// error.
+    /// Checks whether the server supports transactions by sending it an empty one. This happens
+    /// before the first real transaction on a connection, because a server without support would
+    /// parse the keys and values in the data block as commands. If the server rejects the empty
+    /// transaction, the transactions among `calls` fail with the same error.
     async fn check_transactions(
         &mut self,
         held: &mut Held,
@@ -307,6 +308,7 @@ impl Router {
         Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
+    /// Returns the deadline of the next attempt. The attempt timeout doubles after each timeout.
     fn until(&self, attempts: &Attempts) -> Instant {
         let limit =
             self.options.attempt_timeout.saturating_mul(2_u32.saturating_pow(attempts.timeouts));

@@ -24,8 +24,8 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct WriteSession {
     started: Instant,
     session: Session<()>,
-    /// A server that does not support sessions or has no capacity for another, and the time at
-    /// which it reported this.
+    /// The server that last declined to open a session, and the time at which it did so. Such a
+    /// server either does not support sessions or has no capacity for another.
     without: Option<(SocketAddr, Instant)>,
 }
 
@@ -88,8 +88,8 @@ impl WriteSession {
 #[derive(Debug)]
 pub struct Call {
     bytes: Vec<u8>,
-    /// The offset at which the token with the write's ids, including its leading space, is or would
-    /// be inserted.
+    /// The offset in `bytes` of the end of the command's arguments. The token that carries the
+    /// write's ids is inserted here, starting with a space.
     token_at: usize,
     token_bytes: usize,
     is_write: bool,

@@ -85,8 +85,8 @@ pub(super) async fn run(
     };
     drop(listener);
     if is_interrupted && code == by_signal(Signal::SIGINT as i32) {
-        // After Ctrl-C, bash continues its script unless this process was actually terminated by
-        // the signal.
+        // After Ctrl-C, bash aborts its script only if this process was terminated by SIGINT. An
+        // exit status is not enough, so raise the signal.
         let _ = nix::sys::signal::raise(Signal::SIGINT);
     }
     Ok(code)
@@ -132,8 +132,8 @@ impl Supervisor {
         Ok(Supervisor { process, orders: Some(orders), reports })
     }
 
-    /// Sends an order. Errors are ignored, because a dead supervisor is detected when its report
-    /// pipe closes.
+    /// Sends a message to the supervisor. Errors are ignored, because a dead supervisor is detected
+    /// when its report pipe closes.
     fn tell(&mut self, order: &Order) {
         if let Some(orders) = &mut self.orders {
             let _ = orders.write_all(&supervisor::message_line(order));
@@ -192,8 +192,9 @@ impl Holder<'_, '_> {
     /// the command's status. Returns `None` if the supervisor died or did not terminate the
     /// processes in time.
     async fn follow(&mut self, lock: &mut Lock, supervisor: &mut Supervisor) -> Option<ExitStatus> {
-        // The command has not started yet, so it missed these signals even if they came from the
-        // terminal. It starts once the supervisor gets the first deadline.
+        // Forward the signals that are already pending. The command has not started yet, so it
+        // missed even those that came from the terminal. The supervisor starts the command when it
+        // receives the first deadline, which is sent next.
         while let Some(received) = self.listener.signals.take() {
             self.is_interrupted |= received.is_ctrl_c();
             supervisor.tell(&Order::Signal(Received { is_typed: false, ..received }));

@@ -17,9 +17,9 @@ use tokio::signal::unix::SignalKind;
 
 const PASSED_ON: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
-/// Signals that get their default action even if the caller ignores them, as with `timeout`. A
-/// shell script ignores the first two for every `command &`, and waiting for children is impossible
-/// while the third is ignored.
+/// Signals that get their default action even if the parent process ignored them, as with
+/// `timeout`. A shell script ignores SIGINT and SIGQUIT for every `command &`. Ignoring SIGCHLD
+/// would make it impossible to wait for children.
 const NEVER_IGNORED: [Signal; 3] = [SIGINT, SIGQUIT, SIGCHLD];
 
 /// A received signal.

@@ -1,12 +1,13 @@
 //! The supervisor process, which sits between `client lock` and its command. It uses no network and
 //! prints nothing, so nothing can block it from meeting the lock's deadline.
 //!
-//! | event | effect on the supervised processes |
-//! | --- | --- |
-//! | the client closes its pipe (the lock is lost, or the client died) | terminated |
-//! | the deadline is near (the client is stopped, or cannot renew the lock) | terminated |
-//! | the command is killed by a signal, or exits after one that asks it to | terminated |
-//! | the command exits by itself | they keep the lock until they exit, as with `flock` |
+//! The supervisor terminates the command and all of its descendants in these cases:
+//!
+//! - The client closes its pipe, because the lock is lost or the client has died.
+//! - The deadline is near, because the client is stopped or cannot renew the lock.
+//! - The command is killed by a signal, or exits after a signal has asked it to exit.
+//!
+//! If the command exits by itself, its descendants keep the lock until they exit, as with `flock`.
 //!
 //! To terminate the processes, the supervisor sends SIGTERM, followed by SIGKILL after the grace
 //! period or at the deadline, whichever comes first.
@@ -121,6 +122,8 @@ impl Supervisor {
         })
     }
 
+    /// Starts the command when the first deadline arrives, and enforces the deadlines. Returns the
+    /// command's status once no process needs the lock any longer.
     fn run(&mut self, leave_running: bool) -> io::Result<ExitStatus> {
         let mut is_overdue = false;
         loop {
@@ -166,7 +169,7 @@ impl Supervisor {
         }
     }
 
-    /// Processes all pending orders and signals.
+    /// Processes all pending signals and all pending messages from the client.
     fn listen(&mut self) -> io::Result<()> {
         match self.orders.as_mut().map(|orders| orders.read_to_end(&mut self.unread)) {
             Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => {}
@@ -202,8 +205,10 @@ impl Supervisor {
         let command = pid_of(&self.command);
         if let Some(status) = self.status {
             if asks_to_end && self.kill_at.is_none() {
-                // Report the work as interrupted, unless the command just exited in response to the
-                // same key press.
+                // The command has exited, and this signal interrupts the processes that it left
+                // behind. Replace its successful status with the signal. Keep the status if the
+                // signal is a key press and the command has only just exited, because the command
+                // then handled that key press itself.
                 if status.success() && !(is_typed && self.report_at.is_some()) {
                     self.status = Some(ExitStatus::from_raw(number));
                 }
@@ -282,7 +287,7 @@ impl Supervisor {
         }
     }
 
-    /// Sleeps until `time` or until an order or signal arrives.
+    /// Sleeps until `time`, or until a signal or a message from the client arrives.
     fn sleep_until(&self, time: Option<Duration>) {
         let left = time.map_or(MAX_SLEEP, |time| time.saturating_sub(now()).min(MAX_SLEEP));
         let files = [Some(self.signals.as_fd()), self.orders.as_ref().map(AsFd::as_fd)];

@@ -73,8 +73,9 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Returns the live processes with parents first, so that a script is signaled before it can
-    /// see its child exit and carry on.
+    /// Returns the live processes, with each parent before its children. A shell script is
+    /// therefore signaled before its child. Otherwise it might see the child exit and start its
+    /// next command.
     pub(super) fn living(&self) -> Vec<Process> {
         self.search().into_iter().filter(|process| process.is_alive).collect()
     }
@@ -85,8 +86,8 @@ impl Tree {
         let mut found = self.search();
         for process in &found {
             let _ = kill(process.pid, Signal::SIGKILL);
-            // Also signal the group, because a fork cannot escape that. Group ids 0 and 1 have
-            // special meanings to the kernel.
+            // Also signal the process group, which includes any child that was forked after the
+            // scan. Skip group ids 0 and 1, which have special meanings to the kernel.
             if process.group != self.shared_group && process.group.as_raw() > 1 {
                 let _ = killpg(process.group, Signal::SIGKILL);
             }
@@ -95,6 +96,7 @@ impl Tree {
         found
     }
 
+    /// Finds this process's descendants in `/proc`, with each parent before its children.
     fn search(&self) -> Vec<Process> {
         let mut children = BTreeMap::<Pid, Vec<Process>>::new();
         let folders = fs::read_dir("/proc").into_iter().flatten().flatten();

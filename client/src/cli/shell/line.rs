@@ -103,8 +103,9 @@ pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
     has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
-/// Returns whether the arguments of a `set` consist only of Redis options after the value. A
-/// numeric expiry option counts even after a value of several words.
+/// Returns whether a `set` command has Redis options after its value, as in `set k v NX`. Normally,
+/// all arguments after the one-word value must be such options. An expiry option with a number is
+/// also recognized after a longer value, as in `set k a b EX 60`.
 pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
     let is_any = |word: &[u8], names: &str| {
         names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))

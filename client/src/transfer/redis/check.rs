@@ -19,7 +19,8 @@ use crate::transfer::evictions::MemoryStats;
 use crate::transfer::spool::{MEMORY_BYTES, check_room};
 use crate::transfer::whole::{Whole, Wholes};
 
-/// The commands that only operators and replicas use, or that clients expect may be refused.
+/// Commands that applications seldom depend on, so their absence is only a note and not a problem.
+/// Either only operators and replicas use them, or clients already cope with a refusal.
 const OF_OPERATORS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
     client|unpause cluster command commandlog config debug failover \
     lastsave latency lolwut memory module monitor psync replconf replicaof save script|kill \
@@ -68,7 +69,9 @@ impl Survey {
         // A large sorted set stores each member in two indexes.
         let stored_bytes = *bytes << u8::from(is_of(ItemType::SortedSet));
         self.bytes += item_bytes(item.key.len() + stored_bytes, true);
-        // Use half the threshold, because a spool holds more than just the elements' bytes.
+        // An item that outgrows a spool's memory buffer needs a temporary file. Use half the
+        // buffer's size as the threshold, because the encoded item is larger than its elements'
+        // bytes.
         if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
             self.spooled_bytes = self.spooled_bytes.max(*bytes);
         }

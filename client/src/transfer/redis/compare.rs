@@ -85,6 +85,8 @@ impl Comparer<'_> {
         Ok(comparison)
     }
 
+    /// Describes how the cluster's item differs from the Redis item, if it does. Keys and hash
+    /// fields that are about to expire may be missing.
     fn difference(&self, wanted: &Whole, seen: FoundItem) -> Option<&'static str> {
         let here = self.expiry_here;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;

@@ -97,6 +97,8 @@ impl Sweeper {
         copied.and_then(|report| ended.map(|()| report))
     }
 
+    /// Finds the keys of one database that were not copied, reports them, and removes them if the
+    /// user asked for that.
     async fn sweep(
         &mut self,
         items: Items<'_>,
@@ -139,8 +141,8 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Returns each key's cas token, or `None` if the item is gone or is a lock of `client lock`,
-    /// which a flush would not remove either.
+    /// Returns each key's cas token, or `None` if the key must be skipped. A key is skipped if its
+    /// item is gone or is a lock of `client lock`. A flush would not remove a lock either.
     async fn tokens(
         &self,
         items: Items<'_>,

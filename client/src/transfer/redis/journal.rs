@@ -1,7 +1,9 @@
-//! The journal in which the cluster records the copies made into each of its databases.
+//! A journal of the copies from Redis into the cluster. It is stored in the cluster as one JSON
+//! *note* per database.
 //!
-//! Cas tokens only increase, so the range of tokens between the start and end of a copy
-//! distinguishes its items from those that other clients wrote before or after it.
+//! Every write gives its item a cas token that is larger than all earlier tokens. The journal
+//! records the next token at the start and at the end of each copy. An item whose token lies in
+//! that range was written during the copy.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +25,13 @@ struct Note {
     source: String,
     /// Whether the last copy succeeded.
     is_whole: bool,
-    /// The token range of each copy that may have left keys behind: its first token and the first
-    /// token after it.
+    /// The range of cas tokens of each copy that may have left keys behind. The start is inclusive
+    /// and the end is exclusive. The end is `None` if the copy is still running or was killed.
     copies: Vec<(u64, Option<u64>)>,
 }
 
-/// The journal's notes during a copy. It is empty for a cluster older than format 5 and for a user
-/// who is restricted to a prefix.
+/// The notes of the databases that are being copied. The journal is empty if the cluster's data
+/// format is older than 5, or if the user is restricted to a prefix.
 #[derive(Default, Debug)]
 pub(super) struct Journal {
     notes: BTreeMap<u8, Note>,
@@ -37,8 +39,9 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Records the start of a copy. Items from a completed copy of a different source are
-    /// considered intentional rather than stale.
+    /// Records the start of a copy. If the previous copy completed and had a different source, it
+    /// is dropped from the journal. Its items are then considered intentional and are not reported
+    /// as stale.
     pub(super) async fn begin(
         to: &Cluster,
         source: &str,

@@ -169,7 +169,7 @@ impl Link {
         .await
     }
 
-    /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `most_bytes`.
+    /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `max_bytes`.
     pub(super) async fn receive(&mut self, most_bytes: usize) -> Result<Reply, SourceError> {
         let mut room = Some(most_bytes.saturating_add(PART_OVERHEAD_BYTES));
         let reply = within(REPLY_WAIT, self.read(&mut room, 0)).await?;
@@ -201,8 +201,8 @@ impl Link {
         Ok(if let [_, Reply::Bytes(value)] = &pair[..] { Some(printable(value)) } else { None })
     }
 
-    /// Reads a reply or a nested part of one. `room` is the remaining byte budget, and becomes
-    /// `None` once it is exceeded.
+    /// Reads a reply or a nested part of one. `budget` is the number of bytes that may still be
+    /// kept, and becomes `None` once it is exceeded.
     async fn read(&mut self, room: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
         let line = self.line().await?;
         let (code, rest) = line.split_first().ok_or_else(garbage)?;

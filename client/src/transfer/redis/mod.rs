@@ -154,9 +154,11 @@ impl Source {
         Ok(forecast)
     }
 
-    /// Returns the reason, if any, why the copy is incomplete or outdated even though all listed
-    /// keys were copied. If `keep` is set, the cluster's items take precedence and are therefore
-    /// not compared.
+    /// Checks a copy in which all listed keys were copied. Returns a message if the copy is
+    /// nevertheless outdated, because clients wrote during it, or incomplete, because the user
+    /// cannot list all keys.
+    ///
+    /// If `keep` is set, the cluster's items take precedence and are therefore not compared.
     async fn flaw_of_copy(
         self,
         cluster: &Cluster,

@@ -1,8 +1,9 @@
 //! Reads a Redis item page by page, so that a huge item does not block the server.
 //!
-//! Redis has no token that reveals a change, and `WATCH` misses changes to consumer groups. An item
-//! that takes several requests is therefore read repeatedly until two passes agree, apart from
-//! fields that expired in between.
+//! The item may change between two pages. Redis has no cas token that would reveal this, and
+//! `WATCH` misses changes to consumer groups. An item that takes several requests is therefore read
+//! repeatedly, until two complete passes give the same contents. Fields that expired in between are
+//! ignored.
 
 use base::os::time::unix_ms;
 use client_core::error::Error;
@@ -19,11 +20,11 @@ use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
 use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES};
 
-/// The number of elements per request in each successive pass. It grows because an item that fits
-/// in one page cannot change between pages.
+/// The number of elements per request in each successive pass. Later passes use larger pages,
+/// because an item is less likely to change during fewer requests.
 const PASSES: [usize; 4] = [512, 512, 16 * 512, 128 * 512];
 
-/// The maximum size of a page that cannot be made any smaller. `HSCAN` and `SSCAN` may return
+/// The maximum size of the reply to a request for a single element. `HSCAN` and `SSCAN` may return
 /// several maximum-size elements even when asked for one.
 const MAX_LEAST_PAGE_BYTES: usize = 16 * MAX_PAGE_BYTES;
 
@@ -104,7 +105,8 @@ struct Pass<'p, 'a> {
 }
 
 impl Pages<'_> {
-    /// Receives the reply to the already sent request for the item's [only page](only_page).
+    /// Receives an item that fits in a [single page](only_page). The caller has already sent the
+    /// command `name`.
     pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
         let is_string = self.item_type == ItemType::String;
         let most_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
@@ -265,8 +267,9 @@ impl<'p, 'a> Pass<'p, 'a> {
         Ok(())
     }
 
-    /// Reads a stream. The first request returns all of a small stream, or the start of each list
-    /// in a large one.
+    /// Reads a stream. The first request returns all of a small stream. For a large one, it returns
+    /// only the first entries and each group's first pending entries, and further requests fetch
+    /// the rest.
     async fn stream(&mut self) -> Result<(), Stop> {
         let count = self.count.to_string();
         let info = self.ask("XINFO STREAM", &[b"FULL", b"COUNT", count.as_bytes()]).await?;

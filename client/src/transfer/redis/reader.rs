@@ -104,8 +104,9 @@ impl Reader {
         };
         info.check_current()?;
         let may_expire = info.is_at_least("redis", [7, 4]) || info.is_at_least("valkey", [9, 0]);
-        // Always scan at least one database. A server that lists none may not be a data server at
-        // all, and then refuses `SCAN`.
+        // Always scan at least one database. If `INFO` lists none, the server may be empty, or it
+        // may not store data at all, like a Sentinel. In the second case it refuses `SCAN`, so the
+        // user gets an error.
         let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
         let mut keys = 0_u64;
         let mut left = Left::default();
@@ -256,6 +257,8 @@ impl Reader {
         Ok(fitting)
     }
 
+    /// Reads and sends a group of items. Small items are pipelined, and large ones are read in
+    /// pages.
     async fn copy_group(
         &mut self,
         group: Vec<Wanted>,

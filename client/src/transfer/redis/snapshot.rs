@@ -81,7 +81,7 @@ impl RdbFile {
         sweeper.end(to, copied).await
     }
 
-    /// Reports what a copy of the file would run into, like
+    /// Reports the problems that a copy of the file would have, like
     /// [`Source::check`](super::Source::check).
     ///
     /// # Errors

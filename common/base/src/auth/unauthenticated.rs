@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep_until};
 pub struct PendingAuth(Arc<AtomicBool>);
 
 impl PendingAuth {
-    /// Sets whether the peer is waiting for this process. While it is, the connection does not time
-    /// out.
+    /// Sets whether the peer is waiting for a reply from this process. The delay is then not the
+    /// peer's fault, so the connection does not time out.
     pub fn set_waiting(&self, is_waiting: bool) {
         self.0.store(is_waiting, Ordering::Relaxed);
     }

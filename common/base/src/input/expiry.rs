@@ -15,8 +15,8 @@ pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
 /// September 2001.
 pub const FIRST_UNIX_TIME: i64 = 1_000_000_000;
 
-/// The threshold from which a Unix time is probably in milliseconds. It is after the year 5000 in
-/// seconds, but in 1973 in milliseconds.
+/// The threshold from which a Unix time is probably in milliseconds. Read as seconds, this number
+/// is after the year 5000. Read as milliseconds, it is in 1973.
 const FIRST_IN_MILLISECONDS: i64 = 100_000_000_000;
 
 /// The help text for every argument of type [`Expiry`].

@@ -85,8 +85,8 @@ impl Encoding {
     /// The number of bytes that [`of`](Self::of) looks at.
     const TELLING_BYTES: usize = 4;
 
-    /// Detects the encoding from a byte order mark, or from the zero bytes in two leading Latin
-    /// characters.
+    /// Detects the encoding from a byte order mark. Without one, UTF-16 is recognized if the text
+    /// starts with two Latin characters, because each of them includes a zero byte.
     fn of(beginning: &[u8]) -> Self {
         match beginning {
             [0xff, 0xfe, 0, 0, ..] => Encoding::Utf32(u32::from_le_bytes),
@@ -126,9 +126,11 @@ impl Encoding {
     }
 }
 
-/// Reads lines incrementally, normalizing them like [`decode`], with two differences. Lines have a
-/// length limit. And to keep values intact, a lone carriage return ends a line only if the text
-/// starts with such line endings.
+/// Reads lines incrementally and normalizes them like [`decode`], with two differences:
+///
+/// - Lines have a length limit.
+/// - A carriage return without a line feed ends a line only if the first lines of the text end that
+///   way. Otherwise it may be part of a value, and is kept.
 pub struct Lines<R> {
     input: R,
     max_bytes: usize,

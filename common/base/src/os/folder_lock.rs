@@ -120,8 +120,8 @@ impl FolderLock {
     }
 }
 
-/// Opens and locks the lock file. This also succeeds if this process already holds the lock for
-/// life through another descriptor.
+/// Opens and locks the lock file. This also succeeds if this process already holds the lock through
+/// `lock_for_life` or a `NodeLock`, or inherited it across `exec`.
 fn lock(dir: &Path, is_inherited: bool) -> Result<File, FolderLockError> {
     let path = dir.join(LOCK);
     let failed = |source| FolderLockError::Io { file: path.clone(), source };

@@ -1,8 +1,9 @@
-//! Tracks the sockets that survive a restart: those that this process inherited, and those that it
-//! will pass to its successor.
+//! Tracks the sockets that survive a restart. This process may inherit sockets from its
+//! predecessor, and may pass sockets to its successor.
 //!
-//! Like file descriptors, this state is global to the process. Ports take sockets from this module
-//! and leave sockets in it, and the main program transfers them between processes.
+//! Like file descriptors, this state is global to the process. The code that serves a port takes
+//! its inherited sockets from here, and registers the sockets to pass on. The main program
+//! transfers them between processes.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -69,9 +70,9 @@ pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     shares_ip && one.port() == other.port() && one.port() != 0
 }
 
-/// Takes the inherited listening socket for `address`. Without an exact match, a supervisor's
-/// socket with an overlapping address is used. Other overlapping sockets are closed, because they
-/// would prevent binding.
+/// Takes the inherited listening socket for `address`. If none has exactly that address, this uses
+/// a socket from a supervisor such as systemd whose address overlaps. Other overlapping sockets are
+/// closed, because they would prevent binding.
 #[must_use]
 pub fn take_tcp(address: SocketAddr) -> Option<OwnedFd> {
     let exact = take(|at| at.as_socket() == Some(address));

@@ -1,5 +1,5 @@
 //! Lets commands discover the hosts that run on this machine, regardless of their ports and
-//! directories.
+//! directories. A host is a running `store redis-server` or `store up --foreground`.
 //!
 //! Each host describes itself on an abstract Unix socket, which works even without a writable
 //! directory. Containers that share a network also share these sockets, so the socket's name

@@ -34,8 +34,8 @@ pub fn can_save() -> bool {
 }
 
 /// Records a shutdown request, and keeps its `connection` open until the process exits. Scripts
-/// treat the closed connection as the signal that they may copy the files or start the next
-/// process.
+/// wait for the connection to close before they copy the data files or start the next process, so
+/// it must not close earlier.
 pub fn note(save: FinalSave, connection: Option<OwnedFd>) {
     locked(&REQUESTS).push((save, connection));
 }

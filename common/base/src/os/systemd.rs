@@ -25,8 +25,8 @@ use super::sync::locked;
 /// abstract name.
 pub const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// The environment variable that is set for a program that replaces one whose startup was already
-/// complete.
+/// The environment variable that tells this program that the supervisor already considers startup
+/// complete. It is set when a running node replaces its own program.
 pub const STARTED: &str = "STORE_BEGAN_READY";
 
 /// How much additional startup time to request, and how often to request it.

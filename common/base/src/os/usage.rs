@@ -125,8 +125,8 @@ const V2: Version = Version {
     cache: ["active_file", "inactive_file"],
 };
 
-/// Returns the usage of whichever of this process's cgroup and its ancestors is closest to its
-/// limit, or `None` if none has a limit.
+/// Returns the memory usage of the cgroup that is closest to its limit. The candidates are this
+/// process's cgroup and its ancestors. Returns `None` if none has a limit.
 pub fn cgroup_memory() -> Option<Memory> {
     fullest(own_limits())
 }
@@ -156,8 +156,8 @@ fn limits(own: &str, root: &Path) -> Vec<Memory> {
         let version = if is_v1 { &V1 } else { controllers.is_empty().then_some(&V2)? };
         Some((version, Path::new(path.trim_start_matches('/'))))
     });
-    // Check every ancestor up to the root. A container may see its own cgroup mounted as the root,
-    // even though the path is the host's.
+    // Check every ancestor up to the root. In a container, `path` may be the path on the host,
+    // which does not exist here. The container's own cgroup is then mounted at the root.
     let all = hierarchies.flat_map(|(version, path)| {
         path.ancestors().filter_map(move |it| read(&root.join(version.mount).join(it), version))
     });

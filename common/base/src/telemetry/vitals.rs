@@ -51,8 +51,9 @@ pub struct ClientCertificate {
 }
 
 impl Vitals {
-    /// Returns the free space on a server's disk if it is too little for another log segment. The
-    /// server can still write to its existing segments, so it does not report a trouble yet.
+    /// Returns the free space on a server's disk if it is too little for another log segment. This
+    /// is an early warning: the server can still write to its existing segments, so it does not
+    /// report a disk problem yet.
     pub fn last_disk_bytes(&self) -> Option<u64> {
         self.disk_free_bytes.filter(|free| *free < SEGMENT_BYTES)
     }

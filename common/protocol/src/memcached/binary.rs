@@ -261,8 +261,9 @@ pub struct RequestHead {
 
 impl RequestHead {
     /// Returns whether common clients would mistake an error reply to this request for a miss.
-    /// libmemcached does so for a get that is quiet or returns the key, and it terminates a series
-    /// of quiet gets with a `Noop`.
+    ///
+    /// libmemcached does so for a get that is quiet or that returns the key. A `Noop` is included
+    /// because libmemcached sends one to end a series of quiet gets.
     pub(super) fn hides_errors(&self) -> bool {
         let is_get = self.command == Some(Command::Get);
         (is_get && (self.quiet || self.key.is_some())) || self.command == Some(Command::Noop)

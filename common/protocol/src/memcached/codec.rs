@@ -57,9 +57,9 @@ impl Memcached {
         *out = write_replies(answered.unwrap_or_default(), out);
     }
 
-    /// Returns whether common clients would mistake an error reply to these requests for a miss,
-    /// and expect only items in reply. The first `earlier` requests of the batch have already been
-    /// answered.
+    /// Returns whether the remaining requests of a batch are all reads for which common clients
+    /// would mistake an error reply for a miss. Requests with `noreply` are ignored. The first
+    /// `earlier` requests of the batch have already been answered.
     ///
     /// libmemcached, and the PHP and Python clients built on it, treat an error after a `get` as a
     /// miss. See docs/reference/memcached.md for other clients.
@@ -105,8 +105,9 @@ impl Memcached {
         replies.chunk().starts_with(SERVER_ERROR)
     }
 
-    /// Strips the [`Response::End`] from another node's reply to the first half of a split request,
-    /// which that node answered as a complete request. Returns `None` if the reply is a refusal.
+    /// Strips the [`Response::End`] from a relayed reply to the first half of a split request. The
+    /// other node treated that half as a complete request, but the client's reply continues.
+    /// Returns `None` if the reply is a refusal.
     pub(crate) fn without_end(relayed: &Bytes) -> Option<Bytes> {
         relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
     }

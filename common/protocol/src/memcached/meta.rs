@@ -55,8 +55,8 @@ fn is_known(flags: &[u8], cas: u64) -> bool {
     has(flags, b'C') && token().is_some_and(|token| unsigned(token) == Some(cas))
 }
 
-/// Writes the flags that ask for data. The opaque flag is echoed, `k` returns the key, and `told`
-/// supplies all other values.
+/// Writes the flags that ask for data. The opaque flag is echoed, `k` returns the key, and
+/// `value_of` supplies all other values.
 fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<FlagValue>, out: &mut BytesMut) {
     for word in words(flags) {
         match word[0] {
@@ -192,8 +192,9 @@ pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
     put_number(out, found.item.key.len() + found.item.string().len());
 }
 
-/// Writes the reply to a meta write that does not return an item (for those that do, see
-/// [`write_item`]). `is_new` says whether this write stored `found`.
+/// Writes the reply to a meta write that does not return an item. See [`write_item`] for writes
+/// that do. `found` is the item that the key holds now, and `is_new` says whether this write stored
+/// it.
 pub(super) fn write_outcome<B: AsRef<[u8]>>(
     operation: &Operation<B>,
     flags: &[u8],

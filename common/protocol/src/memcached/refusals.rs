@@ -48,8 +48,8 @@ lines! {
 /// The reply to a value that exceeds the size limit.
 pub(super) const TOO_LARGE: &str = line_of(Refusal::TooLarge);
 
-/// Suffixes by which unknown texts from a newer version are classified, each with the refusal that
-/// it maps to.
+/// Suffixes that classify unknown refusal texts, which a newer version may send. Each suffix is
+/// paired with a known refusal that has the same consequence for the request.
 const ENDS: &[(&str, Refusal)] =
     &[("not executed", Refusal::NoLeader), ("outcome unknown", Refusal::OutcomeUnknown)];
 

@@ -104,8 +104,9 @@ pub(super) fn signed(word: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses an expiry time. Django uses -1 for "expire immediately", and libmemcached sends -1 as
-/// 4294967295, so the last 30 days of the 32-bit range are treated as negative.
+/// Parses an expiry time. Django uses -1 for "expire immediately", but libmemcached sends that as
+/// the unsigned number 4294967295. Numbers within 30 days' worth of seconds below 2^32 are
+/// therefore treated as negative.
 pub(super) fn expiry(word: &[u8]) -> Option<i64> {
     const END: i64 = 1 << 32;
     const BELOW_ZERO: Range<i64> = END - 30 * 24 * 60 * 60..END;

@@ -5,10 +5,10 @@
 //! for an array header, and then either ignores it or hangs. phpredis does not identify itself with
 //! `CLIENT SETINFO`, so any client that has not identified itself gets one of these forms instead:
 //!
-//! | the `QUEUED` replies | the client receives |
-//! | --- | --- |
-//! | have not all been sent | the error in their place, then `EXECABORT`, as from a Redis that is out of memory |
-//! | have all been sent | an array with the error for each command |
+//! - If some `QUEUED` replies have not been sent yet, each of them is replaced by the error, and
+//!   `EXEC` gets `EXECABORT`. This is how Redis replies when it is out of memory.
+//! - If all `QUEUED` replies have been sent, `EXEC` gets an array with one copy of the error for
+//!   each command.
 //!
 //! The first form is preferred, because ioredis does not raise errors that are inside an array.
 

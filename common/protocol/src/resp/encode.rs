@@ -38,8 +38,9 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         }
         Response::Done => {
             if let Request::Replied(reply) = request {
-                // A handler's own reply is carried as raw bytes in every format, so infer its cause
-                // from the text. This is safe because scripts cannot produce such a reply.
+                // A reply that the connection generated itself is already encoded and has no
+                // recorded cause, so infer the cause from its text. The text can be trusted,
+                // because it never comes from a script.
                 if let Some(error) = reply.strip_prefix(b"-")
                     && let Some(cause) = released::cause_of(error.trim_ascii_end())
                 {
@@ -74,7 +75,8 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
 fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
     match released::cause_of(line) {
         Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
-        // Mark the error, or the client's node would mistake it for a refusal and run the script
+        // A script's error looks like a refusal. The client's node runs an earlier release and
+        // recognizes refusals by their text. Append a marker, or that node would run the script
         // again.
         Some(ErrorCause::Refused(_)) if !request.wants_causes() => {
             return put_line(b'-', &[line, released::FROM_A_SCRIPT].concat(), &mut out.text);

@@ -232,8 +232,8 @@ impl Parser {
             (self.skipped_bytes, self.left) = (end, self.left - 1);
             return Ok(None);
         }
-        // The word count is checked only after the name has been read, because a refusal has
-        // further effects for some commands.
+        // Check the word count only after the command's name has been read. The caller needs the
+        // name, because refusing some commands has further effects.
         if (end > limits.command_bytes || (self.words.len() == 1 && self.left >= MAX_WORDS))
             && let Some(refusal) = self.refusal(limits, word.clone(), input)
         {

@@ -1,7 +1,8 @@
 //! Finds the refusals among the replies to a batch, and rewrites them as the errors that Redis
 //! would send.
 //!
-//! A refusal is encoded as `TRYAGAIN` or `UNKNOWN`. Most clients treat those codes as application
+//! A refusal reports that the cluster could not serve a request, for example because it has no
+//! leader. It is encoded as `TRYAGAIN` or `UNKNOWN`. Most clients treat those codes as application
 //! bugs, whereas they know how to handle `LOADING` and `MISCONF`.
 
 use bytes::{Buf, BufMut};
@@ -48,8 +49,8 @@ struct Entry {
 pub struct Refused {
     replies: Replies,
     entries: Vec<Entry>,
-    /// The number of leading requests, up to and including the last one that a server answered
-    /// before the first refusal.
+    /// The number of requests at the start of the batch whose replies are final. This prefix ends
+    /// with the last request that a server answered before the first refusal.
     answered: usize,
 }
 
@@ -99,8 +100,8 @@ impl Refused {
             || !self.reasons().all(Refusal::can_be_repeated)
     }
 
-    /// Returns the index from which no request was executed, provided that all requests from there
-    /// on can be resent.
+    /// Returns the index from which the rest of the batch can be resent. Returns `None` if any
+    /// request in that rest may have been executed, or was discarded by the connection.
     pub fn repeatable_from(&self) -> Option<usize> {
         let is_repeatable = |it: &Entry| match it.answer {
             Answer::Own | Answer::Queued => true,
@@ -119,9 +120,9 @@ impl Refused {
         answered
     }
 
-    /// Returns whether the batch starts with a refused `EXEC`, meaning that all its commands were
-    /// acknowledged in earlier batches. phpredis mistakes a single error in that position for an
-    /// array header.
+    /// Returns whether the batch starts with a refused `EXEC`. The transaction's commands then got
+    /// their `QUEUED` replies in earlier batches, so only the reply to `EXEC` can carry the error.
+    /// phpredis mistakes a single error in that position for an array header.
     pub fn has_lone_exec(&self) -> bool {
         self.entries.first().is_some_and(|it| it.is_exec && it.answer.refusal().is_some())
     }

@@ -1,8 +1,8 @@
-//! Infers the causes of errors from their texts, for releases before format 6, which do not send
-//! causes.
+//! Infers the causes of errors from their texts. This is needed for replies from servers whose
+//! release predates data format 6, because they do not send causes.
 //!
-//! Those releases add a marker to any script error that looks like a refusal, so an exact match
-//! always comes from the store itself.
+//! A script could return an error that looks like one of the store's refusals. Those releases add a
+//! marker to such an error, so an exact match always comes from the store itself.
 
 use bytes::Bytes;
 

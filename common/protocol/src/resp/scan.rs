@@ -174,7 +174,8 @@ impl Popped {
     }
 }
 
-/// Removes the footprints from the replies to `requests` and returns them. Returns `None` if any is
+/// Removes the footprints from the replies to `requests` and returns them. A footprint describes
+/// the keys that a transaction used, for client-side caching. Returns `None` if any footprint is
 /// malformed.
 pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Vec<Footprint>> {
     let is_wrapped = |it: &Transaction, reply: &Replies| {
@@ -199,8 +200,9 @@ pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<
     })
 }
 
-/// Replaces each wrapped reply, which is a two-element array, with its second element. Returns the
-/// first elements.
+/// Unwraps replies to which the server has attached extra data. Such a reply is an array of two
+/// elements: the extra data and the real reply. This leaves only the real replies in `replies`, and
+/// returns the extra data.
 fn take_first_parts(
     requests: &[Request],
     replies: &mut Replies,

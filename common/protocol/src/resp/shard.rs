@@ -37,8 +37,9 @@ impl Shard {
         self.own != self.master
     }
 
-    /// Returns the reply to `ROLE`. The nodes hold no data themselves, so all of them report the
-    /// servers' `offset`.
+    /// Returns the reply to `ROLE`. The master and the replicas that clients see hold no data
+    /// themselves. All of them therefore report the same replication `offset`, which comes from the
+    /// servers.
     pub fn role(&self, offset: u64) -> Reply {
         if self.is_replica() {
             return Reply::Array(vec![

@@ -1,6 +1,8 @@
-//! Implements `XREAD` on change streams. The command's arguments are translated into the polls of a
-//! watch, and the resulting events into stream entries. An `XREAD` on stored streams is an ordinary
-//! command and is not handled here.
+//! Implements `XREAD` on change streams. A change stream is a virtual stream with one entry for
+//! each change to the keys under a prefix.
+//!
+//! The command's arguments are translated into the polls of a watch, and the resulting events into
+//! stream entries. An `XREAD` on stored streams is an ordinary command and is not handled here.
 //!
 //! ```text
 //! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...
@@ -22,8 +24,8 @@ use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
 use super::encode::put_number;
 use crate::Replies;
 
-/// When other streams have events, a stream without events gets a bookmark if it is more than this
-/// many revisions behind.
+/// The number of revisions by which a stream without events may fall behind while other streams
+/// have events. Beyond this, it gets a bookmark, which is an entry that only advances its id.
 const MOST_BEHIND: u64 = 16;
 
 const UNBALANCED: Reply = Reply::fixed_error(
@@ -156,10 +158,13 @@ impl Xread {
 
     /// Encodes the reply for a poll's result, or returns `None` if there is nothing to report.
     ///
-    /// A stream without events gets a *bookmark*, an entry that only advances the id, before the
-    /// client's id becomes too old. A client that always passes the last id it received can
-    /// therefore watch a quiet prefix forever. If another stream has events, the bookmark is sent
-    /// sooner, because the next poll starts from the oldest id.
+    /// Servers keep only recent events, so the id of a stream without events would eventually
+    /// become too old to read from. Before that happens, the stream gets a *bookmark*, which is an
+    /// entry that only advances the id. A client that always passes the last id it received can
+    /// therefore watch a quiet prefix forever.
+    ///
+    /// If another stream has events, the bookmark is sent sooner. Each poll starts from the oldest
+    /// id of all streams, so it would otherwise fetch those events again and again.
     ///
     /// # Errors
     /// Fails if the reply would be too large.
@@ -281,7 +286,7 @@ pub struct Listing {
     read: Xread,
     /// The request for the next page.
     list: ListItems,
-    /// The position as of which the entries collected so far are current.
+    /// The id of the last event that is reflected in the entries collected so far.
     place: EventId,
     /// A page that is held back until the events that precede it have been fetched.
     page: Option<Page>,

@@ -22,8 +22,9 @@ use crate::limits::Limit;
 use crate::meter::Meter;
 use crate::native::Library;
 
-/// The memory used by one array entry. Only a table with holes can have a length greater than the
-/// memory limit would allow, and `table.insert` would take minutes on such a table.
+/// The memory used by one array entry. Dividing the memory limit by this gives the greatest length
+/// of a real array. A table with holes can report a greater length, and `table.insert` would take
+/// minutes to shift its entries, so the script is aborted instead.
 const ENTRY_BYTES: usize = 16;
 
 /// The state that the libraries keep during one run. Only one thread uses it at a time.

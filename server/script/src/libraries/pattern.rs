@@ -112,8 +112,9 @@ impl<'a> Matcher<'a> {
                     (class, [repeat @ (b'?' | b'*' | b'+' | b'-'), rest @ ..]) => {
                         match self.repeat(at, class, *repeat, rest, depth)? {
                             Some(end) => return Ok(Some(end)),
-                            // Zero repetitions remain to be tried, except for `+`, which forbids
-                            // that, and `-`, which already tried it.
+                            // Continue with zero repetitions. That does not apply to `+`, which
+                            // needs at least one, or to `-`, for which `repeat` has already tried
+                            // it.
                             None => (Some(at).filter(|_| !matches!(repeat, b'+' | b'-')), rest),
                         }
                     }

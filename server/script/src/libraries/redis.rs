@@ -135,8 +135,8 @@ fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
             _ => return Ok(None),
         };
         bytes += word.len();
-        // The arguments may use three quarters of the memory limit, so that the longest allowed
-        // string fits.
+        // `allow` accepts a quarter of the memory limit, so the arguments may use three quarters in
+        // total. This leaves space for the longest allowed string and other arguments.
         native.allow(bytes / 3)?;
         words.push(word);
     }

@@ -212,8 +212,8 @@ impl Drop for Lock {
 }
 
 impl Item {
-    /// Rewrites the item with the expiry `exptime` if it still belongs to this holder, and returns
-    /// whether it did belong to this holder.
+    /// Rewrites the item with the expiry `exptime` if the item still belongs to this holder.
+    /// Returns `false` if it no longer does. An `exptime` of -1 deletes the item.
     async fn put(&self, exptime: i64) -> Result<bool, Error> {
         loop {
             let found = self.cluster.gets(&[&self.key]).await?;
@@ -270,11 +270,12 @@ struct Contender {
     holder: String,
     /// The time at which the `add` that may have created the item was sent.
     added_at: Option<Instant>,
-    /// Whether it was not yet this client's turn at the last check.
+    /// Whether the last check found that it was not yet this client's turn.
     is_early: bool,
 }
 
 impl Contender {
+    /// Checks the lock repeatedly until this client holds it.
     async fn win(&mut self, is_patient: bool) -> Result<Lock, Error> {
         let mut was_reached = false;
         loop {
@@ -358,6 +359,7 @@ impl Contender {
         Ok(Some(Lock { item, token, held_until, renewal }))
     }
 
+    /// Leaves the queue. Also deletes the lock if an earlier `add` may have created it.
     async fn give_up(&mut self) {
         self.lookout.stop().await;
         let _ = self.queue.leave(false).await;

@@ -144,9 +144,12 @@ fn lines(queue: &Value) -> Vec<String> {
     text.split_inclusive('\n').map(str::to_owned).collect()
 }
 
-/// The maximum time for which a server may hold a poll. If the server hangs, all waiting clients
-/// notice within this time of each other. None of them is skipped as a result, because the first
-/// client also has a second to take the lock.
+/// The maximum time for which a server may delay its reply to a poll for watch events.
+///
+/// If the server hangs, the polls of all waiting clients time out within this time of each other. A
+/// client further back may therefore notice a free lock up to a second before the first client
+/// does. It still does not skip the first client, because it must wait for `FIRST_MAY_TAKE`, which
+/// is also a second.
 const WAIT: Duration = Duration::from_secs(1);
 
 /// The state of the lock and its queue at one point in time.
@@ -162,9 +165,10 @@ pub(super) struct QueueSnapshot {
 /// another client holds the lock and this client is queued, it sends no other requests. In every
 /// other case, the client checks at intervals, as it does without a watch.
 ///
-/// The watch only decides when the client checks, so it cannot lead to two holders. It starts
-/// before the check after which the client goes to sleep, so no change is missed. Events from
-/// before that check may make the copy stale, but only until the later events arrive.
+/// The watch only decides when the client checks, so it cannot lead to two holders. The client
+/// starts the watch, then checks the lock, and only then goes to sleep, so it misses no change. The
+/// watch may deliver events that are older than that check. They make the copy stale, but only
+/// until the later events arrive.
 #[derive(Debug)]
 pub(super) struct Lookout {
     cluster: Cluster,
@@ -192,8 +196,8 @@ impl Lookout {
         Lookout { cluster, lock_key, own_value, state: LookoutState::Unused, seen: None }
     }
 
-    /// Stops the watch and yields so that its task can return the connection, which holds this
-    /// client's session, to the pool.
+    /// Stops the watch, and yields so that the watch's task can return its connection to the pool.
+    /// That connection has this client's write session, so the next write can reuse the session.
     pub(super) async fn stop(&mut self) {
         self.state = LookoutState::Without;
         tokio::task::yield_now().await;

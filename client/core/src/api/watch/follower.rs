@@ -32,7 +32,7 @@ use crate::routing::session::Call;
 #[derive(Debug)]
 pub(super) struct Follower {
     source: Source,
-    /// The maximum time for which a server may hold a poll.
+    /// The maximum time for which a server may wait for new events before it replies to a poll.
     wait: Duration,
     cluster_id: Bytes,
     /// The position after which the next poll asks for events.
@@ -97,6 +97,8 @@ impl Follower {
         }
     }
 
+    /// Polls once and groups the events by revision. The events of an incomplete revision are held
+    /// back until a later poll completes it.
     async fn follow(&mut self) -> Result<Vec<Update>, WatchError> {
         let (polled, bookmark) = self.poll().await?;
         let mut updates = Vec::new();
@@ -149,13 +151,16 @@ impl Follower {
         let wait = if std::mem::take(&mut self.is_current) { self.wait } else { Duration::ZERO };
         let mut asked = Instant::now();
         let mut answer = self.source.poll(self.place, 0, wait).await;
-        // The long poll used up the time for trying other servers, so retry without waiting.
+        // The long poll has used up the request's deadline, which left no time to try other
+        // servers. Poll once more, this time without waiting for events.
         if !wait.is_zero() && answer.as_ref().is_err_and(|error| error.as_outage().is_some()) {
             asked = Instant::now();
             answer = self.source.poll(self.place, 0, Duration::ZERO).await;
         }
         if let Err(WatchError::TooOld { .. }) = answer {
-            // Check for a different cluster first, because its oldest position would be misleading.
+            // A different cluster, such as a restored one, may also report that the position is too
+            // old. Check for that first, because the oldest position in its error would be
+            // misleading.
             self.check_cluster(&self.source.now().await?)?;
         }
         let polled = answer?;

@@ -42,8 +42,8 @@ impl Snapshot {
         self.revision
     }
 
-    /// Returns a time such that the snapshot includes every write acknowledged to any client before
-    /// it.
+    /// Returns the time at which the snapshot was last known to be current. It includes every write
+    /// that was acknowledged to any client before that time.
     pub fn current_at(&self) -> Instant {
         self.current_at
     }

@@ -23,8 +23,8 @@ use crate::api::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::router::Options;
 
-/// The maximum time for which a server may hold a poll. A hung server is detected after this time
-/// plus [`Options::attempt_timeout`].
+/// The maximum time for which a server may wait for new events before it replies to a poll. A hung
+/// server is detected after this time plus [`Options::attempt_timeout`].
 const WAIT: Duration = Duration::from_secs(3);
 
 /// The delay before retrying after [`Update::Stalled`].
@@ -105,9 +105,10 @@ impl Watch {
     }
 }
 
-/// Wraps a step so that it is spawned when first polled and then runs to completion. If the step
-/// only advanced when the caller polled it, it could stall while holding the server discovery lock
-/// that all of the client's requests share.
+/// Wraps a step so that it is spawned as a task when first polled, and then runs to completion.
+///
+/// A step may take the server discovery lock, which all of the client's requests share. Without its
+/// own task, the step would keep that lock whenever the caller stopped polling the watch.
 fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step {
     Box::pin(async move {
         match AbortOnDropHandle::new(tokio::spawn(step)).await.map_err(JoinError::try_into_panic) {

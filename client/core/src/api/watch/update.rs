@@ -28,11 +28,11 @@ pub enum Update {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Bookmark {
-    /// The position reached. Prefer resuming after this position to resuming after the last event,
-    /// which drops out of the history sooner.
+    /// The position reached. To resume a watch, prefer this position to the id of the last event.
+    /// That id may be much older, so it drops out of the cluster's history sooner.
     pub id: EventId,
-    /// A time such that the delivered events include every write acknowledged before it, or `None`
-    /// while the watch is catching up.
+    /// The time at which the watch was known to be current, or `None` while it is catching up. The
+    /// delivered events include every write that was acknowledged before that time.
     pub current_at: Option<Instant>,
     /// Positions before this one will soon drop out of the history.
     #[doc(hidden)]

@@ -53,6 +53,7 @@ async fn take_backlog(
     }
 }
 
+/// Loads a snapshot into the cluster, after removing the data of any earlier snapshot.
 async fn load(
     shared: &Shared,
     file: File,

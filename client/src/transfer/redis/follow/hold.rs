@@ -1,9 +1,13 @@
-//! The hold on a cluster's expiry times, and its repair after a crash.
+//! Suspends expiry in a cluster that follows a Redis server, and restores it after a crash.
 //!
-//! While the cluster follows a Redis server, expiry times are *held* so that nothing expires in the
-//! cluster by itself. The follower records this with a mark in the cluster, which it renews every
-//! second and with every transaction. A follower that was merely frozen therefore cannot apply its
-//! backlog after a repair has taken the mark.
+//! While the cluster follows a Redis server, its expiry times are *held*, which means that nothing
+//! expires in the cluster by itself. The follower stores a *mark* with its id in the cluster to
+//! show that it is responsible for the held times. It renews the mark every second and with every
+//! transaction.
+//!
+//! If the follower dies, `repair` takes over the mark and releases the expiry times. If the
+//! follower was only frozen and later resumes, its next renewal fails. The transaction that
+//! contains the renewal fails too, so the follower cannot apply its backlog after the repair.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +32,8 @@ pub(super) struct Hold {
     cluster: Cluster,
     databases: RangeInclusive<u8>,
     id: i64,
-    /// Whether this holder has set the mark. A cluster of format 4 does not support marks.
+    /// Whether this holder has set the mark. This stays false if the cluster uses data format 4,
+    /// which does not support marks.
     is_marked: AtomicBool,
 }
 
@@ -54,8 +59,8 @@ impl Hold {
         }
     }
 
-    /// Returns the operation that renews the mark, which makes its transaction fail if the mark has
-    /// been lost.
+    /// Returns an operation that renews the mark, or `None` if no mark was set. If the mark has
+    /// been lost, the operation fails, and so does the transaction that contains it.
     pub(super) fn renewal(&self) -> Option<Op> {
         self.is_marked.load(Ordering::Relaxed).then(|| self.operation("renew"))
     }
@@ -111,8 +116,8 @@ pub(super) fn taken_by_other(error: &TransactionError) -> Option<CopyError> {
 /// Fails if the cluster cannot be reached or a follower is still running. That follower's databases
 /// are left unchanged.
 pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
-    // Reject a user who is restricted to a prefix and would repair only some keys. This transaction
-    // changes nothing, but is refused for such a user.
+    // Reject a user who is restricted to a prefix, because such a user would repair only some keys.
+    // This transaction changes nothing, but the cluster refuses it for such a user.
     cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
     let deadline = Instant::now() + HOLD_LEASE + RENEW_EVERY;
     let mut outcome = Ok(());

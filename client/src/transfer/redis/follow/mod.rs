@@ -75,8 +75,9 @@ struct Level {
     offset: u64,
     /// See [`FollowerProgress::last_write`].
     last_write: u64,
-    /// The total number of calls of the deletion commands that a replica cannot distinguish from
-    /// expirations.
+    /// The total number of calls of deletion commands such as `DEL`, according to `INFO`. In the
+    /// replication stream, these look like the deletions of expired keys. Only this count reveals
+    /// that a client has deleted something.
     deletions: u64,
 }
 
@@ -261,8 +262,9 @@ impl Follower {
     pub async fn abandon(mut self) -> Result<(), CopyError> {
         self.stop().await;
         let Shared { hold, cluster, .. } = &*self.shared;
-        // Take the mark again, because a repair may have removed it and a snapshot may have been
-        // loaded after that.
+        // Take the mark that records the held expiry times again (see `hold.rs`). A repair may have
+        // removed the mark, and this follower may have loaded a snapshot with held times after
+        // that.
         hold.take().await?;
         hold.during(release(cluster, self.shared.databases(), true)).await?;
         self.shared.end(false).await
@@ -275,6 +277,7 @@ impl Follower {
         self.tasks.shutdown().await;
     }
 
+    /// Waits until the cluster has applied all writes that Redis has now, and returns that point.
     async fn level(&mut self) -> Result<Level, CopyError> {
         let info = loop {
             self.until(|state| state.applied.is_some()).await?;
@@ -294,6 +297,7 @@ impl Follower {
     }
 
     /// Waits until the cluster has applied everything that Redis had when it reported `info`.
+    /// Returns the offset of the last write.
     async fn reach(&self, info: &Info) -> Result<u64, CopyError> {
         check_primary(info)?;
         let offset = offset_in(info)?;

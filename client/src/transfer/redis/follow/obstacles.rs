@@ -19,8 +19,9 @@ pub(super) async fn obstacles(
 ) -> Result<Vec<CopyError>, CopyError> {
     let mut found = Vec::new();
     let refused = |why| CopyError::from(SourceError::Refused(format!("{why}; {NEEDED_RIGHTS}")));
-    // This key detects a user restricted to a pattern such as `a*`, `*:cache` or `*b*`, who cannot
-    // read it.
+    // Reading this unusual key detects a user who is restricted to a key pattern. The key matches
+    // no usual pattern, such as `a*`, `*:cache` or `*b*`, so Redis refuses the command for such a
+    // user.
     let probe = "TYPE \x01\x02\x03";
     for line in ["INFO", "REPLCONF capa eof", "SCAN 0", probe] {
         if let Reply::Error(text) = link.ask_line(line).await?
@@ -68,8 +69,9 @@ pub(super) async fn obstacles(
 /// Checks whether Redis permits `PSYNC`, without making it create a snapshot.
 async fn refusal_of_psync(shared: &Shared, info: &Info) -> Result<Option<String>, SourceError> {
     let mut link = shared.connect().await?;
-    // Redis 6 responds to a malformed offset with a snapshot. It checks a command when queuing it,
-    // though, so send the probe inside `MULTI`.
+    // Redis 7 rejects the malformed offset below, but Redis 6 would respond with a snapshot. For
+    // Redis 6, send the command inside `MULTI`. Redis then checks the permission and queues the
+    // command without running it.
     if !info.is_at_least("redis", [7, 0])
         && matches!(link.ask_line("MULTI").await?, Reply::Error(_))
     {

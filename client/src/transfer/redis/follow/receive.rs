@@ -82,6 +82,7 @@ pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infalli
 }
 
 impl Replica<'_> {
+    /// Connects to Redis, resumes or restarts replication, and receives until an error occurs.
     async fn use_one_link(&mut self) -> Result<Infallible, CopyError> {
         let mut link = self.shared.connect().await?;
         // Only Valkey understands `version`, and it needs this option to send the expiry times of
@@ -139,7 +140,8 @@ impl Replica<'_> {
     }
 
     fn begin_anew(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
-        // The cluster may now hold the only remaining copy of the data, so do not replace it.
+        // A new replication id means that Redis was restarted or replaced and may have lost its
+        // data. The cluster may then hold the only remaining copy, so do not overwrite it.
         if self.shared.state.borrow().history.as_ref().is_some_and(|known| known != id) {
             let why = "the Redis was restarted or replaced, and may have lost what the copy has";
             return Err(CopyError::Unfit(why.to_owned()));
@@ -161,6 +163,7 @@ impl Replica<'_> {
         Ok(())
     }
 
+    /// Reads commands, translates them for the cluster, and adds each complete unit to the backlog.
     async fn take_units(
         &mut self,
         wire: &mut Wire<impl AsyncBufRead + Unpin>,
@@ -196,8 +199,9 @@ impl Replica<'_> {
     }
 }
 
-/// Periodically acknowledges only the offset that the cluster has applied, because Redis's `WAIT`
-/// counts this replica.
+/// Periodically acknowledges the offset that the cluster has applied. Redis's `WAIT` counts this
+/// replica, so acknowledging a write that is still in the backlog would report it as replicated too
+/// early.
 async fn acknowledge(
     shared: &Shared,
     mut output: impl AsyncWrite + Unpin,
@@ -261,8 +265,8 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
         let mut file = nameless_file(&folder).map_err(failed)?;
         let mut tail = Vec::new();
         let mut received = 0;
-        // The mark is always at the end of the input, because Redis sends nothing after it until
-        // the replica acknowledges.
+        // A diskless snapshot ends with a marker. It is enough to look for the marker at the end of
+        // the received bytes, because Redis sends nothing after it until the replica acknowledges.
         while received < length && mark.is_none_or(|mark| tail != mark.as_bytes()) {
             let buffer = within(MAX_SILENCE, self.input.fill_buf()).await?;
             let count = (length - received).min(buffer.len() as u64) as usize;

@@ -38,8 +38,9 @@ pub(super) struct FollowerProgress {
     /// The offset up to which the cluster has applied everything, or `None` until the snapshot is
     /// loaded.
     pub(super) applied: Option<u64>,
-    /// The offset of the last snapshot, or of the last unit that cannot have been caused by an
-    /// expiration.
+    /// The replication offset of the last command that must have come from a client, or of the last
+    /// snapshot if that is later. Deletions do not count, because Redis also sends them when keys
+    /// expire.
     pub(super) last_write: u64,
     /// The longest period during which writes could not be received.
     pub(super) longest_gap_ms: u64,
@@ -55,7 +56,7 @@ pub(super) struct Shared {
     pub(super) hold: Hold,
     journal: Mutex<Journal>,
     pub(super) backlog: Backlog,
-    /// Held while a transaction that applies units is in flight.
+    /// Held while a transaction that applies Redis's commands to the cluster is in flight.
     pub(super) writing: Mutex<()>,
     pub(super) state: watch::Sender<FollowerProgress>,
     pub(super) events: mpsc::UnboundedSender<Event>,
@@ -69,8 +70,9 @@ impl Shared {
         to: &Cluster,
     ) -> Result<(Shared, mpsc::UnboundedReceiver<Event>), CopyError> {
         let mut limit = Limit::of(to).await?;
-        // Every transaction renews the hold on every database, so leave out the databases that
-        // Redis does not have.
+        // Every transaction renews the hold on the expiry times (see `hold.rs`) and lists all
+        // followed databases to do so. Keep that list short by leaving out the databases that Redis
+        // does not have.
         if let Some(Ok(count)) = link.parameter("databases").await?.map(|it| it.parse::<u8>()) {
             limit.last_db = limit.last_db.min(count.max(FIRST_HIGH_DB) - 1);
         }

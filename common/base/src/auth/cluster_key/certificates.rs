@@ -39,7 +39,8 @@ const WORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
 pub struct Certificates {
     pub(super) own: Arc<CertifiedKey>,
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// A hash of the private key. It replaces the shared key when deriving this host's own secrets.
+    /// A hash of the private key. There is no shared key in this mode, so this host derives its own
+    /// secrets from this hash instead.
     pub(super) secret: [u8; 32],
     /// A hash of all the named files, used to detect changes.
     contents: [u8; 32],

@@ -32,8 +32,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 use super::key::ClusterKey;
 use super::provider::crypto_provider;
 
-/// The ALPN id for handshakes over TCP on client ports. It differs from that of links, so messages
-/// of a link's handshake are not valid here.
+/// The ALPN id for handshakes over TCP on client ports. Links between nodes use a different id, so
+/// handshake messages from such a link are not valid here.
 const ALPN_TCP: &[u8] = b"store/tcp";
 
 /// The header of a PKCS#8 document (RFC 8410, section 7) with an Ed25519 seed. The seed follows it.
@@ -44,15 +44,15 @@ const PKCS8_ED25519: [u8; 16] =
 pub type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);
 
 impl ClusterKey {
-    /// Returns the TLS configuration for a command that connects to a client port. Both sides prove
-    /// that they have the key without revealing it. The port expects the byte `PROVES_KEY` before
-    /// the handshake.
+    /// Returns the TLS configuration for a command-line tool that connects to a client port. Both
+    /// sides prove that they have the key without revealing it. The port expects the byte
+    /// `PROVES_KEY` before the handshake.
     pub fn dialling_tls(&self) -> Arc<rustls::ClientConfig> {
         Arc::new(over_tcp(self).0)
     }
 
-    /// Returns the TLS configuration with which a client port accepts a command that proves it has
-    /// the key.
+    /// Returns the TLS configuration for the server side of a client port. It accepts only
+    /// command-line tools that prove that they have the key.
     pub fn accepting_tls(&self) -> Arc<rustls::ServerConfig> {
         Arc::new(over_tcp(self).1)
     }

@@ -124,8 +124,8 @@ impl Rest<'_> {
         Request::Write { operation, confirm: Confirm::Meta(words) }
     }
 
-    /// Parses `mx <prefix> <flags>*`. memcached has no such command, so unsupported flags can be
-    /// rejected.
+    /// Parses `mx <prefix> <flags>*`. memcached has no such command, so there is no need to
+    /// tolerate unsupported flags for compatibility, and they are rejected.
     pub(super) fn meta_delete_prefix(&mut self) -> Request {
         let (prefix, words, flags) = match self.meta() {
             Ok(read) => read,
@@ -250,7 +250,9 @@ impl Rest<'_> {
                 let whole = self.input.split_to(line_bytes).freeze();
                 too_large(set.key.take(whole), false)
             }
-            // The other modes might not have replaced the item, so they do not delete it either.
+            // An oversized plain `set` deletes the old item, so that no outdated value remains. The
+            // other modes are conditional and might not have replaced the item, so they leave it
+            // alone.
             _ => self.refuse(TOO_LARGE, false),
         };
         Line::Refused { request, block_bytes }

@@ -31,8 +31,8 @@ use crate::decoder::{Parsed, make_room};
 /// The first byte sent by a TLS client, which is the type of a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
 
-/// The first byte sent by a command that will prove that it has the cluster key. A TLS handshake
-/// follows.
+/// The first byte sent by a command-line tool that authenticates with the cluster key. A TLS
+/// handshake follows.
 pub const PROVES_KEY: u8 = 1;
 
 /// Converts a stream of bytes into requests. Each connection has its own parser.
@@ -115,7 +115,8 @@ impl Parser {
             match input.first() {
                 None => return Parsed::Incomplete,
                 Some(&REQUEST) => self.binary = Some(Frames::default()),
-                // A malicious web page could have embedded commands in the handshake.
+                // Do not parse a TLS handshake as text. A malicious web page could make a browser
+                // send a handshake with commands embedded in it.
                 Some(&(TLS_HANDSHAKE | PROVES_KEY)) => return Parsed::Broken,
                 Some(_) => {}
             }

@@ -29,8 +29,9 @@ impl TransactionLine {
     pub(super) fn take(&self, body: Bytes) -> Request {
         match Transaction::new(body, ReplyForm::Packed, self.max_value_bytes) {
             Ok(mut transaction) => {
-                // The client has used a sequence number of its session, so log the transaction even
-                // if it only reads.
+                // A request with write ids uses up a sequence number of the client's session. The
+                // session must record that, so the transaction goes through the log even if it only
+                // reads.
                 if self.has_token {
                     transaction.log();
                 }
