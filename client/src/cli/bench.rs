@@ -67,19 +67,19 @@ fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
         let _context = runtime.enter();
         Signals::listen(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])?
     };
-    let told = ends.clone();
+    let shared_ends = ends.clone();
     std::thread::spawn(move || {
         loop {
             let code = runtime.block_on(signals.next());
-            if told.set(code).is_err() {
+            if shared_ends.set(code).is_err() {
                 exit(code.into());
             }
         }
     });
-    let told = ends.clone();
+    let shared_ends = ends.clone();
     closed_pipe::when_nobody_reads(move || {
         // This has no effect if a signal has already set the exit code.
-        let _ = told.set(DONE);
+        let _ = shared_ends.set(DONE);
     });
     Ok(ends)
 }

@@ -82,12 +82,12 @@ impl Watcher<'_, '_> {
         let mut watch = database.cluster.watch(prefix, options).await.map_err(End::Watch)?;
         let now = watch.began_at();
         match from {
-            Some(id) if *id > now => self.say(&format!(
+            Some(id) if *id > now => self.inform(&format!(
                 "Warning: {id} is in the future, and nothing is shown until then: the \
                      newest revision is {now}. If the cluster was restored, start again with \
                      --list"
             )),
-            None if !*list => self.say(&format!("watching the changes after revision {now}")),
+            None if !*list => self.inform(&format!("watching the changes after revision {now}")),
             _ => {}
         }
         self.handled = (!*list).then_some(from.unwrap_or(now));
@@ -98,9 +98,9 @@ impl Watcher<'_, '_> {
             let is_stalled = matches!(update, Update::Stalled(_));
             match &update {
                 Update::Stalled(why) if !was_stalled => {
-                    self.say(&format!("Warning: the watch is stalled, and keeps trying: {why}"));
+                    self.inform(&format!("Warning: the watch is stalled, and keeps trying: {why}"));
                 }
-                _ if was_stalled && !is_stalled => self.say("the watch has resumed"),
+                _ if was_stalled && !is_stalled => self.inform("the watch has resumed"),
                 _ => {}
             }
             was_stalled = is_stalled;
@@ -156,7 +156,7 @@ impl Watcher<'_, '_> {
         self.console.stdout.flush()
     }
 
-    fn say(&mut self, text: &str) {
+    fn inform(&mut self, text: &str) {
         // A message that cannot be written is dropped.
         let _ = writeln!(self.console.stderr, "{text}");
     }

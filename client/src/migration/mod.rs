@@ -241,10 +241,10 @@ impl Migration {
     /// # Errors
     /// Fails if the cluster or the memcached server cannot be reached. Clients then keep using the
     /// memcached server.
-    pub async fn switch(&self, told: impl Fn(&Written)) -> Result<Option<Duration>, Error> {
+    pub async fn switch(&self, on_round: impl Fn(&Written)) -> Result<Option<Duration>, Error> {
         for _ in 0..MAX_ROUNDS {
             let began = Instant::now();
-            told(&self.copy().await?);
+            on_round(&self.copy().await?);
             if began.elapsed() > MAX_FINAL_ROUND_TIME {
                 continue;
             }
@@ -271,7 +271,7 @@ impl Migration {
             };
             // Release the clients first, so that they do not wait for terminal output.
             drop(upstream);
-            told(&last);
+            on_round(&last);
             return switched;
         }
         Ok(None)

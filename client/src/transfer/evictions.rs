@@ -90,15 +90,15 @@ impl Copied {
 
     /// Records that a plain item has been stored.
     pub(super) fn note(&self, key: &[u8], bytes: usize, expires: Option<u64>) {
-        self.note_in(PLAIN, key, bytes, expires);
+        self.record(PLAIN, key, bytes, expires);
     }
 
     /// Records that an item of any type or database has been stored.
     pub(super) fn note_extended(&self, item: &Extended) {
-        self.note_in([0, item.db], &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
+        self.record([0, item.db], &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
     }
 
-    fn note_in(&self, prefix: [u8; PREFIX_BYTES], key: &[u8], bytes: usize, expires: Option<u64>) {
+    fn record(&self, prefix: [u8; PREFIX_BYTES], key: &[u8], bytes: usize, expires: Option<u64>) {
         let Some(watched) = &self.0 else { return };
         let mut watched = locked(watched);
         watched.largest = watched.largest.max(bytes as u64);

@@ -21,7 +21,7 @@ pub(super) async fn get_valid(
     let calls = keys.iter().map(|listed| MetaGet::default().call(&listed.key, limit));
     let answers = cluster.run_each(calls.collect::<Result<_, _>>()?).await?;
     let found: Vec<_> = answers.into_iter().map(|answer| answer.and_then(meta::item)).collect();
-    let mut orders = Vec::new();
+    let mut invalidations = Vec::new();
     for (listed, item) in keys.iter().zip(&found) {
         // A memcached server without cas tokens (`-C`) reports 0. Skip that case, because the
         // request could invalidate a newer value.
@@ -29,11 +29,11 @@ pub(super) async fn get_valid(
             let compare = Some(*cas);
             let invalidate = Some(None);
             let back = MetaDelete { compare, invalidate, ..MetaDelete::default() };
-            orders.push(back.call(&listed.key)?);
+            invalidations.push(back.call(&listed.key)?);
         }
     }
-    if !orders.is_empty() {
-        for answer in cluster.run_each(orders).await? {
+    if !invalidations.is_empty() {
+        for answer in cluster.run_each(invalidations).await? {
             answer?;
         }
     }
@@ -43,8 +43,8 @@ pub(super) async fn get_valid(
 /// Returns whether clients may use the item's value. They may not if it has been invalidated or is
 /// the empty placeholder for a value that a client is still computing.
 fn is_valid(item: &Item) -> bool {
-    let is_place = item.is_claimed && item.value.is_empty();
-    !item.is_stale && !is_place
+    let is_placeholder = item.is_claimed && item.value.is_empty();
+    !item.is_stale && !is_placeholder
 }
 
 /// Reads the listed items, skipping any that no longer exist.

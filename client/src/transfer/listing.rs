@@ -247,21 +247,21 @@ async fn receive_metadump(
             Ok(line) => line,
             Err(failure) => return Ok(Err(failure.cause)),
         };
-        let said = line.escape_ascii();
+        let escaped_line = line.escape_ascii();
         match parse(&line) {
             Some(listed) if is_wanted(&listed.key) => spool.push(&listed).map_err(spool_failed)?,
             Some(_) => {}
             // A temporary refusal, for example from a cluster that has no leader.
-            None if refusal_of_line(&line).is_some() => return Ok(Err(said.to_string())),
+            None if refusal_of_line(&line).is_some() => return Ok(Err(escaped_line.to_string())),
             None if is_first => {
                 return Err(Error::ServerError(format!(
-                    "{said} (it does not list its keys; memcached supports listing from \
+                    "{escaped_line} (it does not list its keys; memcached supports listing from \
                          version 1.6.9, unless it was started with `-X`)"
                 )));
             }
             None => {
                 return Err(Error::ServerError(format!(
-                    "unexpected line in the list of keys: {said}"
+                    "unexpected line in the list of keys: {escaped_line}"
                 )));
             }
         }

@@ -232,8 +232,8 @@ pub(super) fn token_in(output: Output) -> Option<u64> {
     }
 }
 
-fn get(key: &[u8], most_bytes: usize) -> Op {
-    Op::command([b"item.get", key, most_bytes.to_string().as_bytes()])
+fn get(key: &[u8], max_bytes: usize) -> Op {
+    Op::command([b"item.get", key, max_bytes.to_string().as_bytes()])
 }
 
 fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {

@@ -41,7 +41,7 @@ impl Compressor {
         let mut at = 0;
         let mut literal = 0;
         while let Some(head) = head_at(text, at) {
-            let distance = self.note(head, at);
+            let distance = self.record_position(head, at);
             if !(1..=MAX_DISTANCE.min(at)).contains(&distance)
                 || head_at(text, at - distance) != Some(head)
             {
@@ -59,7 +59,7 @@ impl Compressor {
             at += length;
             literal = at;
             for near in at - 2..at {
-                head_at(text, near).inspect(|head| _ = self.note(*head, near));
+                head_at(text, near).inspect(|head| _ = self.record_position(*head, near));
             }
         }
         self.put_literal(&text[literal..]);
@@ -69,7 +69,7 @@ impl Compressor {
     /// Records that the three bytes `head` are at `at`. Returns the distance to the last offset
     /// with the same hash.
     #[inline]
-    fn note(&mut self, head: u32, at: usize) -> usize {
+    fn record_position(&mut self, head: u32, at: usize) -> usize {
         let slot =
             &mut self.offsets[(head.wrapping_mul(0x9e37_79b1) >> (32 - TABLE_BITS)) as usize];
         (at as u16).wrapping_sub(std::mem::replace(slot, at as u16)).into()

@@ -10,7 +10,7 @@ use crate::source::Kind;
 
 /// The maximum size of one cached bytecode. Anything larger takes too long to load on the event
 /// loop.
-const MOST_BYTES: usize = MAX_CACHE_BYTES / 4;
+const MAX_BYTECODE_BYTES: usize = MAX_CACHE_BYTES / 4;
 
 /// The cached bytecodes, keyed by kind and SHA-1, oldest first.
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Bytecodes {
     }
 
     pub(crate) fn insert(&mut self, kind: Kind, sha: &str, code: Vec<u8>) {
-        if code.len() > MOST_BYTES || self.get(kind, sha).is_some() {
+        if code.len() > MAX_BYTECODE_BYTES || self.get(kind, sha).is_some() {
             return;
         }
         self.0.push_back((kind, sha.into(), code));

@@ -54,7 +54,7 @@ struct Readings {
     /// The reason why the script must stop. Once this is set, every check fails.
     aborted: Option<Limit>,
     /// The memory limit of the Lua state during this run.
-    most_bytes: usize,
+    max_bytes: usize,
     /// The number of instructions between two calls of the hook.
     interval: usize,
     /// The memory in use after the last collection between runs.
@@ -86,7 +86,7 @@ impl Readings {
     /// Schedules the next collection, at the latest for when half of the remaining memory is used.
     fn plan_collection(&mut self, used_bytes: usize) {
         self.collect_at_bytes =
-            next_collection(used_bytes).min(used_bytes.midpoint(self.most_bytes));
+            next_collection(used_bytes).min(used_bytes.midpoint(self.max_bytes));
     }
 
     fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
@@ -102,7 +102,7 @@ impl Readings {
         if self.aborted.is_some() || self.clock.is_up(steps, limits.time) {
             return Err(self.abort(Limit::Time));
         }
-        if used_bytes > self.most_bytes {
+        if used_bytes > self.max_bytes {
             return Err(self.abort(Limit::Memory));
         }
         Ok(())
@@ -171,7 +171,7 @@ impl Meter {
         readings.kind = Kind::of(purpose);
         readings.load_steps = matches!(purpose, Purpose::Register).then_some(0);
         readings.base_bytes = used;
-        readings.most_bytes = used + self.limits.memory_bytes;
+        readings.max_bytes = used + self.limits.memory_bytes;
         readings.plan_collection(used);
         readings.spend(1, used, &self.limits)
     }
@@ -217,11 +217,11 @@ impl Meter {
             used = collect(lua)?;
             // The collection also freed the garbage of earlier runs, so lower the baseline.
             readings.base_bytes = readings.base_bytes.min(used);
-            readings.most_bytes = readings.base_bytes + self.limits.memory_bytes;
+            readings.max_bytes = readings.base_bytes + self.limits.memory_bytes;
             readings.plan_collection(used);
         }
         let own = used.saturating_sub(readings.base_bytes);
-        lua.set_memory_limit(readings.most_bytes)?;
+        lua.set_memory_limit(readings.max_bytes)?;
 
         // Choose an interval that leaves space for the garbage created before the next check.
         let interval =

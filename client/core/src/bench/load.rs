@@ -84,7 +84,7 @@ pub(crate) struct Load<'a> {
     budget: u64,
     /// The connections that have no request in flight. Used when sending at a fixed rate.
     free: Vec<usize>,
-    under_way: u64,
+    in_flight: u64,
     output: Vec<u8>,
     input: Vec<u8>,
 }
@@ -127,7 +127,7 @@ impl<'a> Load<'a> {
             tally: Tally::new(),
             budget: plan.requests.unwrap_or(u64::MAX),
             free: (0..plan.connections).collect(),
-            under_way: 0,
+            in_flight: 0,
             output: Vec::new(),
             input: vec![0; READ_BYTES],
         })
@@ -186,7 +186,7 @@ impl<'a> Load<'a> {
         match self.plan.requests {
             None => warm && now - watch.started() >= self.plan.duration,
             Some(_) => {
-                self.budget == 0 && self.under_way == 0 || self.tally.idle(now) > GIVE_UP_AFTER
+                self.budget == 0 && self.in_flight == 0 || self.tally.idle(now) > GIVE_UP_AFTER
             }
         }
     }
@@ -195,7 +195,7 @@ impl<'a> Load<'a> {
     fn drain(&mut self, events: &mut Events) -> io::Result<()> {
         self.budget = 0;
         let until = Instant::now() + DRAIN_TIMEOUT;
-        while self.under_way > 0 && Instant::now() < until {
+        while self.in_flight > 0 && Instant::now() < until {
             match self.poll.poll(events, Some(TICK)) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result?,
@@ -296,7 +296,7 @@ impl<'a> Load<'a> {
                 Step::Garbage => return false,
                 Step::Reply(reply) => {
                     lane.answered += 1;
-                    self.under_way -= 1;
+                    self.in_flight -= 1;
                     let latency = now.saturating_duration_since(flight.since);
                     match reply {
                         Reply::Stored => self.tally.set(latency),
@@ -345,7 +345,7 @@ impl<'a> Load<'a> {
             lane.flights.push(Flight { kind, key, since });
             self.budget -= 1;
         }
-        self.under_way += lane.flights.len() as u64;
+        self.in_flight += lane.flights.len() as u64;
         if lane.flights.is_empty() {
             self.free.push(index);
         } else {
@@ -386,7 +386,7 @@ impl<'a> Load<'a> {
     fn lose(&mut self, index: usize, why: &str) {
         let lane = &mut self.lanes[index];
         let unanswered = (lane.flights.len() - lane.answered) as u64;
-        self.under_way -= unanswered;
+        self.in_flight -= unanswered;
         self.tally.error(why, unanswered);
         if !lane.connected {
             self.tally.connect_failure();

@@ -114,12 +114,12 @@ impl BenchArgs {
     /// # Errors
     /// Fails if an option is out of range.
     pub fn plan(&self) -> Result<Plan, String> {
-        let most_bytes = 16 * DEFAULT_MAX_VALUE_BYTES;
+        let max_bytes = 16 * DEFAULT_MAX_VALUE_BYTES;
         for (option, value, least, most) in [
             ("connections", self.connections as f64, 1.0, 1e4),
             ("pipeline", self.pipeline as f64, 1.0, 1e4),
             ("keys", self.keys as f64, 1.0, 1e8),
-            ("value-size", self.value_size as f64, 0.0, most_bytes as f64),
+            ("value-size", self.value_size as f64, 0.0, max_bytes as f64),
             ("ratio", self.ratio, 0.0, 1.0),
             ("rate", self.rate.unwrap_or(1.0), 0.1, 1e7),
             ("requests", self.requests.unwrap_or(1) as f64, 1.0, u64::MAX as f64),

@@ -109,7 +109,7 @@ pub struct Access {
     authorities: Option<Arc<WebPkiServerVerifier>>,
     /// The most likely reason for a server to reject this client's certificate, or `None` if the
     /// client has no certificate.
-    own_flaw: Option<String>,
+    rejection_hint: Option<String>,
     /// Whether TLS is used to prove possession of the cluster key.
     pub(super) is_by_key: bool,
     /// The settings to fall back to if a node denies this client access.
@@ -136,7 +136,7 @@ impl AccessArgs {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_webpki_verifier(Arc::clone(&authorities));
-        let (config, own_flaw) = match &self.tls_identity {
+        let (config, rejection_hint) = match &self.tls_identity {
             None => (config.with_no_client_auth(), None),
             Some(path) => {
                 let (own, flaw) = identity(path).map_err(unusable)?;
@@ -155,7 +155,7 @@ impl AccessArgs {
             })?;
         let tls = Some((Arc::new(config).into(), name));
         let authorities = Some(authorities);
-        Ok(Access { user, tls, authorities, own_flaw, ..Access::default() })
+        Ok(Access { user, tls, authorities, rejection_hint, ..Access::default() })
     }
 }
 
@@ -269,7 +269,7 @@ impl Access {
         let is_it = |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
         let Some(alert) = REFUSALS.into_iter().find(is_it) else { return error };
         let why = self
-            .own_flaw
+            .rejection_hint
             .as_deref()
             .unwrap_or("no certificate was given; specify one with --tls-identity");
         io::Error::new(error.kind(), format!("{OWN_CERTIFICATE} ({alert:?}): {why}"))

@@ -139,7 +139,7 @@ impl Attempts {
         self.was_answered
     }
 
-    fn is_hopeless(&self) -> bool {
+    fn is_retry_pointless(&self) -> bool {
         let is_refused =
             self.only_refused && (self.tried.is_empty() || self.started.elapsed() >= REFUSED_FOR);
         is_refused || self.is_shut_out()
@@ -167,7 +167,7 @@ impl Backoff {
     /// Sleeps before the next attempt. Returns `false` if there is no time left or retrying is
     /// pointless.
     pub(crate) async fn wait(&mut self, attempts: &Attempts) -> bool {
-        if attempts.is_hopeless() {
+        if attempts.is_retry_pointless() {
             return false;
         }
         let wait = self.wait.mul_f64(rand::rng().random_range(0.5..1.0));

@@ -134,7 +134,7 @@ impl Supervisor {
 
     /// Sends a message to the supervisor. Errors are ignored, because a dead supervisor is detected
     /// when its report pipe closes.
-    fn tell(&mut self, order: &Order) {
+    fn send(&mut self, order: &Order) {
         if let Some(orders) = &mut self.orders {
             let _ = orders.write_all(&supervisor::message_line(order));
         }
@@ -197,9 +197,9 @@ impl Holder<'_, '_> {
         // receives the first deadline, which is sent next.
         while let Some(received) = self.listener.signals.take() {
             self.is_interrupted |= received.is_ctrl_c();
-            supervisor.tell(&Order::Signal(Received { is_typed: false, ..received }));
+            supervisor.send(&Order::Signal(Received { is_typed: false, ..received }));
         }
-        supervisor.tell(&Order::held_until(lock.held_until()));
+        supervisor.send(&Order::held_until(lock.held_until()));
         let name = &self.args.name;
         loop {
             let is_held = supervisor.orders.is_some();
@@ -209,10 +209,10 @@ impl Holder<'_, '_> {
                 biased;
                 received = self.listener.next() => {
                     self.is_interrupted |= received.is_ctrl_c();
-                    supervisor.tell(&Order::Signal(received));
+                    supervisor.send(&Order::Signal(received));
                 }
                 is_renewed = lock.renewed(), if is_held => match is_renewed {
-                    true => supervisor.tell(&Order::held_until(lock.held_until())),
+                    true => supervisor.send(&Order::held_until(lock.held_until())),
                     false => is_lost = true,
                 },
                 report = supervisor.next_report() => match report? {

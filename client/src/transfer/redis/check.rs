@@ -21,7 +21,7 @@ use crate::transfer::whole::{Whole, Wholes};
 
 /// Commands that applications seldom depend on, so their absence is only a note and not a problem.
 /// Either only operators and replicas use them, or clients already cope with a refusal.
-const OF_OPERATORS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
+const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
     client|unpause cluster command commandlog config debug failover \
     lastsave latency lolwut memory module monitor psync replconf replicaof save script|kill \
     shutdown slaveof sync";
@@ -133,7 +133,7 @@ impl Forecast {
             let family = name.split('|').next();
             let shown = name.replace('|', " ").to_uppercase();
             let line = format!("the store lacks {shown}, which was called {calls} times");
-            match OF_OPERATORS.split(' ').any(|it| it == name || Some(it) == family) {
+            match OPERATOR_COMMANDS.split(' ').any(|it| it == name || Some(it) == family) {
                 true => self.notes.push(format!("{line}; programs seldom depend on it")),
                 false => self.problems.push(line),
             }

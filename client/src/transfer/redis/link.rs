@@ -170,21 +170,21 @@ impl Link {
     }
 
     /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `max_bytes`.
-    pub(super) async fn receive(&mut self, most_bytes: usize) -> Result<Reply, SourceError> {
-        let mut room = Some(most_bytes.saturating_add(PART_OVERHEAD_BYTES));
-        let reply = within(REPLY_WAIT, self.read(&mut room, 0)).await?;
-        Ok(if room.is_some() { reply } else { Reply::TooLarge })
+    pub(super) async fn receive(&mut self, max_bytes: usize) -> Result<Reply, SourceError> {
+        let mut budget = Some(max_bytes.saturating_add(PART_OVERHEAD_BYTES));
+        let reply = within(REPLY_WAIT, self.read(&mut budget, 0)).await?;
+        Ok(if budget.is_some() { reply } else { Reply::TooLarge })
     }
 
     /// Sends one request and reads its reply. No other request may be in flight.
     pub(super) async fn ask(
         &mut self,
         words: &[&[u8]],
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> Result<Reply, SourceError> {
         self.push(words);
         self.send().await?;
-        self.receive(most_bytes).await
+        self.receive(max_bytes).await
     }
 
     /// Like [`Link::ask`], but takes space-separated arguments and limits the reply to 1 MiB.
@@ -203,14 +203,14 @@ impl Link {
 
     /// Reads a reply or a nested part of one. `budget` is the number of bytes that may still be
     /// kept, and becomes `None` once it is exceeded.
-    async fn read(&mut self, room: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
+    async fn read(&mut self, budget: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
         let line = self.line().await?;
         let (code, rest) = line.split_first().ok_or_else(garbage)?;
         let number =
             || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(garbage);
         let mut take = |bytes: usize| {
-            *room = room.and_then(|room| room.checked_sub(bytes)?.checked_sub(PART_OVERHEAD_BYTES));
-            room.is_some()
+            *budget = budget.and_then(|it| it.checked_sub(bytes)?.checked_sub(PART_OVERHEAD_BYTES));
+            budget.is_some()
         };
         match code {
             b'+' | b'-' | b':' => {
@@ -241,8 +241,8 @@ impl Link {
                 take(0);
                 let mut parts = Vec::new();
                 for _ in 0..number()? {
-                    let part = Box::pin(self.read(room, depth + 1)).await?;
-                    parts.extend(room.map(|_| part));
+                    let part = Box::pin(self.read(budget, depth + 1)).await?;
+                    parts.extend(budget.map(|_| part));
                 }
                 Ok(Reply::Array(parts))
             }

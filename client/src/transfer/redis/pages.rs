@@ -109,8 +109,8 @@ impl Pages<'_> {
     /// command `name`.
     pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
         let is_string = self.item_type == ItemType::String;
-        let most_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
-        let reply = self.link.receive(most_bytes).await?;
+        let max_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
+        let reply = self.link.receive(max_bytes).await?;
         let mut pass = Pass::new(&mut self, usize::MAX);
         match reply {
             Reply::Bytes(value) if is_string => pass.gathered.add(Contents::String(value))?,
@@ -171,8 +171,8 @@ impl<'p, 'a> Pass<'p, 'a> {
         words.push(self.pages.key);
         words.extend(rest);
         self.requests += 1;
-        let most_bytes = if self.count == 1 { MAX_LEAST_PAGE_BYTES } else { MAX_PAGE_BYTES };
-        match self.pages.link.ask(&words, most_bytes).await? {
+        let max_bytes = if self.count == 1 { MAX_LEAST_PAGE_BYTES } else { MAX_PAGE_BYTES };
+        match self.pages.link.ask(&words, max_bytes).await? {
             Reply::Array(parts) => Ok(parts),
             other => Err(Stop::of(other, name)),
         }

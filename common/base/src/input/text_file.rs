@@ -83,7 +83,7 @@ enum Encoding {
 
 impl Encoding {
     /// The number of bytes that [`of`](Self::of) looks at.
-    const TELLING_BYTES: usize = 4;
+    const DETECTION_BYTES: usize = 4;
 
     /// Detects the encoding from a byte order mark. Without one, UTF-16 is recognized if the text
     /// starts with two Latin characters, because each of them includes a zero byte.
@@ -228,7 +228,7 @@ impl<R: BufRead> Lines<R> {
         };
         self.position += (&mut self.input).take(available).read_to_end(&mut self.raw)? as u64;
         let is_end = available == 0;
-        if is_end || self.raw.len() >= Encoding::TELLING_BYTES || self.raw.contains(&b'\n') {
+        if is_end || self.raw.len() >= Encoding::DETECTION_BYTES || self.raw.contains(&b'\n') {
             self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
         }
         if let Some(encoding) = self.encoding {

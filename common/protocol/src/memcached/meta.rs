@@ -57,7 +57,12 @@ fn is_known(flags: &[u8], cas: u64) -> bool {
 
 /// Writes the flags that ask for data. The opaque flag is echoed, `k` returns the key, and
 /// `value_of` supplies all other values.
-fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<FlagValue>, out: &mut BytesMut) {
+fn put_flags(
+    flags: &[u8],
+    key: &[u8],
+    value_of: impl Fn(u8) -> Option<FlagValue>,
+    out: &mut BytesMut,
+) {
     for word in words(flags) {
         match word[0] {
             b'O' => {
@@ -74,9 +79,9 @@ fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<FlagValue>, o
                 out.put_slice(key);
             }
             letter => {
-                let Some(told) = told(letter) else { continue };
+                let Some(value) = value_of(letter) else { continue };
                 out.put_slice(&[b' ', letter]);
-                match told {
+                match value {
                     FlagValue::Number(number) => put_number(out, number),
                     FlagValue::Never => out.put_slice(b"-1"),
                 }
@@ -154,11 +159,11 @@ fn write_line(
     status: &str,
     flags: &[u8],
     key: &[u8],
-    told: impl Fn(u8) -> Option<FlagValue>,
+    value_of: impl Fn(u8) -> Option<FlagValue>,
     out: &mut BytesMut,
 ) {
     out.put_slice(status.as_bytes());
-    put_flags(flags, key, told, out);
+    put_flags(flags, key, value_of, out);
     out.put_slice(b"\r\n");
 }
 
@@ -221,7 +226,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
     let (Some(store), found) = (operation.store(), found.filter(|_| is_new)) else {
         return write_line(status, flags, key, |_| None, out);
     };
-    let told = |letter| match letter {
+    let value_of = |letter| match letter {
         b'c' => Some(FlagValue::Number(found.map_or(0, |found| found.item.cas))),
         b's' => {
             let bytes = found.map_or(store.value.as_ref().len(), |found| found.item.string().len());
@@ -229,7 +234,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         }
         _ => None,
     };
-    write_line(status, flags, key, told, out);
+    write_line(status, flags, key, value_of, out);
 }
 
 fn write_number(
@@ -242,12 +247,12 @@ fn write_number(
     let mut digits = itoa::Buffer::new();
     let value = has(flags, b'v').then(|| digits.format(number).as_bytes());
     put_status(value.map(<[u8]>::len), out);
-    let told = |letter| match (letter, &found) {
+    let value_of = |letter| match (letter, &found) {
         (b't', Some(found)) => Some(ttl(found)),
         (b'c', Some(found)) => Some(FlagValue::Number(found.item.cas)),
         _ => None,
     };
-    put_flags(flags, key, told, out);
+    put_flags(flags, key, value_of, out);
     out.put_slice(b"\r\n");
     if let Some(value) = value {
         out.put_slice(value);

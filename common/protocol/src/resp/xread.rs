@@ -26,7 +26,7 @@ use crate::Replies;
 
 /// The number of revisions by which a stream without events may fall behind while other streams
 /// have events. Beyond this, it gets a bookmark, which is an entry that only advances its id.
-const MOST_BEHIND: u64 = 16;
+const MAX_REVISIONS_BEHIND: u64 = 16;
 
 const UNBALANCED: Reply = Reply::fixed_error(
     "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
@@ -175,7 +175,7 @@ impl Xread {
         news.retain(|(stream, count)| {
             let is_at_risk = polled.is_current && stream.after() < polled.at_risk_before;
             let behind = polled.through.revision.saturating_sub(stream.after().revision);
-            *count > 0 || is_at_risk || (has_events && behind > MOST_BEHIND)
+            *count > 0 || is_at_risk || (has_events && behind > MAX_REVISIONS_BEHIND)
         });
         if news.is_empty() {
             return Ok(None);

@@ -148,16 +148,16 @@ impl Lock {
             added_at: None,
             is_early: false,
         };
-        let is_patient = wait != Some(Duration::ZERO);
+        let may_wait = wait != Some(Duration::ZERO);
         let over = async {
-            match wait.filter(|_| is_patient) {
+            match wait.filter(|_| may_wait) {
                 Some(wait) => sleep(wait).await,
                 None => std::future::pending().await,
             }
         };
         let won = tokio::select! {
-            won = contender.win(is_patient) => won,
-            () = over => match timeout(LEAVE_WITHIN, contender.look_last()).await {
+            won = contender.win(may_wait) => won,
+            () = over => match timeout(LEAVE_WITHIN, contender.check_lock_once_more()).await {
                 Ok(Ok(Some(lock))) => Ok(lock),
                 _ => Err(contender.locked_error()),
             },
@@ -276,10 +276,10 @@ struct Contender {
 
 impl Contender {
     /// Checks the lock repeatedly until this client holds it.
-    async fn win(&mut self, is_patient: bool) -> Result<Lock, Error> {
+    async fn win(&mut self, may_wait: bool) -> Result<Lock, Error> {
         let mut was_reached = false;
         loop {
-            match self.look(is_patient).await {
+            match self.check_lock(may_wait).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => was_reached = true,
                 // The outage may be temporary, so keep waiting.
@@ -291,13 +291,13 @@ impl Contender {
     }
 
     /// Checks the lock one last time when the wait has timed out.
-    async fn look_last(&mut self) -> Result<Option<Lock>, Error> {
+    async fn check_lock_once_more(&mut self) -> Result<Option<Lock>, Error> {
         self.lookout.stop().await;
-        self.look(false).await
+        self.check_lock(false).await
     }
 
     /// Checks the lock and its queue once, and takes the lock if it is this client's turn.
-    async fn look(&mut self, is_patient: bool) -> Result<Option<Lock>, Error> {
+    async fn check_lock(&mut self, may_wait: bool) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
         let keys = [item.key.as_str(), self.queue.key()];
         self.lookout.seen = None;
@@ -314,7 +314,7 @@ impl Contender {
         // A client that will not wait any longer may take a free lock out of turn, because the
         // clients ahead of it may be dead.
         self.is_early = !self.queue.is_my_turn(held.is_none(), queue);
-        if !self.is_early || (!is_patient && held.is_none()) {
+        if !self.is_early || (!may_wait && held.is_none()) {
             let asked = Instant::now();
             let key = item.key.as_bytes();
             let exptime = item.exptime();
@@ -329,7 +329,7 @@ impl Contender {
                 }
             }
         }
-        if !is_patient {
+        if !may_wait {
             return Err(self.locked_error());
         }
         self.queue.join(queue).await?;

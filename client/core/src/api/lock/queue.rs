@@ -21,11 +21,11 @@ use crate::connection::Value;
 use crate::error::Error;
 
 /// The interval at which the first client in the queue checks the lock.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time added to the check interval for each position further back in the queue, up to a limit.
-const LOOK_LATER: Duration = Duration::from_millis(10);
-const LOOK_AT_LEAST_EVERY: Duration = Duration::from_millis(500);
+const CHECK_DELAY_PER_PLACE: Duration = Duration::from_millis(10);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time that the first client has to take a free lock before others may skip it.
 const FIRST_MAY_TAKE: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ impl Queue {
     /// Returns the time until the next check. Clients at the front check often so that they take a
     /// free lock quickly. The others check less often to keep the load low when many are waiting.
     pub(super) fn next_look(&self) -> Duration {
-        (LOOK_EVERY + LOOK_LATER * self.place as u32).min(LOOK_AT_LEAST_EVERY)
+        (CHECK_INTERVAL + CHECK_DELAY_PER_PLACE * self.place as u32).min(MAX_CHECK_INTERVAL)
     }
 
     /// Returns whether `queue` contains this client.
@@ -211,19 +211,19 @@ impl Lookout {
             let watch = Watch::of_keys(self.cluster.clone(), &[&self.lock_key, queue.key()], WAIT);
             self.state = LookoutState::Watching { watch, is_live: false, _place: place };
         }
-        let mut look_at = Instant::now() + queue.next_look();
+        let mut check_at = Instant::now() + queue.next_look();
         loop {
             let is_settled = self.is_settled(queue);
             let LookoutState::Watching { watch, is_live, .. } = &mut self.state else {
-                return sleep_until(look_at).await;
+                return sleep_until(check_at).await;
             };
             let may_sleep = is_settled && *is_live;
             let update = tokio::select! {
-                () = sleep_until(look_at), if !may_sleep => return,
+                () = sleep_until(check_at), if !may_sleep => return,
                 update = watch.next() => update,
             };
             if may_sleep {
-                look_at = Instant::now() + queue.next_look();
+                check_at = Instant::now() + queue.next_look();
             }
             match update {
                 Some(Ok(Update::Stalled(_))) => *is_live = false,
@@ -232,7 +232,7 @@ impl Lookout {
                     return;
                 }
                 Some(Ok(Update::Events(events))) => {
-                    if self.calls_for_look(events, queue) {
+                    if self.apply_events(events, queue) {
                         return;
                     }
                 }
@@ -252,7 +252,7 @@ impl Lookout {
 
     /// Applies the events of one revision to the known state. Returns whether it may now be this
     /// client's turn.
-    fn calls_for_look(&mut self, events: Vec<Event>, queue: &mut Queue) -> bool {
+    fn apply_events(&mut self, events: Vec<Event>, queue: &mut Queue) -> bool {
         let Some(seen) = &mut self.seen else { return false };
         for event in events {
             let item = match event.kind {

@@ -88,11 +88,11 @@ impl Transaction {
         self.check_within(MAX_TRANSACTION_BYTES)
     }
 
-    pub(super) fn check_within(&self, most_bytes: usize) -> Result<(), TransactionError> {
+    pub(super) fn check_within(&self, max_bytes: usize) -> Result<(), TransactionError> {
         let sizes = [
             (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
             (self.words, MAX_WORDS, "conditions and arguments"),
-            (self.body.bytes(), most_bytes, "bytes"),
+            (self.body.bytes(), max_bytes, "bytes"),
         ];
         let excess = sizes.into_iter().find(|(count, most, _)| count > most);
         let excess =

@@ -55,7 +55,7 @@ struct Replica<'a> {
     renames: Renames,
     snapshots: u32,
     /// The time at which the last unit arrived.
-    heard: Instant,
+    unit_at: Instant,
     lost: Option<Instant>,
 }
 
@@ -63,9 +63,9 @@ struct Replica<'a> {
 pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infallible, CopyError> {
     let mut translator = Translator::new(shared.url.db);
     translator.last_db = shared.limit.last_db;
-    let heard = Instant::now();
+    let unit_at = Instant::now();
     let mut replica =
-        Replica { shared, offset: None, translator, renames, snapshots: 0, heard, lost: None };
+        Replica { shared, offset: None, translator, renames, snapshots: 0, unit_at, lost: None };
     loop {
         let Err(error) = replica.use_one_link().await;
         let CopyError::Source(broken @ SourceError::Connection(_)) = &error else {
@@ -102,7 +102,7 @@ impl Replica<'_> {
         let mut wire = Wire::new(BufReader::with_capacity(BUFFER_BYTES, input));
         wire.offset = self.synchronize(&mut wire).await?;
         self.offset = Some(wire.offset);
-        let gap_ms = self.heard.elapsed().as_millis() as u64;
+        let gap_ms = self.unit_at.elapsed().as_millis() as u64;
         let shared = self.shared;
         shared.state.send_modify(|state| state.longest_gap_ms = state.longest_gap_ms.max(gap_ms));
         tokio::select! {
@@ -128,7 +128,7 @@ impl Replica<'_> {
             }
             (["+FULLRESYNC", id, offset], _) => {
                 let offset = offset.parse().ok().filter(|it| *it < 1 << 63).ok_or_else(garbage)?;
-                self.begin_anew(id, offset)?;
+                self.restart_from_snapshot(id, offset)?;
                 self.shared.backlog.begin(wire.snapshot().await?, offset);
                 Ok(offset)
             }
@@ -139,7 +139,7 @@ impl Replica<'_> {
         }
     }
 
-    fn begin_anew(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
+    fn restart_from_snapshot(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
         // A new replication id means that Redis was restarted or replaced and may have lost its
         // data. The cluster may then hold the only remaining copy, so do not overwrite it.
         if self.shared.state.borrow().history.as_ref().is_some_and(|known| known != id) {
@@ -194,7 +194,7 @@ impl Replica<'_> {
             pushed.map_err(|error| SourceError::Spool(error.to_string()))?;
             self.translator = translator;
             self.offset = Some(wire.offset);
-            self.heard = Instant::now();
+            self.unit_at = Instant::now();
         }
     }
 }
