@@ -283,9 +283,12 @@ impl<P: Payload> Log<P> {
     /// Records that the disk is durable up to `mark`. Returns `false` if no batch in flight has
     /// this mark.
     ///
-    /// A mark identifies its batch uniquely: between two batches, either the term or vote changes
-    /// or the log grows, and the log is truncated at most once per term. Entries that later batches
-    /// overwrite do not count as durable, even if their replacements have the same index and term.
+    /// A mark identifies its batch uniquely. Between two batches, either the term or vote changes,
+    /// or the log grows. The log is truncated at most once per term, so it cannot return to an
+    /// earlier mark.
+    ///
+    /// If a later batch in flight overwrites some of this batch's entries, those entries do not
+    /// count as durable yet. This holds even if their replacements have the same index and term.
     pub(crate) fn synced(&mut self, mark: &DurableMark) -> bool {
         let Some(at) = self.batches.iter().position(|batch| batch.mark == *mark) else {
             return false;

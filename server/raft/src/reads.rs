@@ -22,18 +22,18 @@ use crate::node::{Node, Role};
 use crate::replication::leader::Leader;
 use crate::replication::progress::{Peer, is_majority};
 
-/// The fraction of the heartbeat interval (as a divisor) after which a read round is sent to the
-/// remaining voters.
-///
-/// A round initially goes only to the voters that replied first to the previous round, provided
-/// that they form a majority with the leader. With three servers, this saves one of the two
-/// followers the work. If one of those voters has entries to sync, all voters are asked
+/// A read round initially goes only to the voters that replied first to the previous round,
+/// provided that they form a majority with the leader. With three servers, this saves one of the
+/// two followers the work. If one of those voters has entries to sync, all voters are asked
 /// immediately.
+///
+/// If the replies are late, the round is also sent to the remaining voters. That happens after the
+/// heartbeat interval divided by this value.
 const RETRY_SHARE: Time = 16;
 
-/// The fraction of the heartbeat interval (as a divisor) that must pass after an unanswered round
-/// or request before the next one begins. This bounds their rate. On a low-latency link, the reply
-/// arrives sooner.
+/// While a round or a follower's request is unanswered, the next one may begin only after the
+/// heartbeat interval divided by this value. This bounds their rate. On a low-latency link, the
+/// reply arrives before that time, so the limit has no effect.
 const OVERLAP_SHARE: Time = 256;
 
 fn overlaps_from(config: &Config, began_at: Time) -> Time {

@@ -39,8 +39,9 @@ impl<P: Payload> Node<P> {
     /// Starts an election immediately, without a pre-vote. Use this to elect the first leader of a
     /// new cluster, or on a hint that the leader's process has exited.
     ///
-    /// The resulting vote requests override leader stickiness. If the hint is wrong, a live leader
-    /// is deposed, but no other harm is done.
+    /// The resulting vote requests override leader stickiness: replicas consider them even if they
+    /// have just heard from a leader. If the hint is wrong, a live leader is deposed, but no other
+    /// harm is done.
     pub fn campaign(&mut self, now: Time) {
         self.advance(now);
         if !self.is_leader() && self.may_campaign() {
@@ -59,8 +60,9 @@ impl<P: Payload> Node<P> {
     /// - It is a voter in a membership that is or may become the committed one (dissertation,
     ///   section 4.2.1).
     /// - It is not installing a snapshot.
-    /// - Its log contains everything that it has acknowledged. Otherwise, it would be voting for a
-    ///   log that ends below its own floor.
+    /// - Its log contains everything that it has acknowledged. A replica that lost entries may vote
+    ///   only for logs that reach its *floor*, the position before the loss. It therefore cannot
+    ///   vote for itself.
     /// - Its term is below `MAX_TERM`.
     pub(crate) fn may_campaign(&self) -> bool {
         self.memberships.may_need(self.config.id, self.commit)
@@ -123,8 +125,8 @@ impl<P: Payload> Node<P> {
     }
 
     /// Sends a request to each voter that has not replied. During the pre-vote, voters that refused
-    /// are asked again too, because they may have refused only for having heard from the leader
-    /// shortly before.
+    /// are asked again too. They may have refused only because they had recently heard from the
+    /// leader, and that reason expires.
     fn ask_for_votes(&mut self) {
         let last = self.log.last();
         let Role::Candidate(candidate) = &self.role else { return };

@@ -8,13 +8,15 @@
 use crate::interface::types::{NodeId, Payload, Position, Term, Time};
 use crate::node::{Node, Role};
 
-/// Voters campaign in order of id, spaced by the heartbeat interval divided by this value. That is
-/// enough time for one election, so split votes are rare, but keeps the wait short if the first
-/// voters are also down or behind.
+/// After the leader exits, the voters campaign one after another, in order of id. The delay between
+/// two voters is the heartbeat interval divided by this value. That is enough time for one
+/// election, so split votes are rare. It is also short enough that little time is lost if the first
+/// voters are down or behind.
 const TURNS_PER_HEARTBEAT: u64 = 4;
 
 /// A replica that knows of the leader's exit repeats its pre-vote requests this many times per
-/// heartbeat interval, because the other replicas notice the exit at about the same time.
+/// heartbeat interval. The other replicas refuse until they notice the exit too, which happens
+/// almost at the same time, so a quick retry is likely to succeed.
 const ASKS_PER_HEARTBEAT: u64 = 16;
 
 /// Records that the leader's process has exited. Cleared when a new leader is known.

@@ -65,8 +65,10 @@ impl<P: Payload> Node<P> {
     }
 
     /// Returns whether the transfer target has the whole log and should now be told to campaign.
-    /// The log must also be fully committed, because as a follower with a stalled disk, this
-    /// replica could not reply to the clients of the remaining entries.
+    ///
+    /// The log must also be fully committed. After the transfer, this replica is a follower, which
+    /// applies entries only once they are on its own disk. If that disk is stalled, it could not
+    /// reply to the clients that still wait for entries.
     pub(crate) fn transfer_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.transfer.as_ref().is_some_and(|transfer| {

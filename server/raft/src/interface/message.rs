@@ -39,7 +39,8 @@ pub enum Message<P> {
         last_index: Index,
         /// The term of the candidate's last entry.
         last_term: Term,
-        /// Whether to override leader stickiness. Set if the election was started by a leadership
+        /// Whether the receiver must consider the request even if it has recently heard from a
+        /// leader (overriding leader stickiness). Set if the election was started by a leadership
         /// transfer (dissertation, section 3.10) or by `Node::campaign`.
         transfer: bool,
     },
@@ -60,7 +61,8 @@ pub enum Message<P> {
         commit: Index,
         /// The newest read round (see [`Message::Heartbeat`]).
         read_round: u64,
-        /// Consecutive entries from `prev_index + 1`; may be empty (a probe).
+        /// Consecutive entries from `prev_index + 1`. May be empty if the leader only wants to find
+        /// out whether the logs match at `prev_index`.
         entries: Vec<Entry<P>>,
     },
     /// Acknowledges an append. It is sent only once all entries up to `match_index` are durable.
@@ -112,9 +114,9 @@ pub enum Message<P> {
         /// the leader or cannot provide an index yet.
         index: Option<Index>,
     },
-    /// Asks the receiver to campaign immediately (dissertation, section 3.10). No lease is
-    /// outstanding: the sending leader has committed an entry of its term, so earlier leases have
-    /// expired, and it has given up its own.
+    /// Asks the receiver to campaign immediately (dissertation, section 3.10). The receiver need
+    /// not wait for any lease to expire. The sending leader has given up its own lease. It has also
+    /// committed an entry of its term, which means that the leases of earlier leaders have expired.
     TimeoutNow,
     /// One chunk of a snapshot.
     SnapshotChunk {

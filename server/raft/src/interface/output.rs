@@ -67,8 +67,9 @@ pub struct Persist<P> {
     /// there on.
     pub entries: Vec<Entry<P>>,
     /// The commit index when the batch was created, to be recorded in the log. The driver must not
-    /// record a later commit index with this batch, because that index may refer to entries of the
-    /// next batch, which may replace entries already on disk.
+    /// record a later commit index with this batch. A later index may cover entries of the next
+    /// batch, and the disk may still hold different entries at those indexes until that batch
+    /// replaces them.
     pub commit: Index,
     /// The mark that is reached when this batch and all before it are durable.
     pub mark: DurableMark,

@@ -103,8 +103,9 @@ impl<P: Payload> Node<P> {
             // section 4.2.3), so that a partitioned or removed candidate cannot disrupt the
             // cluster.
             (Message::Vote { .. }, _) if self.is_sticky() => return false,
-            // A leader ignores other messages from a removed server too (next arm). Messages from a
-            // later leader are always accepted, whoever sent them.
+            // Messages from a later leader are always accepted, even if the sender is not a known
+            // member. So are vote requests that passed the check above. A leader ignores all other
+            // messages from a server that is not its peer, such as a removed server (next arm).
             (Message::Append { .. } | Message::Heartbeat { .. }, _)
             | (Message::SnapshotChunk { .. } | Message::Vote { .. }, _) => {}
             (_, Role::Leader(leader)) if leader.peers.iter().all(|peer| peer.id != from) => {

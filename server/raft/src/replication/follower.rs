@@ -136,9 +136,9 @@ impl<P: Payload> Node<P> {
         self.commit_to(header.commit.min(last_new));
     }
 
-    /// Appends those of `entries` that are not in the log yet, first truncating any conflicting
-    /// entries. The entry that precedes `entries` must match the log. Returns `false` and changes
-    /// nothing if there is a conflict at or before `settled`.
+    /// Appends the `entries` that are not in the log yet, after truncating any conflicting entries.
+    /// The entry that precedes `entries` must match the log. Returns `false` and changes nothing if
+    /// there is a conflict at or before `settled`.
     fn accept_entries(&mut self, mut entries: Vec<Entry<P>>, settled: Index) -> bool {
         let last = self.log.last().index;
         if entries.first().is_some_and(|first| first.index <= last) {
@@ -192,9 +192,10 @@ impl<P: Payload> Node<P> {
         if let Role::Follower(follower) = &mut self.role {
             follower.read_round = follower.read_round.max(read_round);
         }
-        // The leader believes that this replica has all entries up to `commit`. Trust that only if
-        // they matched the leader's log in this term, or if the entry at `commit` is of this term,
-        // because only this leader creates such entries.
+        // The leader believes that this replica has all entries up to `commit`, but this replica
+        // may have lost some. Commit them only if they are known to match the leader's log. That is
+        // the case if an append in this term matched them. It is also the case if the entry at
+        // `commit` is of this term, because only this leader creates such entries.
         let own = matches!(&self.role, Role::Follower(follower) if commit <= follower.matched);
         if !self.is_installing() && (own || self.log.term_at(commit) == Some(self.term())) {
             self.commit_to(commit);

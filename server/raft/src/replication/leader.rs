@@ -65,8 +65,8 @@ impl<P: Payload> Node<P> {
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
         }
-        // Entries stay in memory until they are also durable locally, so count those against the
-        // limit.
+        // A committed entry stays in memory until it is also durable locally, so count such entries
+        // against the limit too.
         let settled = self.commit.min(self.log.durable());
         if self.log.bytes_from(settled + 1) >= self.config.max_uncommitted_bytes {
             return Err(ProposeError::Full);
@@ -88,9 +88,10 @@ impl<P: Payload> Node<P> {
         if leader.transfer.is_some() {
             return Err(ChangeError::Transferring);
         }
-        // Until this leader has committed an entry of its term, a change by an earlier leader could
-        // be in effect on some servers, with a majority that does not overlap the majority after
-        // this change (Ongaro, "bug in single-server membership changes", 2015).
+        // Wait until this leader has committed an entry of its term. Before that, an earlier
+        // leader's uncommitted change could still be in effect on some servers. A majority of that
+        // membership might not overlap a majority of the new one (Ongaro, "bug in single-server
+        // membership changes", 2015).
         if self.log.term_at(self.commit) != Some(self.ballot.term()) {
             return Err(ChangeError::NoCurrentTermCommit);
         }

@@ -1,4 +1,5 @@
-//! Sends appends, probes and snapshot chunks to the peers, once per turn.
+//! Sends appends, probes and snapshot chunks to the peers, once per turn. A *probe* is an append
+//! that finds out where a peer's log agrees with the leader's.
 
 use alloc::vec::Vec;
 

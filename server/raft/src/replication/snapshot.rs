@@ -65,10 +65,13 @@ impl<P: Payload> Node<P> {
         let term = self.term();
         let incoming = match &mut self.incoming {
             Some(before) if before.from == from && before.meta.index > meta.index => return,
-            // A transfer can only be resumed within the same term, because a snapshot with the same
-            // index may have different bytes on another server or after a restart. If a transfer
-            // does not begin at offset 0, it started before this replica restarted, and the driver
-            // will report how much of the data survived.
+            // Resume a transfer only if the sender, the term and the snapshot are the same. A
+            // snapshot with the same index may have different bytes on another server, or after the
+            // sender restarts.
+            //
+            // The next arm handles a new transfer. If its first chunk is not at offset 0, the
+            // transfer may have begun before this replica restarted. The driver then reports how
+            // much of the data survived.
             Some(same) if same.from == from && same.term == term && same.meta == meta => same,
             before => {
                 let next_offset = if before.is_some() { 0 } else { header.offset };

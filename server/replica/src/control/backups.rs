@@ -38,7 +38,8 @@ const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// How long a new leader waits for reports from all live servers before it orders a backup.
 const HEARD_AFTER: Duration = Duration::from_secs(3);
 
-/// How long the leader waits before it replaces an order that has not produced a backup.
+/// If the chosen server has not produced a backup after this time, and none is in progress, the
+/// leader chooses again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// A backup that takes longer than both this and the backup interval may be stuck, for example on a
@@ -187,12 +188,12 @@ impl Backups {
         self.others.insert(from, (now.mono_us, backups));
     }
 
-    /// If a backup is due, returns the timestamp of the newest existing backup, which may be
-    /// `None`.
+    /// Returns `None` if no backup is due. Otherwise returns `Some` with the timestamp of the
+    /// newest existing backup, which is `None` if there is no backup yet.
     ///
     /// That timestamp comes from the clock of the server that wrote the backup, so the leader also
     /// checks its own monotonic clock. A writer whose clock is a day ahead therefore does not delay
-    /// the next backup by a day, and one whose clock is behind does not trigger the next backup
+    /// the next backup by a day. A writer whose clock is behind does not trigger the next backup
     /// immediately.
     fn due_after(&mut self, now: Now, driver: &Driver) -> Option<Option<u64>> {
         let own = driver.published().backups.as_ref();
@@ -226,6 +227,7 @@ impl Backups {
         }
     }
 
+    /// Updates `writers` from the recent reports of all servers, including this one.
     fn note_writers(&mut self, now: Now, driver: &Driver) {
         let others = self.others.iter();
         let alive = others.filter(|(_, (at, _))| elapsed(now, *at) < SILENT_AFTER);
@@ -247,9 +249,14 @@ impl Backups {
         })
     }
 
-    /// Chooses the server to write a backup, among those that have a schedule. In order of
-    /// priority, it prefers a server that is idle, whose last attempt did not fail, that is a
-    /// follower rather than the leader or a standby, and that has the longest log.
+    /// Chooses the server that writes the next backup, among the servers that have a backup
+    /// schedule. The preferences are, from most to least important:
+    ///
+    /// 1. The server is not already writing a backup.
+    /// 2. Its last attempt did not fail.
+    /// 3. It is not a standby.
+    /// 4. It is a follower rather than the leader.
+    /// 5. It has the longest log.
     fn choose_for_backup(&self, now: Now, driver: &Driver) -> Option<NodeId> {
         let peers = driver.node().status().peers;
         let followers = peers.iter().filter_map(|peer| {
@@ -334,8 +341,9 @@ impl Backups {
 /// How often new entries are shipped, unless the backup interval is shorter.
 const SHIP_EVERY: Duration = Duration::from_secs(60);
 
-/// The minimum log tail that a server keeps while log shipping is enabled. It lets the backup
-/// location be unreachable for a few minutes, even under load.
+/// The minimum amount of old log that a server keeps after a checkpoint while log shipping is
+/// enabled. If the backup location is unreachable for a few minutes, even under load, the unshipped
+/// entries are then still in the log when it returns.
 const TAIL_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Returns how many bytes of log to keep after writing a checkpoint. `least_bytes` is the amount

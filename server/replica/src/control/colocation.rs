@@ -2,11 +2,13 @@
 //! clients. A write then takes one round trip between hosts instead of two. Moving the master
 //! instead would disconnect its clients.
 //!
-//! Leadership does not move if the previous leader handed it over and is still running, because
-//! that means an operator requested the transfer or the previous leader was unhealthy. This
-//! exception lasts until the master changes, or only for a limited time if the previous leader was
-//! merely slow. Each move also waits twice as long as the previous one, so a host that keeps losing
-//! leadership soon stops receiving it.
+//! There is one exception. If the previous leader handed over leadership and is still running, then
+//! either an operator requested the transfer or that leader was unhealthy. Moving leadership again
+//! could undo that transfer, so leadership stays where it is until the master changes. If the
+//! previous leader was merely slow, the exception also ends after a limited time.
+//!
+//! The delay before a move doubles with each move. A host that keeps losing leadership therefore
+//! soon stops receiving it.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +27,8 @@ const CALM_US: Time = 600 * SECOND_US;
 
 #[derive(Default, Debug)]
 pub(super) struct Colocation {
-    /// The term in which this server leads, when it became leader, and the master's epoch at that
-    /// time.
+    /// The term in which this server leads, the time at which it became leader, and the epoch of
+    /// the load balancer list at that time. The epoch increases whenever a new master is chosen.
     leading: (Term, Time, u64),
     /// When the link to each peer was last lost.
     lost_at: BTreeMap<NodeId, Time>,
@@ -86,6 +88,9 @@ impl Colocation {
             .find(|id| driver.roster().info_of(*id).is_some_and(|it| it.client.ip() == host))
     }
 
+    /// Returns whether this server became leader through a transfer that must not be undone yet.
+    /// `cause` is the reason for its election, and `epoch` is the current epoch of the load
+    /// balancer list. See the module documentation for the rules.
     fn is_deliberate_transfer(&self, now: Time, cause: Option<Cause>, epoch: u64) -> bool {
         let Some(Cause::HandOver(from)) = cause else { return false };
         let (term, since, first_epoch) = self.leading;

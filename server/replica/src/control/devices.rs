@@ -1,5 +1,6 @@
-//! The traits through which a replica performs I/O, one for each *device* that its server provides.
-//! Each part of the event loop requires only the traits that it uses.
+//! The traits through which a replica performs I/O. Each trait describes one *device*, a facility
+//! that the server provides, such as the network links or the log-file. Each part of the event loop
+//! requires only the traits that it uses.
 //!
 //! No method waits for a disk or a peer. Slow work runs in the background, and its result comes
 //! back as an [`Input`]. There is no clock device, because every call into the loop passes the
@@ -66,7 +67,8 @@ pub trait Links {
         self.say(to, Lane::Urgent, write);
     }
 
-    /// Returns the reply path for a forwarded batch, or `None` if the forwarder is gone.
+    /// Returns the handle through which the replies to a forwarded batch are sent back. Returns
+    /// `None` if the server or load balancer that forwarded the batch is gone.
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>>;
 
     /// Closes a link without producing an [`Input::LinkLost`]. Returns `false` if there was no such
@@ -153,7 +155,8 @@ pub trait LogStore {
     /// Removes the entries before index `first`.
     fn compact(&mut self, first: Index);
 
-    /// Sets the maximum size of future segments. Much larger segments release their space.
+    /// Sets the maximum size of future log segments. Existing segments that are much larger than
+    /// this release their disk space.
     fn limit_segments(&mut self, _bytes: u64) {}
 
     /// Returns the latest measurement of the disk, or `None` if its space should be treated as
@@ -220,8 +223,9 @@ pub trait Threads {
 
 /// The location that scheduled backups are written to.
 pub trait BackupStore {
-    /// Adopts the backup schedule from `settings` and returns whether it changed. If it did,
-    /// `known` is reset, and [`Input::BackedUp`] follows unless the schedule was removed.
+    /// Adopts the backup schedule from `settings` and returns whether the schedule changed. If it
+    /// did, this server's backup state in `known` is reset. [`Input::BackedUp`] then follows,
+    /// unless the schedule was removed.
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
         let _ = (settings, known);
         false
@@ -240,7 +244,8 @@ pub trait BackupStore {
 
 /// The metadata that the server's data directory holds about itself.
 pub trait ServerFolder {
-    /// Returns the directory's incarnations, oldest first.
+    /// Returns the directory's incarnations, oldest first. An incarnation identifies one start of a
+    /// server on this directory.
     fn incarnations(&self) -> Vec<Incarnation>;
 
     /// Records that the cluster has stored `incarnation` in its membership.

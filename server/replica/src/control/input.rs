@@ -68,7 +68,8 @@ pub enum Input {
     LinkUp {
         /// The member at the other end of the link.
         peer: NodeId,
-        /// The incarnation that the member claims for its data directory.
+        /// The incarnation that the member claims for its data directory. An incarnation identifies
+        /// one start of a server on that directory.
         incarnation: Option<Incarnation>,
         /// The newest protocol version that the member supports.
         newest: u32,
@@ -80,9 +81,11 @@ pub enum Input {
     LinkLost(NodeId),
     /// A member refused to let this server participate, for the given reason.
     TurnedAway(String),
-    /// A new link reached a server of the given other cluster, whose release does not send claims.
+    /// A new link reached a server of another cluster, which has the given ID. That server runs an
+    /// earlier release, which does not send the claim that `Input::Rival` carries.
     Met(cluster::ids::ClusterId),
-    /// A claim received from a server of a rival cluster.
+    /// A server of a rival cluster sent its claim, the description of its cluster that is used to
+    /// decide which of the two clusters prevails.
     Rival(Box<cluster::rivals::Claim>),
     /// The leader's process has exited.
     LeaderGone {
@@ -144,7 +147,8 @@ pub enum Input {
     Arrived(Box<Arrived>),
     /// The received snapshot has replaced the keystore-file, and the log now starts after it.
     Placed,
-    /// The result of reading the backup repository or writing to it: this cluster's newest backup.
+    /// The backup repository was read or written. On success, this holds the cluster's newest
+    /// backup, if there is one.
     BackedUp(Result<Option<WrittenBackup>, String>),
     /// The result of a log shipping attempt, or `None` if it failed.
     Shipped(Option<Shipped>),

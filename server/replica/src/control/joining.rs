@@ -19,9 +19,9 @@ use crate::requests::{Driver, Now, records};
 /// The minimum interval between progress reports.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval between reports is also at least the elapsed time divided by this. That limits the
-/// reports to a few hundred, which fit into a pipe even if nobody reads it, so the server never
-/// blocks on the reader.
+/// Reports become rarer over time: the interval between them is at least the time since the start
+/// divided by this number. That limits the reports to a few hundred in total. They fit into a pipe
+/// even if nobody reads it, so the server never blocks on the reader.
 const REPORT_INTERVAL_DIVISOR: u32 = 64;
 
 /// Tracks this server's progress toward becoming a voter.
@@ -93,9 +93,10 @@ impl Joining {
         let own = members.iter().find(|member| member.id == id);
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
-        // Heartbeats do not reveal how much is missing, because their commit index is capped at
-        // what this server is known to have. A new leader learns the earlier commits only after
-        // committing an entry of its own.
+        // Determine the index that this server must apply to be in sync. A follower asks the leader
+        // for a read index. It cannot use the commit index in heartbeats, because the leader caps
+        // that at the entries the follower is known to have. A leader uses its own commit index,
+        // which is up to date only once it has committed an entry of its own term.
         let node = driver.node();
         let needed = match role == Role::Leader {
             true => node.has_committed_own_term().then(|| node.commit()),

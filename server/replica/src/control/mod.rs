@@ -266,7 +266,9 @@ impl Replica {
         (self.in_force.settings(), self.in_force.is_confirmed())
     }
 
-    /// Returns the claim that this server presents to a rival cluster.
+    /// Returns the *claim* that this server presents to a rival cluster. A rival is a cluster that
+    /// a recovery has separated from this one. The two compare their claims to decide which of them
+    /// must stop.
     pub fn claim(&self) -> Claim {
         rivals::claim(&self.driver, &self.in_force)
     }

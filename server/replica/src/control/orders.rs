@@ -1,8 +1,8 @@
 //! Executes or forwards *orders*, the administrative requests of load balancers and operators.
 //!
-//! The leader executes an order, and other servers forward it to the leader. They keep no record of
-//! it, because the reply names the load balancer that it is meant for. If an order is lost, the
-//! load balancer repeats it.
+//! The leader executes an order, and other servers forward it to the leader. A server that forwards
+//! an order keeps no record of it, because the leader's reply names the load balancer that should
+//! receive it. If an order is lost, the load balancer repeats it.
 
 use std::net::SocketAddr;
 

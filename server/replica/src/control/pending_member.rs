@@ -32,7 +32,8 @@ pub enum Heard {
     },
     /// The server must stop, for the given reason.
     Stops(String),
-    /// The server must stop because an operator has removed its incarnation from the cluster.
+    /// The server must stop because an operator has removed it from the cluster, and it has not
+    /// been restarted since.
     Dismissed(String),
     /// The server becomes a member with this assignment.
     Joins(Assignment),

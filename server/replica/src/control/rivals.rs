@@ -1,9 +1,11 @@
-//! Searches for [rivals](cluster::rivals), yields to them, or records that they have yielded. A
-//! rival is a cluster that a recovery has split off from this one, or the reverse.
+//! Searches for [rivals](cluster::rivals), yields to them, or records that they have yielded. Two
+//! clusters are rivals if a recovery has separated them, for example a cluster that was believed
+//! lost and the cluster recovered from one of its servers. A cluster that yields stops permanently.
 //!
-//! The servers of a lost cluster dial the recovered one, because they still consider its server a
-//! member. Two recovered copies would never meet that way, so the leader of a recovered cluster
-//! also dials its former peers.
+//! A lost cluster finds the recovered one by itself. Its servers still consider the recovered
+//! server a member, so they dial it. Two clusters that were recovered from the same lost cluster
+//! would never meet that way. The leader of a recovered cluster therefore also dials its former
+//! peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,8 +34,9 @@ pub(super) struct Rivals {
     searched_at: Option<Time>,
     /// The last rival about which this server has logged a warning.
     logged: Option<ClusterId>,
-    /// The claim of a rival to which this leader will yield unless its unapplied entries contain a
-    /// write, and the time at which the claim arrived.
+    /// A rival's claim on which this leader cannot decide yet, and the time at which it arrived.
+    /// The leader must yield to this rival unless its own cluster has accepted a write. It knows
+    /// that only after applying its entire log.
     undecided: Option<(Time, Claim)>,
     /// The rivals that have yielded but are not recorded in the settings yet.
     unrecorded: Vec<StoppedRival>,
@@ -79,7 +82,8 @@ impl RivalsHandler<'_> {
         if self.rivals.logged.replace(rival.cluster) != Some(rival.cluster) {
             tracing::warn!(cluster = %rival.cluster, server = rival.name, "met a rival cluster that a recovery has split off");
         }
-        // The rival's final claim may be lost, so record a certain verdict without waiting for it.
+        // If the rival has stopped or is certain to yield, record that now. The rival sends a final
+        // claim when it stops, but that message may be lost.
         if (rival.has_stopped || rival.verdict(&own) == Verdict::GivesWay)
             && let Some(loss) = rival.loss_for(&own)
         {
@@ -175,7 +179,8 @@ impl RivalsHandler<'_> {
         let node = self.driver.node();
         let applied = self.driver.keystore().applied();
         let term = node.term();
-        // A list built from outdated settings could drop a rival.
+        // The proposal replaces the entire list of stopped rivals. Wait until all earlier settings
+        // changes are applied, because a list built from outdated settings could omit a rival.
         let is_current = node.least_term_at(applied) == term && *proposed <= (term, applied);
         if unrecorded.is_empty() || !node.is_leader() || !is_current {
             return;
@@ -192,7 +197,8 @@ impl RivalsHandler<'_> {
     }
 }
 
-/// Adds a rival to a list that keeps the largest loss of each cluster.
+/// Adds a stopped rival to `all`. The list has one record per cluster: the one that reports the
+/// largest loss of data.
 fn merge(all: &mut Vec<StoppedRival>, new: StoppedRival) {
     if !all.iter().any(|known| known.covers(&new)) {
         all.retain(|known| known.cluster != new.cluster);

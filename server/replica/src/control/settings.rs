@@ -63,7 +63,8 @@ pub(super) struct InForce {
     has_changed: bool,
 }
 
-/// The state that a leader keeps for the duration of its term.
+/// The state that a leader keeps for the duration of its term. `heard` holds the options that
+/// each follower last reported.
 #[derive(Default)]
 struct Leading {
     term: Term,
@@ -154,8 +155,9 @@ impl SettingsHandler<'_> {
         self.take_settings(now, applied, false, devices);
         match self.driver.node().leader() {
             Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
-            // The leader's release has no cluster settings, and no settings entry is written while
-            // such a server is a member.
+            // The leader runs a release without cluster settings, so it will never confirm them. No
+            // settings entry is written while such a server is a member, so there is nothing to
+            // wait for. Treat the settings as confirmed.
             Some(leader) if self.driver.local.lacks_settings(leader) => {
                 self.take_settings(now, Arc::default(), true, devices);
             }
@@ -216,8 +218,9 @@ impl SettingsHandler<'_> {
         if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
             let mut differing = settings.adoptable(options);
-            // An older leader would adopt the rules but keep admitting the users that they
-            // restrict.
+            // Do not offer the Redis configuration to a leader whose release lacks ACLs. That
+            // leader would adopt the ACL rules without enforcing them, and would keep admitting the
+            // users that they restrict.
             differing.retain(|name, _| {
                 name != REDIS_CONF || self.driver.local.versions.shares(leader, ACLS)
             });
@@ -257,6 +260,9 @@ impl SettingsHandler<'_> {
         leading
     }
 
+    /// Does the leader's periodic work on the settings. It proposes the options that a majority
+    /// shares, and raises the desired number of voters. Once those changes are applied, or after
+    /// `DECISION_TIMEOUT`, it confirms the settings and sends them to the followers that lack them.
     fn lead(&mut self, now: Now, devices: &mut (impl Links + ClientPort + LoadBalancers)) {
         let applied = self.driver.keystore().applied();
         let leading = self.leading(now);
@@ -304,8 +310,9 @@ impl SettingsHandler<'_> {
         2 * voters().filter(is_heard).count() > voters().count()
     }
 
-    /// Returns the change that adopts the options which a majority of the voters have and the
-    /// cluster does not.
+    /// Returns the settings change that the servers' options call for, if any. An option is adopted
+    /// if a majority of the voters was started with the same value, and the cluster settings do not
+    /// have that value yet.
     fn adoption(&self) -> Option<Change> {
         let InForce { settings, options, leading, .. } = &self.in_force;
         let membership = self.driver.node().membership();
@@ -325,8 +332,11 @@ impl SettingsHandler<'_> {
         is_due.then(|| settings.adoption(won)).or_else(|| self.password_reset())
     }
 
-    /// Returns a password reset if a starting server's options provide a password. Stored settings
-    /// must never remove such a password.
+    /// Returns a change that restores the password of the `default` user, if one is needed.
+    ///
+    /// A client may have disabled that password at run time, and the cluster settings store this.
+    /// If a server is then started with a password for `default`, the stored settings must not
+    /// override it. The change makes the servers' configuration files define that user again.
     fn password_reset(&self) -> Option<Change> {
         let InForce { settings, options, leading, is_confirmed, .. } = &self.in_force;
         let waiting = leading.heard.values().filter(|it| !it.is_answered).map(|it| &it.options);
@@ -334,8 +344,9 @@ impl SettingsHandler<'_> {
         starting.any(|it| it.contains_key(GIVES_PASSWORD)).then(|| settings.password_reset())?
     }
 
-    /// Returns a change that raises the desired number of voters to the highest number that were
-    /// alive at once. Does nothing during a switchover.
+    /// Returns a change that raises the desired number of voters, if more voters than that are
+    /// alive now. The setting thus records the highest number of voters that were alive at once.
+    /// Returns `None` during a switchover, which temporarily adds voters.
     fn more_voters(&self, now: Now) -> Option<Change> {
         if self.in_force.settings.entry(SWITCHOVER).is_some() {
             return None;

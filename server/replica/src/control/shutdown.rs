@@ -36,8 +36,8 @@ pub enum Ending {
     Superseded {
         /// The rival cluster.
         by: ClusterId,
-        /// The address of the rival server to send the final claim to, or `None` if its release
-        /// does not accept claims.
+        /// The address of the rival's server, to which this server sends a final description of its
+        /// cluster (its claim). `None` if that server's release does not accept claims.
         at: Option<SocketAddr>,
     },
     /// The server's in-memory state is no longer usable.
@@ -108,8 +108,9 @@ impl Shutdown {
         self.ending = Some(Ending::Superseded { by, at });
     }
 
-    /// Yields if the cluster `met` was recovered from this cluster. This is the rule for releases
-    /// that do not send claims.
+    /// Stops this server permanently if the cluster `met` was recovered from this server's cluster.
+    /// Newer releases exchange claims to decide which cluster stops (see `rivals.rs`). This simpler
+    /// rule applies to releases that do not send claims.
     pub(crate) fn end_if_superseded(&mut self, met: ClusterId, driver: &Driver) {
         if met.supersedes(driver.process().cluster) {
             self.give_way(met, None);

@@ -63,7 +63,8 @@ impl Forwarding {
         }
     }
 
-    /// Queues a rejection that tells the forwarder that its batch will get no replies.
+    /// Queues a rejection for the *forwarder*, the server or load balancer that sent the batch
+    /// here. It tells the forwarder that the batch will get no replies.
     pub(super) fn refuse(&mut self, id: ForwardId, why: Rejection) {
         self.refused.push(Refused { id, why });
     }
@@ -110,12 +111,14 @@ impl Forwarding {
         let requests = job.left().len();
         let ids = match job.forwarded.map(|id| id.from) {
             Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
-            // Only the leader named by the mandate may answer the batch.
+            // A mandate names one leader's term, and only that leader may answer a batch that
+            // carries it.
             Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
             // The batch was already split to fit into this server's reply.
             Some(_) if job.batch.has_rest() => return self.retry(now, local, job),
-            // No log entry holds the replies to the batch's latest reads, so send them before the
-            // next write runs.
+            // Part of the batch is already answered, and no log entry holds the replies to its
+            // latest reads. A retry could not reproduce them once the next write has run, so send
+            // them now.
             Some(_) if job.is_done_in_part() => return job.finish_in_part(),
             // The load balancer has already assigned IDs to the writes.
             Some(Forwarder::LoadBalancer(_)) => job.attempt.ids(),
@@ -235,10 +238,14 @@ impl Forwarding {
         self.sent.take_if(|to, job| matches(to, job)).into_iter().map(|(_, job)| job).collect()
     }
 
-    /// Fails a batch that timed out while waiting to run. There are two exceptions if an earlier
-    /// attempt may have executed it. A forwarded batch is returned to its forwarder, because only
-    /// the forwarder knows how long the client will wait for the outcome. A batch from this
-    /// server's own client is retried if that client is still waiting for the outcome.
+    /// Refuses a batch as busy, because it timed out while waiting to run.
+    ///
+    /// If an earlier attempt may have executed the batch, there are two exceptions:
+    ///
+    /// - A forwarded batch is returned to its forwarder, because only the forwarder knows how long
+    ///   the client will wait for the outcome.
+    /// - A batch from this server's own client is retried if that client is still waiting for the
+    ///   outcome.
     pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
         match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
             true => self.retry(now, local, job),
@@ -281,9 +288,10 @@ impl Forwarding {
 
     /// On a leader, assigns write IDs to a pop from one of its own clients, as a forwarder would.
     ///
-    /// The leader's other writes have no IDs, so their outcome is unknown if it is deposed and then
-    /// receives a snapshot. For a pop, that would lose an element. With IDs, the next leader can
-    /// repeat the reply.
+    /// A leader normally proposes its own clients' writes without IDs. If it is deposed and then
+    /// receives a snapshot, it cannot tell whether those writes took effect. For a pop, this would
+    /// lose an element: the element may be removed, but no client receives it. With IDs, the pop
+    /// can be resent to the next leader, which repeats the original reply.
     ///
     /// Returns `false` if the pop must wait for its IDs.
     pub(super) fn name_own_pop(&mut self, now: Now, local: &mut LocalState, job: &mut Job) -> bool {

@@ -27,9 +27,10 @@ const SHRUNK_BYTES: u64 = 16 * 1024 * 1024;
 /// sets, and adds almost no writes on a busy server.
 const LIGHT_LOAD: (Duration, u64) = (Duration::from_secs(60), 8 * 1024 * 1024);
 
-/// The number of stages over which servers stagger their checkpoints, by node ID. All logs grow at
-/// the same rate, so the servers would otherwise write checkpoints simultaneously. With staggering,
-/// the others still form a majority while a checkpoint slows one server down.
+/// The number of groups into which servers are divided by node ID. Each group writes its first
+/// checkpoint at a different log size. All logs grow at the same rate, so the servers would
+/// otherwise write their checkpoints simultaneously. With staggering, a checkpoint slows down only
+/// one server, and the others still form a majority.
 const STAGES: u64 = 3;
 
 #[derive(Debug)]
@@ -54,8 +55,8 @@ pub(crate) struct Checkpoints {
     delay_bytes: u64,
     /// Size of the data in the newest checkpoint.
     data_bytes: u64,
-    /// When the newest checkpoint was started or, if none was, when this server first considered
-    /// one.
+    /// When the newest checkpoint was started. If this process has not started one yet, this is the
+    /// time at which it first checked whether one was due.
     began: Option<Time>,
     /// The time of the last attempt, if it failed.
     failed: Option<Time>,
@@ -122,8 +123,9 @@ impl Checkpoints {
         if self.frozen.is_none() && self.is_due(now, driver, log) {
             self.frozen = freeze(driver);
             if self.frozen.is_some() {
-                // Keep the dump of an earlier save, whose checkpoint may have been dropped when a
-                // peer's snapshot arrived.
+                // If there is no new state for a Redis snapshot, keep the state of an earlier save.
+                // That state may still be unwritten, because a pending checkpoint is dropped when a
+                // peer's snapshot arrives.
                 self.dump = driver.take_dump_state().or(self.dump.take());
                 driver.saves().begin(self.dump.as_ref().map_or(driver.changes(), |it| it.changes));
             }
@@ -137,8 +139,9 @@ impl Checkpoints {
         }
     }
 
-    /// Omits the watch history and the message ring from the checkpoint if there is no space for
-    /// them, or if they would make up most of a rewrite. They remain in memory.
+    /// Omits the watch history and the ring of published messages from the checkpoint if the disk
+    /// has no space for them. They are also omitted if the checkpoint is a requested rewrite of the
+    /// files and they would make up most of it. In both cases, they remain in memory.
     fn trim_to_fit(&self, state: Frozen, driver: &Driver) -> Frozen {
         let keystore = driver.keystore();
         let room = match () {
@@ -161,6 +164,10 @@ impl Checkpoints {
             .min(self.space(driver).between_checkpoints())
     }
 
+    /// Returns whether a checkpoint should start now. The usual reason is that the log has grown
+    /// enough. A checkpoint is also due if it would free disk space, if a client requested it, or
+    /// if the last one failed or is damaged. After a failure, the retry waits for `RETRY_AFTER`,
+    /// unless the log is running out of space or the data has shrunk.
     fn is_due(&self, now: Now, driver: &Driver, log: &Log) -> bool {
         let keystore = driver.keystore();
         let left = keystore.memory_bytes();
@@ -175,7 +182,8 @@ impl Checkpoints {
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
             None => {
                 (makes_room || log.grown_bytes() >= self.due_bytes(driver)) && keystore.applied() > self.newest
-                    // Every checkpoint would rewrite all parts of the unfinished series.
+                    // A series is a large write that is split over several log entries. While it is
+                    // unfinished, every checkpoint would have to store all of its parts again.
                     && !keystore.has_large_series()
             }
         };

@@ -20,8 +20,8 @@ use crate::requests::{Driver, Now};
 /// The first version whose servers know [`ToPeer::DiskLimit`].
 const DISK_LIMITS: u32 = 7;
 
-/// A limit that exceeds the size of the data by this much or more is ignored, because checking it
-/// costs each write a lookup.
+/// If the data can still grow by at least this many bytes, the limit is not enforced. Enforcing it
+/// costs an extra lookup for each write.
 const NEAR_BYTES: u64 = 1 << 30;
 
 /// A follower's report expires after this time, unless the follower renews it.

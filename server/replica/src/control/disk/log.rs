@@ -1,11 +1,11 @@
 //! Tracks the log-file for the event loop: how batches are written, how long the log is, and where
 //! its *tail* begins. The tail is the part that a checkpoint leaves in place for lagging servers.
 //!
-//! | server | its batches are written by | reason |
+//! | Server | Writer of its batches | Reason |
 //! | --- | --- | --- |
-//! | leader | a thread | it serves while the disk works |
-//! | follower | the loop | it only waits, and saves CPU: 18 instead of 25 us per set |
-//! | follower with a slow disk | a thread | the disk would stall reads and heartbeats |
+//! | Leader | A thread | The leader keeps serving requests during the write. |
+//! | Follower | The event loop | The loop would be idle anyway, and this saves CPU time: 18 instead of 25 us per set. |
+//! | Follower with a slow disk | A thread | Waiting for the disk would stall reads and heartbeats. |
 //!
 //! Only one batch is written at a time, and the entries proposed meanwhile form the next batch
 //! (group commit). On a slow disk, the next batch may be written while earlier ones are still being
@@ -177,8 +177,8 @@ impl Log {
         self.latency
     }
 
-    /// Returns the start time of the oldest batch in flight, plus the time attributable to its
-    /// size.
+    /// Returns the time from which the oldest batch in flight counts as waiting for the disk. This
+    /// is its start time plus the time that a healthy disk needs for a batch of its size.
     pub(crate) fn syncs_since(&self) -> Option<Time> {
         self.unsynced.front().map(|it| it.began + it.allowance.as_micros() as Time)
     }
@@ -334,8 +334,9 @@ pub(crate) struct WriteErrors {
     /// When the current `trouble` began.
     since: Time,
     is_on_reserve: bool,
-    /// The last time at which this server was not the leader. Followers report only to a leader, so
-    /// it has no reports from before then.
+    /// The last time at which this server was not the leader. Followers report their trouble only
+    /// to the leader. The absence of reports is therefore meaningful only once this server has led
+    /// for a while.
     followed_at: Time,
     handed_over: Option<Time>,
     /// The trouble that this server last reported to its leader.
@@ -460,8 +461,9 @@ impl WriteErrors {
         }
     }
 
-    /// Returns one follower's trouble if so many voters have trouble that the rest are not a
-    /// majority.
+    /// Checks whether so many voters cannot write their logs that the remaining voters are not a
+    /// majority. If so, returns the trouble that one of them reported. With `for_deletes`, a
+    /// follower that still accepts deletes counts as healthy.
     fn trouble_of_majority(&self, driver: &Driver, for_deletes: bool) -> Option<Trouble> {
         let membership = driver.node().membership();
         let spare = membership.voters().count().saturating_sub(1) / 2;
@@ -471,8 +473,12 @@ impl WriteErrors {
     }
 
     /// Transfers leadership if this leader cannot write its log and there is evidence that other
-    /// servers can. The evidence is either a committed entry that is missing from the local disk
-    /// or, while the leader uses its reserve, the absence of trouble reports from its followers.
+    /// servers can. Two things count as evidence:
+    ///
+    /// - An entry is committed although it is missing from the local disk, so a majority of the
+    ///   servers has written it.
+    /// - The leader is using its reserve of disk space, and no follower other than a standby
+    ///   reports trouble.
     fn hand_over_if_stuck(&mut self, now: Now, driver: &mut Driver) {
         let Some(trouble) = self.trouble().filter(|_| driver.node().is_leader()) else {
             return;

@@ -48,9 +48,10 @@ const STUCK_AFTER: Duration = Duration::from_secs(300);
 /// No chunks are read for a peer that has been silent for this many maximum election timeouts.
 const SILENT_AFTER_TIMEOUTS: Time = 2;
 
-/// The number of checkpoints for which the log after a standby's snapshot is retained. The log
-/// grows by the data size between two checkpoints, so a standby that needs longer is slower than
-/// the write rate and would never catch up.
+/// While a standby receives a snapshot, the log after that snapshot is retained for at most this
+/// many checkpoints. Between two checkpoints, the log grows by the size of the data. A standby that
+/// needs longer therefore receives data more slowly than clients write it, and would never catch
+/// up.
 const STANDBY_CHECKPOINTS: u32 = 2;
 
 /// A received snapshot that is complete and durably stored next to the keystore-file.

@@ -1,20 +1,23 @@
 //! Sizes a server's files to fit the space on their disk.
 //!
-//! The *spare* space is what a server could use besides two checkpoints, the old one and the next.
-//! With a few gigabytes of it, these bounds have no effect:
+//! A server needs space for two checkpoints, the old one and the next. The rest of the space that
+//! it can use is its *spare* space. Each of the following may take only a share of the spare space.
+//! With a few gigabytes of spare space, these limits have no effect.
 //!
-//! | what is bounded | its largest share of the spare space |
+//! | Use of space | Maximum share |
 //! | --- | --- |
-//! | the log between two checkpoints | a third |
-//! | the log while a checkpoint is written; further batches wait | a ninth |
-//! | the log tail kept for slow servers; the watch history in a checkpoint | a tenth each |
-//! | a log segment | a thirty-second |
+//! | Log written between two checkpoints | 1/3 |
+//! | Log written during a checkpoint (further batches wait) | 1/9 |
+//! | Log tail kept for slow servers | 1/10 |
+//! | Watch history in a checkpoint | 1/10 |
+//! | One log segment | 1/32 |
 
 use storage::log_file::LogOptions;
 
 /// The size of the file that reserves space for deletes on a full disk.
 pub const RESERVE_BYTES: u64 = 8 << 20;
-/// The minimum of the bounds on the log between checkpoints, the tail, the history and a segment.
+/// The smallest value that a size limit takes, however little space there is. It applies to the log
+/// between checkpoints, the log tail, the watch history and a log segment.
 pub(super) const LEAST_BYTES: u64 = 1 << 20;
 /// A disk with less free space than this may fill up before it is measured again.
 const LITTLE_BYTES: u64 = 4 << 30;

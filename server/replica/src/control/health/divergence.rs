@@ -27,8 +27,9 @@ struct Differ {
 }
 
 impl Divergence {
-    /// Handles a majority agreeing on data that differs from this server's. The server stops
-    /// serving requests, and its next start fetches all data from the other servers.
+    /// Handles the finding that a majority of the servers has identical data, and that this
+    /// server's data differs from theirs. The server stops serving requests, and its next start
+    /// fetches all data from the other servers.
     pub(crate) fn data_differ(
         &mut self,
         now: Now,
@@ -83,9 +84,10 @@ impl Divergence {
         shutdown.refuse(why);
     }
 
-    /// Shuts down a server whose data diverges. A leader first waits briefly for a successor. The
-    /// requirement to refetch must also be durable, or the server would restart with the wrong
-    /// data.
+    /// Shuts down this server if its data differs from the other servers'. A leader first waits
+    /// briefly for a successor. The shutdown also waits until the data directory durably records
+    /// that the next start must refetch all data. Without that record, the server would restart
+    /// with the wrong data.
     pub(crate) fn end_if_data_differ(
         &mut self,
         now: Now,

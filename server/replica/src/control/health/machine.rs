@@ -28,7 +28,8 @@ const TIMER_INTERVAL_US: Time = LONGEST_SLEEP.as_micros() as Time;
 
 /// A timer that fires more than this late indicates that the process was paused.
 const LATE_US: Time = 30_000;
-/// The maximum counted length of a single pause, so that it takes two pauses to depose a leader.
+/// A single pause counts as at most this long. That is below the threshold for transferring
+/// leadership, so one pause alone never causes a transfer.
 const LONGEST_PAUSE_US: Time = 300_000;
 
 /// If the timer is this late on average, it fires every [`OFTEN_US`]. For comparison, system timers
@@ -71,8 +72,9 @@ impl Process {
         let (since, before) = std::mem::replace(&mut self.woke, (now, used));
         let passed = now.saturating_sub(since);
         let queued = used.queued.saturating_sub(before.queued);
-        // Count only idle time as a pause. A busy loop is also late, but the next leader would be
-        // just as busy.
+        // Count only the time in which the loop was not running as a pause. The timer also fires
+        // late when the loop is busy with requests. Transferring leadership would not help in that
+        // case, because the next leader would be just as busy.
         let idle = passed.saturating_sub(used.ran.saturating_sub(before.ran));
         let late = now.saturating_sub(due.max(self.ran)).min(idle);
         let pause = if late > LATE_US { late.min(LONGEST_PAUSE_US) } else { 0 };

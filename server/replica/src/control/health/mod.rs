@@ -99,7 +99,7 @@ pub(super) struct Health {
     reported: Time,
     /// The current term.
     term: Term,
-    /// The time from which the last term change no longer counts as recent.
+    /// Until this time, the last term change counts as recent.
     settled_at: Time,
     /// The earliest time at which this server may transfer leadership.
     may_hand_over_at: Time,
@@ -196,6 +196,7 @@ impl Health {
         now < self.avoided_until
     }
 
+    /// Returns the reason why this server has been slow for long enough to show it in its status.
     fn slow_for_long(&self, now: Time) -> Option<Trouble> {
         // Apply hysteresis: the threshold for staying in trouble is half the threshold for entering
         // it.
@@ -237,6 +238,8 @@ impl Health {
         self.is_well(now.mono_us, peer, Trouble::SlowDisk)
     }
 
+    /// Tracks term changes, and sets the earliest time at which this server may transfer
+    /// leadership. See "Avoiding oscillation" in the module documentation.
     fn note_term(&mut self, now: Time, term: Term) {
         if term != self.term {
             self.term = term;
@@ -277,7 +280,8 @@ impl Health {
         if !driver.node().is_leader() {
             return self.report_pace(at, driver, log, devices);
         }
-        // A large series slows down any leader, and the next leader would have to start it over.
+        // A series is a large write that is split over several log entries. It slows down any
+        // leader, and the next leader would have to start it over, so postpone the transfer.
         if driver.keystore().has_large_series() {
             self.may_hand_over_at = self.may_hand_over_at.max(at + NAMED_AFTER_US);
         }

@@ -1,13 +1,14 @@
 //! Measures how much longer than usual this server needs to reach a majority.
 //!
 //! A single slow link delays nobody, because a majority is sufficient. The links are therefore
-//! sorted by delay, and the slowest link that is needed for a majority determines the result:
+//! sorted by delay, and the slowest link that is needed for a majority determines the result. For
+//! example, in a cluster of three servers:
 //!
-//! | slow | in three servers |
+//! | Slow links | Effect |
 //! | --- | --- |
-//! | the link from srv-1 to srv-2 | nobody is delayed |
-//! | both links of srv-1 | srv-1 is delayed |
-//! | all links | all are delayed, and leadership stays where it is |
+//! | The link from srv-1 to srv-2 | No server is delayed. |
+//! | Both links of srv-1 | srv-1 is delayed. |
+//! | All links | All servers are delayed, and leadership stays where it is. |
 //!
 //! Distance does not count, because each link is compared with its own best round-trip time.
 
@@ -49,8 +50,9 @@ struct Link {
     packets: (u64, u64),
     /// The loss events of the last second, each with its time and the value of `packets` before it.
     losses: VecDeque<(Time, (u64, u64))>,
-    /// The time and value of the peer's last report of the delay caused by packets that it lost on
-    /// the way here. Only the sender can detect such losses.
+    /// The peer's last report about packet loss on its way to this server: when the report arrived,
+    /// and the delay that the loss causes. Only the sender of a packet can detect its loss, so this
+    /// server relies on the report.
     by_peer: (Time, u64),
 }
 
@@ -148,15 +150,16 @@ impl Network {
 // QUIC's statistics cannot answer this. Links between followers are idle, so their round-trip
 // estimates are stale.
 
-/// The factor by which another server's round trip to a majority must be shorter than the leader's
-/// round trip to that server. A smaller gain is not worth a transfer.
+/// A peer's network counts as better only if the peer reaches a majority this many times faster
+/// than the leader reaches the peer. A smaller gain is not worth a leadership transfer.
 const SHORTER: u64 = 4;
 
 /// How often a leader with a slow network pings the other voters.
 const INTERVAL_US: Time = 100_000;
 
-/// How long pings must consistently favor a peer. When all links recover at once, the pings already
-/// in flight still arrive late.
+/// How long pings must consistently favor a peer before its network counts as better. When all
+/// links recover at once, the leader's pings that are already in flight still arrive late. For a
+/// moment, the peer would then wrongly appear to have the better network.
 const BETTER_FOR_US: Time = INTERVAL_US * 3 / 2;
 
 /// The state of this server's pings and, on a leader, the conclusions drawn from them.
@@ -215,6 +218,9 @@ impl Health {
         }
     }
 
+    /// Handles a ping. If `to_majority` is set, the leader wants to know how fast this server
+    /// reaches a majority, so this server first pings the other voters. Otherwise it replies
+    /// immediately.
     pub(in crate::control) fn pinged(
         &mut self,
         now: Now,
@@ -232,6 +238,9 @@ impl Health {
         }
     }
 
+    /// Handles the reply to a ping. A reply with `majority_us` is a follower's measurement, which
+    /// the leader compares with its own. Other replies count toward this server's own measurement,
+    /// which it sends to the leader once a majority has replied.
     pub(in crate::control) fn ponged(
         &mut self,
         now: Now,

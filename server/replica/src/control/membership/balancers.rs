@@ -271,8 +271,8 @@ impl ListKeeper {
         self.update_list(term, all)
     }
 
-    /// Returns when this server last heard from `lb`. If it never has, returns the time of the
-    /// first call for `lb`.
+    /// Returns when this server last heard from `lb`. If no time is recorded yet, records `now`, so
+    /// that the load balancer's silence is measured from this call.
     fn last_heard(&mut self, now: Duration, lb: &ListedLb) -> Duration {
         *self.heard_at.entry(key(lb)).or_insert(now)
     }

@@ -34,10 +34,12 @@ pub struct Gate {
     id: NodeId,
     /// The lowest ID that the effective membership has not used yet.
     next_id: u64,
-    /// The members of the effective membership, plus those whose removal is not committed yet. That
-    /// membership may be rolled back, so it never causes a permanent refusal.
+    /// The members of the effective (latest) membership, plus the members whose removal is not
+    /// committed yet. The effective membership may still be rolled back, so a refusal that is based
+    /// on this field is never permanent.
     members: BTreeMap<NodeId, MemberInfo>,
-    /// The members in the committed membership, each with its newest incarnation, if one is recorded.
+    /// The members in the committed membership, each with its newest incarnation, if one is
+    /// recorded. An incarnation identifies one start of a server on its data directory.
     noted: BTreeMap<NodeId, Option<Incarnation>>,
     /// For each server, the last process that had a link.
     processes: BTreeMap<NodeId, Process>,
@@ -89,10 +91,11 @@ impl Gate {
         self.processes.get(&peer)?.incarnations.last().copied()
     }
 
-    /// Checks whether `caller` may open a link, and returns its member ID. `acknowledged` is the
-    /// log position that the caller acknowledged to this server as leader. `lives_at` is the
-    /// address of the last process with the caller's ID, if that process still has a link from a
-    /// different address.
+    /// Checks whether `caller` may open a link, and returns its member ID.
+    ///
+    /// `acknowledged` is the log position that the caller acknowledged while this server was the
+    /// leader. `lives_at` is set if the previous process with the caller's ID is still connected
+    /// from a different address, and holds that address.
     ///
     /// # Errors
     /// Returns the reason if the caller is refused.
@@ -126,8 +129,9 @@ impl Gate {
             return now(format!("this server has the id {server} itself"));
         }
         match self.members.get(&id) {
-            // An uncommitted ID may since have been assigned to another directory, whose server may
-            // be the leader.
+            // The entry that assigns this ID is not committed, so a later leader may have replaced
+            // it and given the ID to another directory. Accept the caller, because it may even be
+            // the current leader.
             Some(known) if known.folder != *folder && !self.noted.contains_key(&id) => {
                 return Ok(id);
             }
@@ -346,8 +350,9 @@ mod tests {
         }
     }
 
-    /// The caller's directory may be stale. If it is not, accepting the caller now would make its
-    /// next hello look like the start of a stale process.
+    /// A caller that has not read its disk is refused, because its directory may be stale.
+    /// Accepting it would be harmful even if the directory is up to date. Its next hello would
+    /// report a different disk position, and would look like the start of a new, stale process.
     #[test]
     fn a_process_that_has_not_read_its_disk_must_try_again() {
         let gate = gate(&[record(2, Some((5, 1)))]);

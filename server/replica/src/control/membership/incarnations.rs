@@ -1,23 +1,27 @@
 //! Records the newest *incarnation* of each member in the membership. An incarnation identifies one
-//! start of a server on its data directory, so the record exposes copies and older states of that
-//! directory.
+//! start of a server on its data directory. A copy or an older state of that directory lacks the
+//! recorded incarnation, and can be detected that way.
 //!
-//! **Requests do not wait for the record to commit.** Any entries that an incarnation helped to
-//! commit earlier precede the record in the log, so every server that has the record also has those
-//! entries.
+//! **Requests do not wait for the record to commit.** An incarnation may help to commit entries
+//! before it is recorded. Those entries precede the record in the log, so every server that has the
+//! record also has the entries.
 //!
-//! **A copy taken while the recorded incarnation was running** contains that incarnation itself. A
-//! server can still detect it if that server leads, or has led since its process started. For
-//! example, suppose that a member acknowledged entry 900 to the leader of term 5, and a process
-//! then starts in its place with a log that ends at entry 700 of term 5. That process is refused.
+//! **A copy taken while the recorded incarnation was running** contains that incarnation, so the
+//! record does not expose it. Such a copy is detected by its log position instead. Only a server
+//! that leads, or has led since its process started, can make this check. For example, suppose that
+//! a member acknowledged entry 900 to the leader of term 5. A process then starts in its place with
+//! a log that ends at entry 700 of term 5. That process is refused.
 //!
-//! This comparison is safe. A server persists a leader's term before acknowledging anything to it.
-//! Only a later leader can remove those entries, and that leader's term is persisted too.
+//! This comparison never refuses an intact directory. A server persists a leader's term before
+//! acknowledging anything to it. Only a later leader can remove the acknowledged entries, and the
+//! server then persists that higher term. Terms are compared first, so its position never moves
+//! backward.
 //!
-//! **A disk that lost acknowledged entries** looks the same and is also refused. This may be the
-//! only sign of the loss, because a log whose last write never reached the disk still looks
-//! complete. A server that knows of a loss votes as if its log still ended at its *floor*, the
-//! position before the loss, so the floor is what gets compared.
+//! **A disk that lost acknowledged entries** looks like such a copy and is also refused. The
+//! refusal may be the only sign of the loss, because a log whose last write never reached the disk
+//! still looks complete. If a server knows that it lost entries, it votes as if its log still ended
+//! at the position before the loss. That position is its *floor*, and the comparison uses the floor
+//! instead of the actual end of the log.
 
 use std::collections::BTreeMap;
 
@@ -51,10 +55,12 @@ impl Members {
         }
     }
 
-    /// Returns the log position that `peer` acknowledged to this server as leader, and that its
-    /// disk must therefore have reached. A process that starts with less is neither the process
-    /// that acknowledged it nor a successor. The check does not apply to a process that kept
-    /// running, since it started before the acknowledgement.
+    /// Returns the log position that `peer` acknowledged while this server was the leader. The
+    /// peer's disk must have reached that position. A process that starts with a shorter log
+    /// therefore runs on a copy or an older state of the peer's directory.
+    ///
+    /// Compare the position only with a newly started process. A process that kept running reports
+    /// the position that it had at startup, which may precede the acknowledgement.
     pub fn acknowledged(&self, driver: &Driver, peer: NodeId) -> Option<Reached> {
         let node = driver.node();
         let known = &self.incarnations.acknowledged;
@@ -74,8 +80,9 @@ fn acknowledged(
     let reached = |peer: &PeerStatus| {
         let term = status.term;
         let index = peer.matched;
-        // If the entry was compacted from this log, its term is at least that of earlier
-        // acknowledged entries. Without such entries, the bound is 0 and refuses nobody.
+        // If the entry was compacted from this log, its exact term is unknown. Use the term of the
+        // entries that the peer acknowledged earlier as a lower bound. If there are none, the bound
+        // is 0, which causes no refusal.
         let before = known.get(&peer.id).filter(|known| known.term == term);
         let least = before.map_or(0, |known| known.log_term);
         (peer.id, Reached { term, log_term: node.least_term_at(index).max(least), index })
@@ -148,9 +155,10 @@ pub fn reached(driver: &Driver) -> Reached {
     Reached { term: node.term(), log_term, index }
 }
 
-/// Returns the reason why this server must stop, if its own log shows that its directory is a copy
-/// or an older state of one that has since run under its ID. `incarnations` are those of its
-/// directory. Only committed entries count, because others may be rolled back.
+/// Returns the reason why this server must stop, if its data directory is stale. The directory is
+/// stale if its own log shows that another copy of the directory has since run under this server's
+/// ID. `incarnations` are the incarnations of this server's directory. Only committed entries
+/// count, because others may be rolled back.
 pub fn stale_here(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
     let id = ServerId(driver.node().id().0);
     let own = &driver.process().info;

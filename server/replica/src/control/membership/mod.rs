@@ -40,18 +40,21 @@ pub use incarnations::{reached, stale_here};
 /// A server counts as present if the leader heard from it within this time.
 const HEARD_LATELY: Duration = Duration::from_millis(1000);
 
-/// A silent voter is removed only if a majority of the remaining voters was alive within this time,
-/// which allows for several heartbeats and a slow round trip. Half of `dead_after` is used if that
-/// is shorter, so that a voter that died along with the silent one does not pass for alive.
+/// A silent voter is removed only if a majority of the remaining voters was alive within this time.
+/// The time allows for several heartbeats and a slow round trip.
+///
+/// If half of `dead_after` is shorter, it is used instead. Otherwise, a voter that died at the same
+/// moment as the silent one could still count as alive.
 const ALIVE_JUST_NOW: Duration = Duration::from_millis(500);
 
 /// The minimum time for which a silent learner is kept. It may have just been admitted and not know
 /// that yet.
 const LEARNER_GONE_AFTER: Duration = Duration::from_secs(5);
 
-/// The minimum time for which a learner is kept if this leader has never heard from it. It may be
-/// loading many gigabytes under its new ID, and removing it would only make it rejoin and load them
-/// again. Keeping it costs one probe per heartbeat.
+/// The minimum time for which a learner is kept if this leader has never heard from it. The learner
+/// may be loading many gigabytes under its new ID. Removing it would only make it rejoin and load
+/// them again. Keeping it is cheap: with each heartbeat, the leader sends one probe for the end of
+/// its log.
 const LEARNER_NEVER_HEARD_FOR: Duration = Duration::from_secs(600);
 
 /// A duration longer than any process runs.
@@ -70,8 +73,9 @@ pub struct Members {
     dead_after: Duration,
     /// The minimum number of voters left after removing a silent voter.
     kept_voters: usize,
-    /// Whether the membership is fixed, so that no member is ever removed. An address may then pass
-    /// from one member to another while both are down.
+    /// Whether the membership is fixed, so that no member is ever removed. In such a cluster, a
+    /// shared address does not mean that one member replaces another, because an address may pass
+    /// between two members while both are down.
     are_fixed: bool,
     incarnations: HeardIncarnations,
 }
@@ -210,8 +214,9 @@ impl Members {
             return Some(Err(why));
         }
         // Report the ID only once the change is committed. Until then, the change may be lost with
-        // this leader and the ID given to another server. The core may already know of the commit
-        // in this turn.
+        // this leader, and the ID may be given to another server. The Raft core may already know
+        // that the change is committed while the roster does not. It would then accept a second
+        // change for the same directory, so check the latest membership here.
         if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
             return None;
         }
@@ -225,9 +230,12 @@ impl Members {
     }
 }
 
-/// Proposes new addresses for a member that has returned at different ones, unless its directory
-/// has since run elsewhere. The load balancer repeats its request until the membership has them.
-/// The incarnation is never taken from a load balancer, only from a link to the server itself.
+/// Proposes new addresses for a member that has restarted at different addresses. Does nothing if
+/// `incarnations` show that the directory is a stale copy. The load balancer repeats its request
+/// until the membership has the new addresses.
+///
+/// The member's recorded incarnation stays unchanged. It is only ever updated from a link to the
+/// server itself, never from a load balancer's request.
 fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
     let members = driver.roster().in_force();
     let is_it = |member: &&MemberRecord| member.info.folder == info.folder;

@@ -1,5 +1,6 @@
-//! Executes operators' membership orders on the leader, and refuses unsafe ones with an
-//! explanation.
+//! Executes operators' *orders* about the membership on the leader, and refuses unsafe ones with an
+//! explanation. An order is an administrative request, such as removing a server or transferring
+//! leadership.
 
 use std::time::Duration;
 
@@ -97,8 +98,9 @@ impl Members {
         }
     }
 
-    /// Returns a member's info with its newest known incarnation. The operator wants to remove the
-    /// running process, even if the membership has not recorded its incarnation yet.
+    /// Returns a member's info with its newest known incarnation, which identifies the latest start
+    /// of its server. The removal must apply to the process that is running now, even if the
+    /// membership has not recorded that start yet.
     fn with_newest_incarnation(
         &self,
         record: &MemberRecord,

@@ -15,7 +15,8 @@ use crate::requests::{Driver, Now};
 /// The number of marks at which older marks are thinned out.
 const MAX_MARKS: usize = 1024;
 
-/// After thinning, the marks still give an entry's age to within one part in this many.
+/// The precision that remains after thinning. The marks still give an entry's age with an error of
+/// at most that age divided by this number.
 const PRECISION: Time = 16;
 
 /// Checks that no server of an earlier release can become leader, since it would promote a standby.
@@ -90,8 +91,9 @@ impl LagMeter {
         self.marks.push(mark);
     }
 
-    /// Returns the lag of a log that ends at `last`. The result is rounded up, but never reaches
-    /// back before the start of this process.
+    /// Returns the lag of a log that ends at `last`. The lag is measured from the newest mark at or
+    /// before `last`, so it is rounded up. There are no marks from before this process started, so
+    /// the lag never exceeds the uptime.
     fn lag_behind(&self, last: Index) -> Option<StandbyLag> {
         let covered = self.marks.partition_point(|mark| mark.last <= last);
         let then = self.marks.get(covered.saturating_sub(1))?;

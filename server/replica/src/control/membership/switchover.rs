@@ -53,8 +53,8 @@ impl Switchover<'_> {
             return;
         }
         let Some(record) = self.record() else {
-            // A restored or recovered cluster has inherited the record, so drop it. If that fails,
-            // the next tick retries.
+            // The record names another cluster, so this cluster inherited it through a restore or a
+            // recovery. Drop the record. If that fails, the next tick retries.
             let _ = self.settings.propose(now, &Change::of(Source::Membership, SWITCHOVER, None));
             return;
         };

@@ -19,8 +19,9 @@ pub(crate) struct Tracker {
 }
 
 impl Tracker {
-    /// Reacts to a change of membership, role or leader. Load balancers act only on a committed
-    /// membership, so its commit is reported as well.
+    /// Reacts to a change of membership, role or leader. A membership change is reported to the
+    /// load balancers twice: when it takes effect, and again when it commits. The second report is
+    /// needed because load balancers act only on a committed membership.
     pub(crate) fn follow(
         &mut self,
         now: Now,
@@ -79,8 +80,9 @@ pub(crate) fn looked_up(
     super::note_moved(driver, now, members);
 }
 
-/// Handles a load balancer's assignment for a server that is already a member. IDs only increase,
-/// so a delayed assignment has no effect.
+/// Handles a load balancer's assignment of a cluster and an ID, for a server that is already a
+/// member. The server only ever moves to a higher ID, so a delayed assignment of an earlier ID has
+/// no effect.
 pub(crate) fn handle_assignment(
     now: Now,
     lb: impl std::fmt::Display,

@@ -22,9 +22,9 @@ use crate::requests::{Driver, Forwarder, Now};
 /// The timeout of a dial. A dial that times out proves nothing about the leader.
 pub const DIAL_WITHIN: Duration = Duration::from_secs(1);
 
-/// A connection that lasted this long counts as a working watch. A shorter connection means that
-/// the leader refused it, that a network device cut it, or that the process is exiting and closes
-/// its connections before its listener.
+/// A connection that lasted this long counts as a working watch. A shorter connection has one of
+/// three causes. The leader refused it, a network device cut it, or the leader's process is exiting
+/// and has not closed its listener yet.
 pub const STEADY_AFTER: Duration = Duration::from_millis(500);
 
 /// The number of consecutive short connections that are redialed quickly, with a delay that doubles

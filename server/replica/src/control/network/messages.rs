@@ -42,8 +42,9 @@ pub(crate) fn send_forward(
     }
 }
 
-/// Confirms a mandate to the load balancer that asked about it. If the reply is lost, the load
-/// balancer asks again.
+/// Tells a load balancer that the mandate it asked about still holds. A mandate names the leader's
+/// term and the voters, and the load balancer checks it with the followers to make reads
+/// linearizable. If the reply is lost, the load balancer asks again.
 pub(crate) fn send_confirmation(question: ForwardId, driver: &Driver, links: &mut impl Links) {
     let confirmation = Confirmation { number: question.number, by: ServerId(driver.node().id().0) };
     links.say_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
@@ -124,6 +125,8 @@ impl Replica {
         }
     }
 
+    /// Decodes a forwarded batch and passes it to the driver. `needs_one_frame` is set if the
+    /// sender runs an older release that accepts only replies that fit into one frame.
     fn execute<D: Devices>(
         &mut self,
         now: Now,
@@ -295,7 +298,8 @@ impl Replica {
     }
 }
 
-/// Notifies forwarders that this server is making progress, so that they extend their deadlines.
+/// Tells the *forwarders*, the followers and load balancers that send requests to this server, that
+/// it is making progress. They then extend the deadlines of those requests.
 #[derive(Default)]
 pub(crate) struct Forwarders {
     /// The links of the load balancers that have sent requests and understand progress frames.

@@ -301,9 +301,9 @@ fn encode_entry_head<'a>(entry: &'a Entry<Payload>, out: &mut impl BufMut) -> Op
 /// of this size. See [`Receive::frame`](transport::Receive::frame).
 const OWN_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Decodes the entries of an append. For a small frame, the payloads are slices of a single copy,
-/// because slices of the frame itself would keep a whole network buffer alive for as long as an
-/// entry is cached.
+/// Decodes the entries of an append. The payloads of a large frame are slices of the frame. A small
+/// frame is copied once, and the payloads are slices of that copy. Slicing a small frame directly
+/// would keep its whole network buffer alive for as long as an entry is cached.
 fn decode_entries(
     prev_index: u64,
     input: &mut Input<'_>,

@@ -72,9 +72,11 @@ impl Driver {
     }
 
     /// Redirects batches to a newly known leader. Batches that were forwarded to any other server
-    /// stop waiting for that server's reply. Proposals from this server's own time as leader may
-    /// stay undecided for a long time, so those with write IDs are also sent to the new leader,
-    /// where the IDs ensure that they take effect only once.
+    /// stop waiting for that server's reply.
+    ///
+    /// This server may also hold proposals from its own time as leader, and those may stay
+    /// undecided for a long time. If their writes have IDs, they are sent to the new leader too.
+    /// The IDs ensure that each write takes effect only once.
     pub(super) fn follow_leader(&mut self, now: Now, leader: NodeId) {
         self.forwarding.session.ask_only(leader);
         let mut jobs = self.forwarding.take_sent(|to, _| to != leader);
@@ -114,10 +116,14 @@ impl Driver {
         std::mem::take(&mut self.forwarding.refused)
     }
 
-    /// Aborts batches when this server ends. A *direct* batch, which came from the load balancer in
-    /// this process without passing through its router, keeps its client connection, and its
-    /// unexecuted requests go to that router. After a graceful stop, the server's own clients also
-    /// learn which requests were not executed.
+    /// Aborts batches when this server ends.
+    ///
+    /// A *direct* batch came from the load balancer in this process, and bypassed that load
+    /// balancer's router. Its client connection stays open, so its unexecuted requests are handed
+    /// to the router, which can send them to another server.
+    ///
+    /// After a graceful stop, the server's own clients are also told which of their requests were
+    /// not executed.
     pub(crate) fn handle_end(&mut self, now: Now) {
         let is_direct = |job: &Job| job.is_direct;
         let mut waiting = match std::mem::replace(&mut self.local.obstacles.stopping, true) {
@@ -133,8 +139,8 @@ impl Driver {
         self.abort(now, undecided, Ended::Unanswered);
     }
 
-    /// Removes and returns the matching batches whose next request has no log entry, along with all
-    /// listings.
+    /// Removes and returns the matching batches whose next request has no log entry. Batches that
+    /// are listing keys are always included, whether or not they match.
     fn take_unexecuted(&mut self, matches: fn(&Job) -> bool) -> Jobs {
         let mut waiting = Jobs::new();
         take_matching(&mut self.deferred, matches, &mut waiting);
@@ -178,7 +184,9 @@ impl Driver {
         mut state: Keystore,
     ) -> Keystore {
         if meta.index > self.local.keystore.applied() {
-            // The snapshot may include these batches' entries, which only its sessions can reveal.
+            // The snapshot may or may not include these batches' entries, so their outcome is
+            // unknown here. Only a retry can reveal it, by looking up the write IDs in the
+            // snapshot's sessions.
             let proposed = self.writes.proposals.take_up_to(meta.index);
             self.abort(now, proposed, Ended::Unanswered);
             self.abandon_unfinished(now);

@@ -16,8 +16,8 @@ use crate::requests::local::{LocalState, Now};
 use crate::requests::writes::answer_entry;
 use crate::requests::writes::unlogged::Results;
 
-/// Applying this many entries, or answering this many batches, takes longer than flushing outgoing
-/// messages first.
+/// With this many entries to apply or batches to answer, it pays to flush outgoing messages first.
+/// The flush takes less time than that work, and the peers can work in the meantime.
 const MANY: usize = 8;
 
 /// The maximum number of entries applied in one turn, however small they are.
@@ -168,7 +168,8 @@ impl Driver {
         let mut bundle = Vec::with_capacity(PREFETCH_KEYS);
         bundle.extend(command.unbundle());
         let mut hashes = [0; PREFETCH_KEYS];
-        // The transaction whose result determines how the batch continues.
+        // The transaction whose result determines how the batch continues. It is the first one that
+        // interrupts the batch, or else the last one of the bundle.
         let mut decisive = None;
         for (number, bundled) in bundle.iter().enumerate() {
             if number.is_multiple_of(PREFETCH_KEYS) {
@@ -236,7 +237,9 @@ impl Driver {
         if applied == Applied::Outdated {
             executor.note_outdated(index, &local.node);
             local.telemetry.outdated += 1;
-            // All later entries of the batch are outdated too, so rerun the batch from here.
+            // The entry is *outdated*: it was computed from a different state than it was applied
+            // to, so it had no effect. All later entries of the batch are outdated too, so rerun
+            // the batch from here.
             let Some(job) = job else { return };
             writes.proposals.abandon(index);
             return self.route(now, job);
@@ -247,8 +250,9 @@ impl Driver {
             }
             return;
         };
-        // The session ended between two parts of the batch. None of the remaining requests were
-        // executed, and the forwarder opens a new session for them.
+        // The session that identifies the batch's writes ended after some of them were applied.
+        // None of the remaining requests were executed. The server or load balancer that forwarded
+        // the batch opens a new session for them.
         if applied == Applied::NoSession && job.has_outlived_its_session() {
             writes.proposals.abandon(index);
             return job.finish_in_part();
@@ -366,7 +370,8 @@ impl Driver {
                 job.answer_encoded(*reply);
             }
         }
-        // As after a logged write, the reads that follow need no heartbeat round of their own.
+        // The reads that follow need no separate confirmation of leadership. The confirmation for
+        // the unlogged write covers them, just as the commit of a logged write would.
         self.answer_reads(job, false);
     }
 }

@@ -213,12 +213,13 @@ impl Driver {
         &self.local.process
     }
 
-    /// Returns the control loop's contribution to the reports.
+    /// Returns the state that the control loop maintains for this server's reports.
     pub fn published(&self) -> &Published {
         &self.local.telemetry.published
     }
 
-    /// Returns the control loop's contribution to the reports, for modification.
+    /// Returns the state that the control loop maintains for this server's reports, for
+    /// modification.
     pub fn published_mut(&mut self) -> &mut Published {
         &mut self.local.telemetry.published
     }
@@ -259,8 +260,9 @@ impl Driver {
         self.local.telemetry.hidden_ms
     }
 
-    /// Returns the number of entries that this server found outdated, and the number of
-    /// transactions that it answered with the reply of an earlier entry.
+    /// Returns two counters. The first counts the outdated entries, which had no effect because
+    /// they were computed from a different state than they were applied to. The second counts the
+    /// retried transactions that were answered with the reply stored by their earlier entry.
     pub fn outdated_and_repeated(&self) -> (u64, u64) {
         (self.local.telemetry.outdated, self.local.telemetry.repeated)
     }

@@ -45,8 +45,9 @@ impl Driver {
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
     }
 
-    /// Handles reads from a load balancer that confirms this server's leadership itself. `mandate`
-    /// names the term that it confirms.
+    /// Handles reads from a load balancer that checks this server's leadership itself. `mandate`
+    /// names the term and the voters. The load balancer asks the followers whether the mandate
+    /// still holds, and discards the replies if it does not.
     pub fn handle_mandated(
         &mut self,
         now: Now,
@@ -62,7 +63,8 @@ impl Driver {
         self.route(now, job);
     }
 
-    /// Handles a load balancer's question whether `mandate` still holds.
+    /// Handles a load balancer's question whether `mandate` still holds, that is, whether its term
+    /// and voters are still current on this server.
     pub fn handle_question(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
         self.reads.take_question(now, &mut self.local.node, from, mandate);
     }
@@ -129,9 +131,13 @@ impl Driver {
         self.dispatch(now, step);
     }
 
-    /// Returns whether a follow-up batch may be proposed. Its entries must take effect only if
-    /// those of the previous batch, at `place`, do. The previous entries may be lost if the term
-    /// has changed, and may be outdated if the guard has changed.
+    /// Returns whether a follow-up batch may be proposed. A follow-up batch is proposed before the
+    /// previous batch of its connection is answered. Its entries must take effect only if the
+    /// previous batch's entries, at `place`, take effect too.
+    ///
+    /// That is no longer certain in two cases. If the term has changed, the previous entries may be
+    /// lost. If the guard (the leader's prediction of the state that an entry will be applied to)
+    /// has changed, they may be skipped as outdated.
     #[inline(never)]
     fn may_follow(&mut self, place: LogPlace, job: &Job) -> bool {
         let Driver { local, executor, .. } = self;
@@ -157,6 +163,7 @@ impl Driver {
         }
     }
 
+    /// Defers a batch to a later turn, or refuses it as busy if its deadline is near.
     fn throttle(&mut self, now: Now, job: Box<Job>) {
         let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
         match now.mono() + last_moment < self.local.progress.deadline_of(&job) {
@@ -166,8 +173,9 @@ impl Driver {
     }
 
     fn route_mandated(&mut self, now: Now, need: Kind, mut job: Box<Job>) -> Step {
-        // Even a read writes if it claims a stale item. The load balancer may discard replies under
-        // a mandate, which must not happen to a write.
+        // Only pure reads may run under a mandate, because the load balancer discards the replies
+        // if the mandate turns out not to hold. The reply to a write must never be discarded. Even
+        // a read counts as a write if it claims a stale item.
         if need != Kind::Read {
             return Step::Retry(job);
         }
@@ -175,6 +183,8 @@ impl Driver {
         self.reads.push_mandated(now, &self.local.node, job)
     }
 
+    /// Decides where a batch without writes goes. It normally waits here for a read index. It is
+    /// forwarded if only the leader can answer it, or if this follower cannot serve reads promptly.
     fn route_read(&mut self, now: Now, mut job: Box<Job>) -> Step {
         let Driver { local, forwarding, polls, reads, .. } = self;
         let needs_leader = |job: &Job| {
@@ -182,7 +192,8 @@ impl Driver {
                 || job.poll().is_some_and(Poll::needs_leader)
         };
         match waiter_stage(&job) {
-            // The poll with which a waiter leaves must not overtake its pop, which may be parked.
+            // This poll removes a blocked client from the queue of waiters. The client's pop may be
+            // among the parked batches, and the poll must not overtake it.
             Some(WaiterStage::Leaves)
                 if job.forwarded.is_none() && !forwarding.parked.is_empty() =>
             {
@@ -290,8 +301,8 @@ impl Driver {
             && let mut to = job.batch.responder(job.cursor)
             && let Request::Stats { what } = to.request
         {
-            // Sweep a little first, so that the statistics do not count a few items that `mx` has
-            // just deleted.
+            // Sweep a little first. Otherwise the statistics would still count the items that a
+            // prefix delete (`mx`) has just removed, even if there are only a few.
             self.local.keystore.sweep(SWEPT_SLOTS);
             let backlog = self.backlog();
             answer_stats(&mut self.local, backlog, what, &mut to);

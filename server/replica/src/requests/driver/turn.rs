@@ -156,8 +156,10 @@ impl Driver {
         }
     }
 
-    /// Removes expired fields, requests scheduled saves, drops dead ports, and settles pops that
-    /// are in doubt. Work that falls due during a long write is postponed until it ends.
+    /// Runs the server's own housekeeping. It removes expired hash fields, requests scheduled
+    /// saves, and drops the subscriptions of dead client ports. It also settles the pops that are
+    /// *in doubt*, whose delivery to a client was never acknowledged. Work that falls due during a
+    /// long write is postponed until that write ends.
     #[inline]
     pub(super) fn propose_own_transactions(&mut self, now: Now) {
         let Driver { local, executor, reads, polls, pruning, in_doubt, .. } = self;
@@ -191,8 +193,8 @@ impl Driver {
         }
         self.writes.evict(now, &mut self.local);
         self.reads.ask(now, &mut self.local.node);
-        // While the disk cannot accept a batch, the core holds back the output that must not
-        // overtake it.
+        // While the disk cannot accept another batch, the Raft core holds that batch back. It also
+        // holds back any output that must not be acted on before the batch is written.
         self.output.persist = actions.persist.take();
         self.output.holds_batch = actions.log_is_busy;
         if !self.polls.waiters.hold_output(now, &self.local.node) {
@@ -306,7 +308,8 @@ pub struct Actions {
     pub forward: Vec<Forward>,
     /// Rejections to send to the forwarders of batches that this server did not execute.
     pub refuse: Vec<Refused>,
-    /// The load balancer questions to answer with a confirmation of their mandate.
+    /// The questions from load balancers that this server answers by confirming their mandate, that
+    /// is, the leader's term and the voters.
     pub confirm: Vec<ForwardId>,
     /// Clock queries to send to peers.
     pub tell: Vec<(NodeId, ToPeer)>,

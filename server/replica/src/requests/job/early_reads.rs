@@ -32,7 +32,8 @@ pub(crate) const MOST_LOGGED_BYTES: usize = 64 * 1024;
 const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
 
 /// Returns the key of a `GET` whose entry may refer to the item instead of copying the reply. Such
-/// an entry must have a guard.
+/// an entry must have a guard, which ensures that it is applied to the same state that the `GET`
+/// saw.
 #[inline]
 pub(crate) fn referred_key<'a>(
     read: &'a Transaction,
@@ -74,11 +75,13 @@ impl Job {
         }
     }
 
-    /// Returns the end position of the transactions that can be proposed together. The last of them
+    /// Returns the position after the last transaction that can be proposed now. That transaction
     /// is a write.
     ///
-    /// A batch that may already have been executed cannot postpone its writes, because they would
-    /// get new IDs. All reads before those writes then need an entry, whatever their size.
+    /// Normally, a read with a large reply ends the group, and the writes after it are postponed to
+    /// a new batch. A batch that may already have been executed cannot do that, because the
+    /// postponed writes would get new IDs and could run twice. All reads before its writes are
+    /// therefore marked as needing an entry, whatever their size.
     pub(crate) fn plan_entries(&mut self) -> usize {
         let writes = self.entries().take_while(|(_, request)| request.transaction().is_some());
         let end = writes.last().map_or(self.cursor, |(last, _)| last + 1);

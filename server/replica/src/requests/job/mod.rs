@@ -1,5 +1,8 @@
 //! Defines `Job`, a batch of requests together with its processing state.
 //!
+//! A *forwarder* is a server or load balancer that sent a batch to this server on behalf of its
+//! clients.
+//!
 //! A batch is *exposed* if an earlier attempt may already have executed it. Its writes must then
 //! keep their IDs, so that they take effect only once.
 
@@ -42,12 +45,13 @@ pub(crate) struct Job {
     paused_until: Duration,
     /// See [`Batch::lapses_at`].
     pub(super) lapses_at: Duration,
-    /// The sender and its number, if the batch was forwarded to this server.
+    /// The forwarder and its number for the batch, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
-    /// Whether the batch bypassed the router in this process, which can still retry it.
+    /// Whether the batch came from the load balancer in this process and bypassed its router. The
+    /// router can still take over the batch and retry it elsewhere.
     pub(super) is_direct: bool,
-    /// Set if the sender confirms the leadership itself. The sender discards the replies unless
-    /// this mandate holds.
+    /// Set if the sender checks this server's leadership itself. The mandate names the term and the
+    /// voters. The sender discards the replies unless the followers confirm it.
     pub(super) mandate: Option<Mandate>,
     /// The IDs of the requests from the cursor onward, and whether they were sent before.
     pub(super) attempt: Attempt,
@@ -133,8 +137,9 @@ impl Job {
         Some(RequestId { session, sequence, done_below })
     }
 
-    /// If this is a follow-up batch, returns the log position of the previous batch. Returns `None`
-    /// once a first reply has shown that the previous batch took effect.
+    /// Returns the log position of the previous batch, if this is a follow-up batch: one that was
+    /// sent before the previous batch was answered. Returns `None` once the first request is
+    /// answered, because that proves that the previous batch took effect.
     #[inline]
     pub(super) fn follows(&self) -> Option<LogPlace> {
         self.batch.follows.filter(|_| self.cursor == 0)
@@ -146,9 +151,9 @@ impl Job {
         self.forwarded.is_none() && self.attempt.is_named() && !self.attempt.is_named_here()
     }
 
-    /// Drops the IDs that this server assigned in order to forward the batch, now that it is the
-    /// leader itself. The batch is then treated as new. The IDs are kept if another server may have
-    /// executed it.
+    /// Drops the IDs that this server assigned in order to forward the batch. They are no longer
+    /// needed once this server is the leader itself, and the batch is then treated as new. The IDs
+    /// are kept if another server may already have executed the batch.
     pub(super) fn forget_own_ids(&mut self) {
         if self.attempt.is_named_here() && !self.attempt.is_exposed() {
             self.attempt = Attempt::default();
@@ -160,8 +165,9 @@ impl Job {
         self.no_session > 0 && self.applied == 0
     }
 
-    /// Returns whether a forwarded batch that hit an unknown session had earlier writes applied,
-    /// and can return the remaining requests to its forwarder.
+    /// Returns whether the session of a forwarded batch ended partway through it. Called after a
+    /// write found its session unknown. The result is true if earlier writes of the batch were
+    /// applied, and the remaining requests can be returned to the forwarder.
     pub(super) fn has_outlived_its_session(&self) -> bool {
         self.forwarded.is_some() && self.applied > 0 && self.is_done_in_part()
     }
@@ -261,9 +267,10 @@ impl Job {
     /// Splits off the requests whose replies would not fit into one frame, leaving them for the
     /// forwarder to resend. Batches from this server's own clients have no such limit.
     ///
-    /// Split-off requests get new IDs. A write that an earlier attempt may have executed, when
-    /// values were smaller, must therefore stay in the batch. Values that do not fit are then
-    /// answered with errors.
+    /// Split-off requests get new IDs, so a write that an earlier attempt may have executed must
+    /// stay in the batch. Otherwise it could run twice. The earlier attempt may have fit into one
+    /// frame because the values were smaller then. Reads whose values no longer fit are answered
+    /// with errors.
     pub(super) fn split_by_reply_size(&mut self, items: &impl Items) {
         // The replies to transactions are measured as they are produced.
         let is_measured_later = self.has_transactions || self.is_cut_late;
@@ -281,8 +288,9 @@ impl Job {
         }
     }
 
-    /// Splits off the remaining requests if the batch is split while being answered and its reply
-    /// is large enough. Returns whether it was split.
+    /// Splits off the remaining requests if the replies so far are large enough to send. This
+    /// applies only to a forwarded batch of single-key gets, which is not measured in advance.
+    /// Returns whether the batch was split.
     #[inline]
     pub(super) fn split_if_full(&mut self) -> bool {
         let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
@@ -529,8 +537,11 @@ impl Items for NoItems {
     }
 }
 
-/// Finds the requests that do not fit into a reply of about `room` bytes and [`MAX_KEYS`] keys. The
-/// first request may exceed `room`, but a multi-key `get` is split at `limit`.
+/// Finds where to split a batch so that its reply has at most about `room` bytes and [`MAX_KEYS`]
+/// keys. Returns the part that is left for later, or `None` if everything fits.
+///
+/// The first request is kept even if its reply exceeds `room`. If it is a multi-key `get`, it is
+/// split between two keys once its reply exceeds `limit`.
 fn split_point(
     requests: &[Request],
     items: &impl Items,

@@ -237,8 +237,9 @@ impl Succession {
             (RoleKind::Candidate, _) => self.cause = self.cause_now(now, node).or(self.cause),
             (RoleKind::Leader, _) => self.followed = None,
             (RoleKind::Follower, Some(_)) => (self.followed, self.cause) = (leader, None),
-            // Save the cause now, because the core soon forgets that the leader's process exited.
-            // If this server was the leader itself, its next election has a different cause.
+            // Save the cause now, because the Raft core soon forgets that the leader's process
+            // exited. If this server was the leader itself, clear the cause. It explains the
+            // election that this server won earlier, not its next one.
             (RoleKind::Follower, None) => {
                 self.cause = gone(node).or(self.cause).filter(|_| self.followed.is_some());
             }
@@ -312,9 +313,12 @@ impl Versions {
         self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)
     }
 
-    /// Returns the version to write new entries in: the newest that all members support, including
-    /// learners. All members support the version of the `newest` entry. Beyond that, a member whose
-    /// version is unknown is assumed to support only the oldest.
+    /// Returns the version in which to write new entries: the newest version that all members
+    /// support, including learners.
+    ///
+    /// A member whose version is unknown is assumed to support only the oldest version. The result
+    /// is never lower than the version of the `newest` entry in the log, because all members are
+    /// known to support that version.
     #[inline]
     pub(crate) fn to_write(&self, node: &Node, newest: Stamp) -> u32 {
         if newest.version >= self.own {

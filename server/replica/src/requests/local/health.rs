@@ -46,8 +46,9 @@ impl Obstacles {
         self.reserve_used = is_in_use.then(|| self.reserve_used.unwrap_or(0));
     }
 
-    /// Returns whether a batch may use the reserve of full disks, and if so charges its size to the
-    /// reserve. Deletes must leave enough of the reserve for a flush.
+    /// Returns whether a batch may use the disk space that is reserved for freeing data on a full
+    /// disk. If so, charges the batch's size to that reserve. Only flushes, deletes and the opening
+    /// of sessions qualify. Deletes may use only part of the reserve, so that a flush always fits.
     #[cold]
     pub(crate) fn admits_to_reserve(&mut self, job: &Job) -> bool {
         const FOR_DELETES_BYTES: usize = 2 << 20;
@@ -64,7 +65,7 @@ impl Obstacles {
         let is_admitted = job.entries().all(|(_, request)| {
             if let Request::Write { operation, .. } = request {
                 return match operation {
-                    // A forwarder needs a session for its deletes.
+                    // A server or load balancer needs a session before it can forward deletes.
                     Operation::Flush(_) | Operation::OpenSession(_) => true,
                     Operation::Delete(_) | Operation::DeletePrefix(_) => may_delete,
                     Operation::Store(_)
@@ -129,21 +130,22 @@ fn refusal_for(trouble: Trouble) -> Option<Refusal> {
 // therefore fails all waiting requests as soon as it is certain that it is cut off, without waiting
 // for their deadlines:
 //
-// | requests | answer |
-// | --- | --- |
-// | not proposed yet, and all later ones | not executed |
-// | proposed | outcome unknown, since the others may have them |
+// - Requests that are not proposed yet, and all later ones, fail as not executed.
+// - Proposed requests fail with an unknown outcome, because the other servers may have their
+//   entries.
 //
 // If the writes of a proposed batch have IDs, its sender retries it at the next leader, where it
 // takes effect only once. The writes of a client that waits through an outage are kept until their
 // outcome is known.
 //
 // **When is it certain?** A leader steps down, without changing its term, when it has not heard
-// from a majority for the maximum election timeout (CheckQuorum). By then the others have had
-// reason to elect a new leader, whereas a silence of 200 ms under load has no effect. The server
-// then waits for two more heartbeat intervals, in which it would learn of a new leader if it could
-// hear one. This matters for a process that was suspended until it was replaced, which can then
-// forward its waiting requests to the new leader.
+// from a majority for the maximum election timeout (CheckQuorum). By then the other servers have
+// had time to start an election. A shorter silence, such as 200 ms under load, does not count.
+//
+// The server then waits for two more heartbeat intervals. If it can reach a new leader, it hears
+// from that leader in this time. This matters for a leader whose process was merely suspended while
+// the others replaced it. It is not cut off, and can forward its waiting requests to the new
+// leader.
 //
 // A server that was only a follower keeps requests until their deadline, because its leader may
 // have died and will soon be replaced.
@@ -170,7 +172,8 @@ impl CutOff {
             self.led = term;
         }
         if leader.is_some() || term != self.led {
-            // A candidate takes a new term only when a majority would vote for it.
+            // A known leader or a new term ends the isolation. A candidate starts a new term only
+            // after a majority has responded to its pre-vote.
             self.since = None;
         } else if role == RoleKind::Follower && node.membership().is_voter(node.id()) {
             self.since.get_or_insert(now.mono_us);

@@ -85,8 +85,9 @@ impl LocalState {
         pending()
     }
 
-    /// On a leader, adjusts the offset so that Unix times follow the voters' wall clocks while the
-    /// cluster time is ahead of them.
+    /// On a leader, adjusts the offset between the cluster time and Unix time. The cluster time
+    /// never goes backward, so it stays ahead if the voters' wall clocks are set back. The new
+    /// offset makes the Unix times that clients use match those clocks anyway.
     pub(crate) fn follow_clocks(&mut self, now: Now) {
         let applied = self.keystore.stamp();
         let (clock, context) = self.clock();
@@ -100,8 +101,9 @@ impl LocalState {
         }
     }
 
-    /// Proposes an entry that carries the new offset in `stamp`. Returns whether the core accepted
-    /// it.
+    /// Proposes an entry that carries the new offset in its timestamp, `stamp`. If necessary, the
+    /// entry also updates the `VOTE_OFFSET` setting, so that `vote_offset_ms` is used for the
+    /// servers' votes on the cluster time. Returns whether the Raft core accepted the entry.
     fn propose_offsets(&mut self, now: Now, stamp: Stamp, vote_offset_ms: u64) -> bool {
         let value = (vote_offset_ms != stamp.offset_ms).then_some(vote_offset_ms);
         if value == self.keystore.settings().get(VOTE_OFFSET) {
@@ -109,7 +111,9 @@ impl LocalState {
         }
         let change = Change::of(Source::Membership, VOTE_OFFSET, value.map(|ms| ms.to_string()));
         let change = serde_json::to_vec(&change).expect("a change is plain data");
-        // During a long write, the entry would get the stamp of that write.
+        // Wait while a long write holds the write lock. `propose_stamped` would replace `stamp`
+        // with that write's stamp, which has the old offset. The entry would then change the
+        // setting without changing the offset.
         !self.blocks_writes()
             && self.propose_stamped(now, stamp, Action::Configure { change: &change })
     }

@@ -45,8 +45,9 @@ pub struct LocalState {
 pub(crate) struct WriteLock {
     pub(crate) term: Term,
     pub(crate) stamp: Stamp,
-    /// Whether the transaction is still running. Once it has finished, no other entry at all may
-    /// come between its entries.
+    /// Whether the transaction is still running on its thread. While it runs, entries that change
+    /// no item may still be proposed. Once it has finished, it proposes its own entries, and no
+    /// other entry may come between them.
     pub(crate) is_running: bool,
 }
 
@@ -115,8 +116,9 @@ impl LocalState {
         (&mut self.clock, Context { node: &self.node, versions: &self.versions, newest, settings })
     }
 
-    /// Returns the stamp for entries proposed now, or `None` if this server is not the leader or
-    /// does not know the cluster time yet.
+    /// Returns the *stamp* for entries proposed now: the cluster time, its offset from Unix time,
+    /// and the format version. Returns `None` if this server is not the leader or does not know the
+    /// cluster time yet.
     #[inline]
     pub(crate) fn stamp(&mut self, now: Now) -> Option<Stamp> {
         let (clock, context) = self.clock();
@@ -132,8 +134,8 @@ impl LocalState {
         if obstacle.is_some() || self.blocks_writes() { None } else { self.stamp(now) }
     }
 
-    /// Proposes an internal command, and returns whether the core accepted it. If not, the next
-    /// such command makes up for it.
+    /// Proposes an internal command, and returns whether the Raft core accepted it. A refused
+    /// command needs no retry, because a later command of the same kind has the same effect.
     pub(crate) fn propose_own(&mut self, now: Now, action: Action<'_>) -> bool {
         let stamp = self.stamp(now).unwrap_or_else(|| self.newest_stamp());
         self.propose_stamped(now, stamp, action)

@@ -200,22 +200,27 @@ fn put_raft_stats(local: &LocalState, backlog: Backlog, out: &mut Statistics) {
 
 // Server discovery for clients: `get-servers` and `config get cluster`.
 
-/// The base of the server list's version. In an earlier release, a load balancer's first version
-/// was the Unix time of its start, and clients that are still running would ignore any lower
-/// version. A signed 32-bit number leaves room for 7,000 servers to join and leave.
+/// The base of the server list's version. In an earlier release, a load balancer started the
+/// version at the Unix time of its start. Clients that are still running would ignore any lower
+/// version, so the base is higher than those times. Up to the maximum of a signed 32-bit number, it
+/// leaves room for 7,000 servers to join and leave.
 const FIRST_VERSION: u64 = 2_000_000_000;
 
-/// The amount that each step in a member's lifecycle adds to the version. A member's moves stop
-/// counting once it is removed, so this must exceed the number of times it can move.
+/// The amount that each step in a member's lifecycle adds to the version. Each change of a member's
+/// address (a *move*) adds 1. When a member is removed, its moves no longer count. For the version
+/// to increase anyway, this amount must exceed the number of times that a member can move.
 const STEP: u64 = 10_000;
 
 /// Returns the version of the voter list, which increases with each change to that list.
 ///
 /// The version is derived from the membership alone, so all servers agree on it. The index of the
-/// membership entry cannot be used, because checkpoints do not store it. Each ID only moves
-/// forward: learner, voter, removed. A voter that becomes a standby goes back one step, but uses up
-/// an ID, which counts as two. The total number of steps therefore only grows, and between two
-/// steps the number of moves only grows.
+/// membership entry cannot be used, because checkpoints do not store it.
+///
+/// Instead, the version counts *steps*. A learner counts as 0 steps, a voter as 1, and a removed ID
+/// as 2. Members normally pass through these states in order. The exception is a voter that becomes
+/// a standby, which loses one step. That change also uses up an ID, which counts as removed and
+/// adds two. The total number of steps therefore only grows. Between two steps, the version grows
+/// with the number of address changes.
 fn list_version(membership: &Membership) -> u64 {
     let removed = (membership.next_id - 1).saturating_sub(membership.members.len() as u64);
     let steps = membership.voters().count() as u64 + 2 * removed;

@@ -65,7 +65,7 @@ pub(crate) struct Telemetry {
     pub(crate) baseline: Baseline,
     /// How long the most recently evicted item had been idle, in seconds.
     pub(crate) evicted_idle_s: u64,
-    /// The number of blocking pops that no node acknowledged in time.
+    /// The number of blocking pops whose delivery to a client was not acknowledged in time.
     pub(crate) pops_in_doubt: u64,
     pub(crate) published: Published,
     pub(crate) roles: RoleLog,
@@ -157,7 +157,8 @@ pub(crate) struct Recent {
     /// The commit index at the last sample, and the time of that sample.
     noted: (Index, Time),
     earlier_commit: Index,
-    /// The commit index beyond which this leader's entries are waiting, and since when.
+    /// Set while this leader has uncommitted entries. Holds the commit index, and the time since
+    /// which it has not advanced.
     stalled: Option<(Index, Time)>,
     refusal: Option<Rejection>,
 }

@@ -1,14 +1,5 @@
-//! The *cluster time*, which a leader stamps on entries and by which reads decide that items have
-//! expired.
-//!
-//! For example, suppose that the leader's clock jumps a day ahead. The two followers do not support
-//! that time, so the cluster time keeps running normally. If all three clocks are set back a day,
-//! it also keeps running, because it never goes backward. It then stays a day ahead of them until
-//! an operator [resets](Clock::reset) it.
-//!
-//! In that case, Unix times [follow](Clock::offset_to_follow) the three clocks immediately, through
-//! an offset in the stamps. Votes keep the earlier offset until the reset, so no item expires if
-//! the clocks were set back by mistake and then jump forward again.
+//! The *cluster time*. A leader records it in the *stamp* (the timestamp) of each entry, and reads
+//! use it to decide whether items have expired.
 //!
 //! Five times a second, the leader sends the time to its peers and asks for their clocks. Each
 //! server has two clocks:
@@ -17,12 +8,24 @@
 //! - its *steady clock*, which is the cluster time when the server last learned it, plus the time
 //!   elapsed since.
 //!
-//! A server's *vote* is its wall clock, or its steady clock if that is clearly later. The cluster
-//! time is the latest time that the votes of a majority support. It follows that:
+//! A server's *vote* is its wall clock, or its steady clock if that is clearly later. A vote
+//! *supports* every time up to its own value. The cluster time is the latest time that the votes of
+//! a majority support. It follows that:
 //!
 //! - The clocks of a minority cannot move it in either direction.
 //! - It never decreases along the log, and never falls behind a time that a majority has received.
 //! - A leader does not know it until a majority has responded, and writes wait for that.
+//!
+//! For example, suppose that the leader's clock jumps a day ahead. The two followers do not support
+//! that time, so the cluster time keeps running normally. If all three clocks are set back a day,
+//! it also keeps running, because it never goes backward. It then stays a day ahead of them until
+//! an operator [resets](Clock::reset) it.
+//!
+//! While the cluster time is ahead, the stamps carry an offset for converting it to Unix time. The
+//! Unix times that clients use thus [follow](Clock::offset_to_follow) the three clocks immediately.
+//! Votes do not use the new offset until the reset. The clocks may have been set back by mistake,
+//! and may jump forward again. With the new offset in the votes, that jump would advance the
+//! cluster time by a day, and items would expire early.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +37,9 @@ use raft::{NodeId, Term, Time};
 use super::cluster::Versions;
 use super::{Node, Now};
 
-/// The hidden setting that holds the offset for votes while the stamps have a larger offset.
+/// The hidden setting that holds the offset which is added to wall clocks to form votes. It is
+/// needed while the stamps carry a larger offset, after the clocks were set back and before an
+/// operator's reset.
 pub(crate) const VOTE_OFFSET: &str = "vote-offset";
 
 /// The first version in which servers answer [`ToPeer::AskTime`].
@@ -43,11 +48,13 @@ const POLLED_FROM: u32 = 2;
 /// The interval between clock queries to a peer.
 const ASK_EVERY_US: Time = 200_000;
 
-/// If the clocks of the first majority differ, a new leader waits this long for the other voters.
+/// How long a new leader waits for the remaining voters, if a majority has responded but its clocks
+/// disagree.
 const UNDECIDED_US: Time = 250_000;
 
-/// A steady clock runs slow by one part in this many. A cluster that is seconds ahead of its wall
-/// clocks therefore converges within hours, as with NTP slewing.
+/// A steady clock deliberately runs slow by one part in this many. If the cluster time is a few
+/// seconds ahead of the wall clocks, they therefore catch up with it within hours, as with NTP
+/// slewing.
 const SLEW: Time = 2000;
 
 /// A follower assumes that the leader's time is at most this much later than its own estimate.
@@ -190,13 +197,15 @@ impl Clock {
         Some(estimate_ms.max(self.told_ms).saturating_add(MARGIN_MS))
     }
 
-    /// On a leader, returns a time that no later leader will fall behind, even though no entry
-    /// contains it. A server forgets it only by restarting.
+    /// On a leader, returns the latest cluster time that a majority has received. No later leader
+    /// will use an earlier time, even if no log entry records this one. The servers keep it only in
+    /// memory, so a server forgets it when it restarts.
     pub(crate) fn promised_ms(&self) -> u64 {
         self.leading.poll.promised_ms(self.told_ms)
     }
 
-    /// On a leader, updates which readings count and whether they determine the time.
+    /// On a leader, drops expired clock readings and checks whether the remaining ones are enough
+    /// to determine the cluster time.
     fn count(&mut self, now: Now, context: Context<'_>) {
         if self.term != context.node.term() {
             (self.term, self.told_at, self.leading) =
@@ -493,8 +502,9 @@ impl Poll {
         Some((time_at(low, now), time_at(self.ranked(rank, own, &self.highs)?, now)))
     }
 
-    /// Returns whether the clocks of the silent voters could not make the supported time much
-    /// later.
+    /// Returns whether the leader can use the supported time without waiting for the voters that
+    /// have not responded. That is the case if their clocks, whatever they show, could not make it
+    /// much later.
     fn is_decided(&self, now: Time, own_ms: u64) -> bool {
         let rank = self.majority();
         let own = distance(own_ms, now);

@@ -81,8 +81,8 @@ impl Changes {
 }
 
 fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusal> {
-    // Once a port has received a reply, it sends tracked transactions to any server, so all must
-    // support them.
+    // After its first reply, a client port sends transactions with key tracking to any server.
+    // Refuse the poll until all servers support tracking.
     if local.version() < TRACKING {
         return Err(Refusal::NotUpgraded);
     }
@@ -90,8 +90,9 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
     let mut encoded = Vec::new();
     let last = poll.after.and_then(|after| read(keystore, after, &mut encoded));
     let is_overdue = |due_ms: u64| due_ms.saturating_add(STUCK_AFTER_MS) < keystore.now_ms();
-    // While the log is stuck, reads miss items whose expiry has produced no event. Refuse the poll,
-    // so that the port clears its caches.
+    // While the log is stuck, an item can expire without an entry that reports it. Reads already
+    // treat the item as missing, but clients would keep it in their caches. Refuse the poll, so
+    // that the port clears those caches.
     if poll.after.is_some()
         && encoded.is_empty()
         && keystore.next_expiry_ms().is_some_and(is_overdue)

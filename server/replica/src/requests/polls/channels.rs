@@ -1,9 +1,11 @@
-//! Answers the Pub/Sub polls of client ports from the message ring, and drops the subscriptions of
-//! ports that have stopped polling. See `model::request::channels` for the design.
+//! Answers the Pub/Sub polls of client ports from the *ring*, the buffer of recently published
+//! messages. A client port is the listener of a server or load balancer, and it polls on behalf of
+//! all its subscribers. This module also drops the subscriptions of ports that have stopped
+//! polling. See `model::request::channels` for the design.
 //!
-//! A port's lease is measured in checks made by a single leader, not in elapsed time. Neither a
-//! period without a leader nor a pause of this process can therefore drop a live port's
-//! subscribers.
+//! Each poll renews the port's *lease*. A lease expires after a number of checks by the same
+//! leader, not after a fixed time. No checks happen while there is no leader or this process is
+//! paused, so neither can cause a live port's subscribers to be dropped.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +27,8 @@ use crate::requests::transactions::Executor;
 /// A port is dropped after this many checks without a sign of life.
 const CHECKS_PER_LEASE: Time = 10;
 
-/// The maximum number of waiting polls. Each port has one, and briefly also those that it has
-/// abandoned.
+/// The maximum number of waiting polls. Each port has one active poll. Polls that a port has
+/// abandoned also remain here briefly.
 const MOST_POLLS: usize = 4096;
 
 /// The approximate size limit for one reply, and for all replies of one turn.
@@ -94,8 +96,8 @@ impl Channels {
         let mut bytes = 0;
         for id in self.table.select(|it| it.poll < ring.newest() || it.deadline <= due_by) {
             let Parked { job, poll: after, .. } = self.table.remove(id).expect("it is parked");
-            // The poll's read is confirmed, so a cursor beyond the applied index must belong to a
-            // different log.
+            // This server has applied everything that was committed before the poll arrived. A
+            // cursor beyond the applied index must therefore belong to a different log.
             let is_known = after.revision <= local.keystore.applied();
             // A port of an earlier release would not notice that messages were omitted.
             let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);

@@ -3,14 +3,15 @@
 //! `table.rs` parks the polls and enforces their deadlines and limits. Each kind of poll has its
 //! own table, so that it cannot crowd out the others, and its own rule for when a poll is ready:
 //!
-//! | Kind | Ready when | On a leader change |
-//! | --- | --- | --- |
-//! | `watches` | the history has an event for one of its prefixes | it is answered |
-//! | `waiters` | it is first in the queue of a key that has an element | it is given back |
-//! | `channels` | the ring has a new message | it is answered |
-//! | `changes` | the history has any new event | it is answered |
+//! | Module | Used for | Condition for a reply | On a leader change |
+//! | --- | --- | --- | --- |
+//! | `watches` | Watches | The history has an event for a watched prefix. | Answered |
+//! | `waiters` | Blocking commands | A key has an element, and the poll is first in its queue. | Given back |
+//! | `channels` | Pub/Sub | A new message was published. | Answered |
+//! | `changes` | Client-side caching | The history has any new event. | Answered |
 //!
-//! None of this state is replicated. If a poll is given back, its sender repeats it.
+//! None of this state is replicated. A poll that is *given back* ends as not executed, and its
+//! sender repeats it.
 
 mod changes;
 mod channels;

@@ -68,7 +68,8 @@ impl Waiters {
         }
     }
 
-    /// Ends the claim of a waiter if this batch is its pop.
+    /// If this batch is the pop of a woken waiter, ends that waiter's claim. A claim keeps other
+    /// waiters from being woken for the same element.
     #[inline]
     pub(crate) fn note_write(&mut self, job: &Job) {
         if self.queues.has_claims()
@@ -111,7 +112,8 @@ impl Waiters {
             let terms = Terms { count: demand.count, tag, stays_until, answer };
             return self.queues.block_for_keys(job, wanted, terms, (now.mono_us, deadline));
         }
-        // The queues are full, but the waiter still gets the elements that are there when it polls.
+        // The queues have no space for this poll, so it cannot be parked. Still check its keys
+        // once, so that the waiter can pop the elements that are already there.
         let is_ready = read(local, None, db, |draft| {
             wanted.wants.iter().any(|(key, want)| want.supply(draft, key) > 0)
         });
@@ -164,7 +166,8 @@ impl Waiters {
     }
 
     /// Returns whether waiters may be woken now. None are woken while the leader could not propose
-    /// their pops, because a single element would then wake one waiter after another.
+    /// their pops. Otherwise each woken waiter's claim would expire before its pop, and a single
+    /// element would wake one waiter after another.
     fn may_wake(&self, local: &LocalState, forwarding: &Forwarding) -> bool {
         self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
     }
@@ -227,8 +230,9 @@ const CLAIM_US: Time = 200_000;
 /// The maximum number of keys examined and polls answered in one call.
 const STEPS: usize = 256;
 
-/// The rate limit of roll calls: each poll, and each of its keys, is charged this much time. A
-/// burst may run one second ahead.
+/// The rate limit of roll calls. A roll call is charged this much time for each poll, and for each
+/// key of a poll. The charges are paid off as time passes. A new roll call may start while at most
+/// one second of charges is outstanding.
 const ROLL_CALL_US_PER_POLL: Time = 1000;
 const ROLL_CALL_US_PER_KEY: Time = 10;
 const ROLL_CALL_AHEAD_US: Time = 1_000_000;
@@ -254,8 +258,9 @@ struct Terms {
     count: usize,
     /// The delivery tag of the waiter's pop.
     tag: u64,
-    /// Set for a first poll. At its deadline the poll gets a receipt, and stays parked until this
-    /// time.
+    /// Set for a waiter's first poll. If the waiter is not woken by the poll's deadline, the leader
+    /// sends a *receipt*, an interim reply with the waiter's ticket. The poll then stays parked
+    /// until this time.
     stays_until: Option<Time>,
     /// The reply to send if the waiter is not woken.
     answer: KeysAnswer,
@@ -569,8 +574,11 @@ impl Queues {
 // each key's queue. A thousand workers on the same 400 queues therefore occupy only 400 places, and
 // a worker can join or leave without changing any queue.
 //
-// **Invariant.** A group's rank is at most the ticket of its first waiter. The rank is raised only
-// when the group is at the front of a queue that has an element.
+// A group's position in the queues is its *rank*, which is a ticket.
+//
+// **Invariant.** A group's rank is at most the ticket of its first waiter. It may be lower, because
+// it is not updated when that waiter leaves. The rank is corrected only when the group is at the
+// front of a queue that has an element.
 
 /// The approximate memory of a group's place in one queue.
 const PLACE_BYTES: usize = 128;

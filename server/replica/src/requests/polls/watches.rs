@@ -59,7 +59,8 @@ pub(crate) struct Watches {
     is_behind: bool,
     /// The position up to which gaps in the history were matched against the waiting polls.
     gaps_seen: EventId,
-    /// The leader that the waiting polls rely on, and whether this server could follow it.
+    /// The current leader, and whether this server can serve reads promptly. If either changes,
+    /// this server may stop receiving new events, so all waiting polls are answered.
     source: (Option<NodeId>, bool),
     /// The earliest time at which a follower requests another read index. See
     /// [`Watches::needs_read`].
@@ -115,9 +116,9 @@ impl Watches {
         {
             work += self.answer_or_park(now, watch, keystore, &cluster);
         }
-        // Answer few due polls while busy. A ready poll must examine all events that arrive while
-        // it is queued, and the sender of a due poll polls again immediately, which would lengthen
-        // that queue.
+        // Answer only one due poll per turn while busy. Each reply makes its sender poll again
+        // immediately, which lengthens the queue of ready polls. A longer queue means more work,
+        // because a ready poll must examine all events that arrive while it is queued.
         let is_busy = self.waiting.table.has_ready() || self.is_behind;
         let at_risk = keystore.history().at_risk_before();
         for _ in 0..if is_busy { 1 } else { DUE_PER_TURN } {
@@ -127,9 +128,10 @@ impl Watches {
         }
     }
 
-    /// Returns whether a follower with parked polls should request a read index now. For one
-    /// heartbeat interval after each read, the leader notifies the follower immediately when
-    /// entries commit.
+    /// Returns whether a follower with parked polls should request a read index now. The follower
+    /// does not need the index itself, only a side effect of the request. For one heartbeat
+    /// interval afterward, the leader tells it immediately when entries commit, so its watchers
+    /// receive their events sooner.
     pub(crate) fn needs_read(&mut self, now: Now, node: &Node) -> bool {
         let follows = node.leader().is_some() && !node.is_leader();
         let waits = self.waiting.table.has_parked() && node.last_index() > node.commit();
@@ -283,9 +285,14 @@ impl Waiting {
     }
 }
 
-/// Returns the polls for the longest watched prefix of `key`. The greatest entry that is not above
-/// `key` is either a prefix of `key`, or starts with every shorter entry that is, so the search can
-/// continue with their common prefix.
+/// Returns the polls for the longest watched prefix of `key`.
+///
+/// Each step finds the greatest watched prefix that sorts at or before `key`. If `key` starts with
+/// it, that is the result. Otherwise, any watched prefix of `key` must also be a prefix of the one
+/// found. The search therefore continues with the common prefix of the two.
+///
+/// For example, suppose that `a` and `abc` are watched, and the key is `abd`. The first step finds
+/// `abc`, which does not match. The search continues with `ab`, and finds `a`.
 #[inline]
 fn longest_prefix_polls<'a>(prefixes: &'a Prefixes, mut key: &[u8]) -> Option<&'a BTreeSet<u64>> {
     loop {

@@ -45,9 +45,9 @@ pub(crate) fn claim_stale(local: &LocalState, job: &mut Job) -> bool {
 /// stops at `stats`, which needs all of the driver's components, and returns whether it stopped
 /// there.
 ///
-/// `past` is given if the write after these reads took effect in an earlier attempt, so the state
-/// that they should see is gone. They must not see later writes, and are refused unless their items
-/// were retained.
+/// `past` is given if this is a retry, and the write after these reads already took effect in an
+/// earlier attempt. The reads must see the state before that write, which no longer exists. They
+/// are answered from the items retained in `past`, or refused if those items are missing.
 #[inline(always)]
 pub(crate) fn answer_each(
     local: &mut LocalState,

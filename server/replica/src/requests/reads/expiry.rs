@@ -4,11 +4,11 @@
 //! Such a read must miss, and every later read on any server must miss too, whichever server leads
 //! next. The expiry is therefore decided through the log, and only these reads pay that cost:
 //!
-//! | This server | The read |
-//! | --- | --- |
-//! | follows, and the deadline is near or past | is forwarded to the leader |
-//! | leads | waits for an entry that carries the time |
-//! | leads, but its log is stuck, as with full disks | misses once a majority has received the time |
+//! - A follower forwards the read to the leader if the item's deadline is near or past.
+//! - The leader proposes an entry that carries the current time, and the read waits for that entry.
+//! - If the leader's log is stuck, for example because the disks are full, no such entry can
+//!   commit. The read then misses as soon as a majority has received the time through the leader's
+//!   clock queries.
 //!
 //! In the last case, a write to the same key may be stuck in the log and could still extend the
 //! item's TTL. The read then waits for that write.
@@ -42,7 +42,8 @@ pub(crate) fn check_expiry(
     }
     let (clock, context) = local.clock();
     let time_ms = match context.node.is_leader() {
-        // A batch that has waited keeps its first read time, so later expiries cannot hold it up.
+        // A batch that has already waited keeps the time of its first attempt. Otherwise, items
+        // that expire in the meantime could make it wait again and again.
         true => job.read_at_ms.or_else(|| clock.time_ms(now, context)),
         false => clock.bound_ms(now, context),
     };
@@ -93,6 +94,8 @@ fn unapplied(local: &LocalState) -> impl Iterator<Item = Command<'_>> {
     payloads.filter_map(|payload| Command::decode(&payload.0).ok()).flat_map(|it| it.unbundle())
 }
 
+/// Returns whether the log cannot be written, or its oldest unapplied command has waited for more
+/// than `STUCK_AFTER_MS`.
 fn is_stuck(now: Now, local: &mut LocalState) -> bool {
     let time_ms = local.stamp(now).map_or(0, |stamp| stamp.clock_ms);
     let is_old = |oldest: Command<'_>| oldest.clock_ms + STUCK_AFTER_MS < time_ms;
@@ -112,7 +115,8 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
         Action::Write(operation) => match operation.target() {
             Target::Item(key) => matters(0, key),
             Target::Items(keys) => packed_keys(keys).any(|key| matters(0, key)),
-            // This flush would replace a delayed flush, and so could extend the life of any item.
+            // A flush replaces any pending delayed flush. It could thus extend the life of any item
+            // that the delayed flush would have removed.
             Target::All(_) => true,
             Target::Prefix(_) | Target::Session(_) => false,
         },

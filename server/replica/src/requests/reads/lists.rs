@@ -1,8 +1,9 @@
 //! Runs key listings one at a time, a slice per turn, so that they do not delay other requests.
 //!
-//! A listing also makes the keystore build an index of its keys, which serves the following pages.
-//! Until the index is complete, pages for watches and pages that may end early wait for it, and
-//! other pages scan all items. The index is freed once it is no longer used.
+//! A listing also makes the keystore build an *index* of its keys, from which the following pages
+//! are served. Two kinds of listing wait until the index is complete: those for watches, and those
+//! whose client accepts a page that ends early. Other listings scan all items in the meantime. The
+//! index is freed once it is no longer used.
 
 use std::collections::VecDeque;
 
@@ -27,7 +28,9 @@ const INTERVAL_US: Time = 1000;
 /// that the server is alive, however long indexing takes.
 const EMPTY_PAGE_AFTER_US: Time = 500_000;
 
-/// The index is freed unless the listings within a period of this length needed all of it.
+/// The interval at which the index's usage is checked. The index covers the keys under one prefix.
+/// It is freed if there were no listings in the last period, or if they all used a longer prefix
+/// and so needed only part of it.
 const PERIOD_US: Time = 30_000_000;
 
 /// The batches that consist of a single listing request.
@@ -173,8 +176,9 @@ impl Lists {
         }
         self.is_indexing = keystore.work_on_index(SLOTS);
         self.send_empty_pages(now, keystore);
-        // A page in progress has kept the index from changing, so the next page waits for the next
-        // slice.
+        // The index cannot be changed while a page is in progress, so `choose_index` was skipped
+        // above. After that page, stop for this slice, so that the index is chosen again before the
+        // next page starts.
         let is_last = self.under_way.is_some();
         let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
         while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)

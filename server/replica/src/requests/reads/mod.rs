@@ -70,7 +70,8 @@ struct Group {
     /// The read index, once the core has confirmed it. The group is served when this index is
     /// applied.
     index: Option<Index>,
-    /// Whether the group's reads were already checked for overtaking a mass expiry.
+    /// Whether `take_overtaking` has already checked which of the group's reads can be answered
+    /// before their read index is applied.
     is_sifted: bool,
     jobs: Jobs,
 }
@@ -180,8 +181,9 @@ impl Reads {
         self.groups.pop_front().map(|group| group.jobs)
     }
 
-    /// Removes and returns the confirmed reads that the unapplied entries up to their read index do
-    /// not affect.
+    /// Removes and returns the confirmed reads that can be answered early. A read qualifies if none
+    /// of the unapplied entries up to its read index affects its keys. This lets reads proceed
+    /// while an entry that expires many items is being applied.
     #[cold]
     pub(super) fn take_overtaking(&mut self, local: &LocalState) -> Jobs {
         let mut taken = Jobs::new();
@@ -260,8 +262,10 @@ impl Reads {
     }
 }
 
-// This server's part in reads for which a load balancer confirms the leadership.
-// `common/cluster/src/forward/mandate.rs` explains why these rules make such reads linearizable.
+// This server's part in reads for which a load balancer checks the leadership itself. The load
+// balancer names a *mandate*, the leader's term and voters, and asks servers whether it still
+// holds. `common/cluster/src/forward/mandate.rs` explains why these rules make such reads
+// linearizable.
 
 /// Checks mandates against the core's state, and tracks the load balancers' questions about them.
 #[derive(Default)]

@@ -1,8 +1,9 @@
-//! Retains the items that memcached reads saw before a write in the same batch.
+//! Retains the items that memcached reads saw before a write in the same batch. If the batch is
+//! retried after the write took effect, these reads must still return the earlier values.
 //!
-//! The write's entry names the keys of these reads, and every server that applies it retains their
-//! items until the forwarder has its reply. Any later leader can then repeat that reply, although
-//! no value enters the log.
+//! The write's entry names the keys of these reads. Every server that applies the entry retains the
+//! items under those keys, until the sender of the batch has received its reply. Any later leader
+//! can then repeat that reply, although no value enters the log.
 //!
 //! The retained items are not part of the replicated state. A server lacks them if it has since
 //! restarted, received a snapshot, or run out of space for them, and it then refuses the reads.

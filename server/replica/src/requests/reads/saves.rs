@@ -22,7 +22,8 @@ const NOT_WRITTEN: Reply = Reply::fixed_error(
 pub struct DumpState {
     /// The frozen keystore.
     pub frozen: Frozen,
-    /// The number of writes that this server had executed. Save points count from it.
+    /// The number of writes that this server had executed when the state was frozen. Save points
+    /// (Redis's `save` rules) count further writes from this number.
     pub writes: u64,
     /// The number of writes that this server had applied, for `rdb_changes_since_last_save`.
     pub changes: u64,
@@ -118,7 +119,8 @@ impl PendingSaves {
     }
 
     /// Takes the state for the Redis snapshot that precedes the checkpoint now starting, if a save
-    /// was requested. A save point has no frozen state, and uses the current one.
+    /// was requested. A save that was triggered by a save point (Redis's `save` rules) has not
+    /// frozen a state, so the current state is used.
     pub(crate) fn take_state(&mut self, local: &LocalState) -> Option<DumpState> {
         if !local.telemetry.saves.has_queued_save() {
             return None;

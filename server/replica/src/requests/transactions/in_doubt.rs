@@ -1,11 +1,14 @@
-//! Checks once a second for pops that no node has acknowledged. After a timeout (`IN_DOUBT_AFTER`),
-//! such a pop is *in doubt*, because its element may never have reached the client. Every server
-//! counts the pops in doubt. The leader requeues those that the `return-in-doubt` setting covers,
-//! and drops the oldest of the rest if they exceed their limits.
+//! Checks once a second for unacknowledged pops. The node that serves a client acknowledges a pop
+//! when it has delivered the element. Without an acknowledgement, a pop is *in doubt* after a
+//! timeout (`IN_DOUBT_AFTER`), because its element may never have reached the client.
 //!
-//! Before requeuing or dropping a pop, the leader counts toward the timeout only the seconds in
-//! which it could accept writes. An outage or a long script therefore cannot cause it to requeue an
-//! element whose node had no chance to acknowledge it.
+//! Every server counts the pops in doubt. The leader also *settles* them. It requeues the elements
+//! whose keys the `return-in-doubt` setting covers. It keeps the other pops, and drops the oldest
+//! of them if there are too many or they are too large.
+//!
+//! An acknowledgement is a write, so it cannot arrive during an outage or a long script. Before
+//! settling a pop, the leader therefore counts toward the timeout only the seconds in which it
+//! could accept writes. It never requeues an element whose node had no chance to acknowledge it.
 
 use std::collections::VecDeque;
 

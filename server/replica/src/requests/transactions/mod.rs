@@ -92,7 +92,8 @@ impl Executor {
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
-        // Cap the charge, because a run stops before doing work that would far exceed its budget.
+        // Cap the charge. A run stops before it does work that would far exceed its budget, so
+        // `work_bytes` may include work that was never done.
         pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
         done
     }
@@ -127,7 +128,8 @@ impl Executor {
         let Executor { lookahead, scripts, .. } = self;
         let guard = Some(lookahead.guard());
         let view = view_of(local, Some(lookahead), stamp);
-        // A turn's budget would refuse a field with a huge name.
+        // Use the full budget instead of one turn's budget. A single hash field with a huge name
+        // would exceed the smaller budget, and could then never be removed.
         let done =
             transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
         local
@@ -148,12 +150,15 @@ impl Executor {
             let index = lookahead.through() + 1;
             let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
             let Ok(command) = decode(entry).transpose() else { break };
-            // A guard cannot detect that a write of an older format was skipped.
+            // Stop at a write in an older format. The lookahead only predicts each entry's effects,
+            // and a later entry's guard detects a wrong prediction. A guard cannot detect that a
+            // write in an older format was skipped, so such a write must be applied first.
             if command.is_some_and(|command| command.version < TRANSACTIONS) {
                 break;
             }
-            // A series is too large to hold twice, and a database swap changes the meaning of all
-            // keys.
+            // Stop at the end of a series (a large write that spans several entries), because it is
+            // too large to hold in memory twice. Also stop at a database swap, which changes the
+            // meaning of all keys.
             let ends_series =
                 |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
             if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps()) {
@@ -167,7 +172,9 @@ impl Executor {
     /// Discards the lookahead, because the entry at `index` was computed from a different state
     /// than it was applied to.
     pub(super) fn note_outdated(&mut self, index: Index, node: &Node) {
-        // Other entries from the same wrong prediction are no evidence against the new one.
+        // Entries up to `mispredicted` were computed from a lookahead that has already been
+        // discarded. They are expected to be outdated, and do not show that the current lookahead
+        // is wrong.
         if index > self.mispredicted {
             self.mispredicted = node.last_index();
             self.lookahead.clear();

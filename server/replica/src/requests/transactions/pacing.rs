@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use raft::Time;
 
-/// This many bytes of work take at least a microsecond.
+/// Converts work to time: this many bytes of work are charged as one microsecond. The actual work
+/// takes at least that long.
 const BYTES_PER_US: usize = 2048;
 
 /// The debt above which transactions wait.

@@ -74,8 +74,9 @@ impl Pruning {
         let transaction =
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
                 .expect("it is small and well-formed");
-        // Propose the entry even if it has no effects, because it advances the clock past hashes
-        // that have expired entirely.
+        // Propose the entry even if it has no effects. If an entire hash has expired, there are no
+        // fields to remove, but the entry still advances the replicated clock past the hash's
+        // deadline.
         let Some(reply) = executor.propose_own(now, local, stamp, &transaction) else {
             return Some(DELAY_MS);
         };

@@ -107,6 +107,8 @@ impl Task {
         Box::new(ran)
     }
 
+    /// Encodes the effects as log entries. Large effects are split into a *series* of entries if
+    /// the cluster's format supports that. Only the last entry of a series carries the write's ID.
     fn entries(&self, view: &View<'_>, effects: Effects<'_>) -> VecDeque<Payload> {
         let parts = view.cut(&effects, self.part_bytes);
         if parts.len() == 1 || self.stamp.version < LONG_WORK {

@@ -1,22 +1,23 @@
 //! Enforces this server's memory limit and the limit on sessions. Only the leader checks them,
 //! before it proposes. Once an entry is in the log, all servers apply it regardless of their
-//! limits.
+//! limits. In this module, a *store* is a write that stores a value.
 //!
-//! A leader that evicts makes space for a store with a separate entry, placed after the store's
-//! entry. Items that the store depends on, as an `append` does, are therefore not evicted before it
-//! runs.
+//! If a store requires evictions, the leader proposes them in a separate entry after the store's
+//! entry. An item that the store depends on, such as the target of an `append`, is therefore not
+//! evicted before the store runs.
 //!
-//! **A write can use the space that earlier writes of its batch free.** A transaction's effects
-//! show how much that is. A memcached store that finds no space waits until those writes are
-//! applied.
+//! **A write can use the space that earlier writes of its batch free.** For a transaction, the
+//! effects show how much space that is. For memcached writes, it is not known in advance, so a
+//! store that finds no space waits until the earlier writes are applied.
 //!
 //! **A refusal is sent before any later write of its batch is proposed.** No entry records the
 //! refusal. If it were lost, the batch would be resent, and the refused write would run after the
 //! later one.
 //!
-//! After a prefix is deleted, the amount of free memory is unknown until the sweep has covered the
-//! whole keystore. Stores sweep part of it themselves. If that frees too little, they do not wait
-//! for the rest, but may exceed the limit slightly. See [`CREDIT`].
+//! Deleting a key prefix frees memory gradually, as a background *sweep* visits the keystore. Until
+//! the sweep is complete, the amount of free memory is unknown. A store that needs space advances
+//! the sweep itself. If that frees too little, the store does not wait for the rest of the sweep,
+//! and may exceed the limit slightly instead. See [`CREDIT`].
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -106,7 +107,8 @@ impl Admission {
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
         for (position, write) in job.writes() {
             let follows_refusal = !refused.is_empty() && job.attempt.is_named();
-            // A write that is postponed must not cause evictions now.
+            // The writes after a refused one are postponed to a later batch. Stop here, so that
+            // they do not cause evictions now.
             if follows_refusal
                 && (keystore.limits().policy.evicts() || refused.last() != previous.as_ref())
             {
@@ -184,7 +186,8 @@ fn refuse_sessions(
     under_way: Cost,
     job: &mut Job,
 ) -> usize {
-    // A forwarder's own session carries the writes of many clients, so it is never refused.
+    // A server or load balancer that forwards requests uses one session for the writes of many
+    // clients, so its session is never refused.
     let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
     let goes_first = is_forwarder || job.attempt.is_exposed();
     // Computed at most once, and only when no slot is free.
@@ -232,8 +235,9 @@ fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
     Some(*session)
 }
 
-/// Writes wait while the eviction debt exceeds this many bytes. A surplus of chosen bytes over
-/// admitted bytes is capped at the same amount.
+/// Writes wait while the eviction debt exceeds this many bytes. The debt is the memory of the
+/// admitted writes minus the memory of the victims chosen for them. If more victims were chosen
+/// than needed, the surplus counts for at most the same amount.
 const MOST_DEBT_BYTES: i64 = 1 << 20;
 
 /// Background eviction pauses while this many chosen victims are waiting to be applied.
@@ -282,8 +286,8 @@ impl Evictions {
             }
             let needed = missing.min(growth.unsigned_abs());
             if !self.choose(keystore, needed, key) && !keystore.may_find_victims() {
-                // Ignore the writes in flight, because their items can be evicted as soon as they
-                // are applied.
+                // Nothing more can be evicted now. Admit the write if it fits without counting the
+                // writes in flight, because their items can be evicted as soon as they are applied.
                 return keystore.excess_after(growth) == 0;
             }
         }
@@ -357,11 +361,13 @@ impl Evictions {
     }
 }
 
-// A store that was refused for lack of memory stays refused once a later write of its batch is
-// logged.
+// Keeps the writes of a resent batch in order. If a store was refused for lack of memory and a
+// later write of its batch is logged, the store must stay refused. Otherwise it would run after
+// that later write.
 //
-// The client's node continues with a batch as soon as it has the refusal. If the client assigned
-// its own write IDs and loses its connection at that point, it resends the whole batch.
+// This can happen when a client assigns its own write IDs. The node that serves the client
+// continues with the batch as soon as it receives the refusal. If the client loses its connection
+// at that point, it resends the whole batch, including the refused store.
 
 /// Refuses the stores of a resent batch that precede an already logged write but were not logged
 /// themselves. Returns whether there are any.
@@ -410,8 +416,8 @@ const STEPS: Time = 10;
 pub(crate) struct SessionActivity {
     /// The term that the history belongs to.
     term: Term,
-    /// The time and index of the last applied entry, for each step in which an entry was applied,
-    /// oldest first.
+    /// The measured time span is divided into `STEPS` intervals. For each interval in which entries
+    /// were applied, this holds the time and index of the last one, oldest first.
     steps: VecDeque<(Time, Index)>,
     /// The time and index of the last applied entry.
     last: (Time, Index),

@@ -2,12 +2,17 @@
 //!
 //! An item expires when the replicated clock reaches its deadline, and only log entries advance
 //! that clock. Under load, writes do so. Otherwise the leader proposes an entry that carries only a
-//! timestamp:
+//! timestamp. It does so in three cases:
 //!
-//! - when a deadline passes, so that watchers are notified, at most once per [`REPORT_EVERY_US`];
-//! - when the expiry step that contains a deadline ends, so that the item is no longer counted, at
-//!   most once per [`EXPIRY_STEP_MS`];
-//! - immediately for a read of an item whose deadline has passed (`reads/expiry.rs`).
+//! - A deadline has passed, and watchers must be notified. This happens at most once per
+//!   [`REPORT_EVERY_US`].
+//! - An expired item must leave the item count. For counting, deadlines are grouped into intervals
+//!   of [`EXPIRY_STEP_MS`], and one entry is proposed when an interval with a deadline ends.
+//! - A client reads an item whose deadline has passed (`reads/expiry.rs`). This entry is proposed
+//!   immediately.
+//!
+//! This module also schedules the *sweep*, which scans the keystore in small steps and frees
+//! expired and deleted items.
 
 use model::operation::EXPIRY_STEP_MS;
 use raft::{Index, Time};

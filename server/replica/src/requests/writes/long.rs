@@ -32,7 +32,8 @@ use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::{NO_THREAD, Ran, Task, payload};
 use crate::requests::transactions::{Executor, script_time};
 
-/// The maximum number of uncommitted parts. A single turn may have to write all of them to disk.
+/// The maximum number of uncommitted entries while a long write proposes its parts. It is small
+/// because a single turn may have to write all of them to disk.
 const WINDOW: Index = 8;
 
 /// A script is abandoned after this many times its time limit, plus [`GRACE`]. The limit counts CPU
@@ -40,8 +41,9 @@ const WINDOW: Index = 8;
 const STALLED_FACTOR: u32 = 4;
 const GRACE: Duration = Duration::from_secs(10);
 
-/// No further script gets a thread while this many tasks run. In that case, most of them are
-/// abandoned scripts.
+/// No further script gets a thread while this many tasks are running. Only one long write and one
+/// long read are active at a time, so the other tasks are abandoned ones whose threads have not
+/// ended.
 const MOST_RUNNING: usize = 4;
 
 struct Write {

@@ -41,7 +41,9 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// Returns the batch with its stamp if this leader can write now, and otherwise its next step.
+    /// Checks whether this leader can write now. If so, returns the batch with the *stamp* for its
+    /// entries, which holds the cluster time and the format version. Otherwise returns the batch's
+    /// next step.
     #[inline(always)]
     pub(super) fn prepare(
         &mut self,
@@ -103,8 +105,9 @@ impl Writes {
         }
         job.forget_own_ids();
         // Raft refuses a proposal if too much is uncommitted, or during a leadership transfer. The
-        // batch then waits here or at its forwarder: some clients avoid a server for seconds after
-        // a single error.
+        // batch is then retried, either here or by the server or load balancer that forwarded it.
+        // It is not answered with an error, because some clients avoid a server for seconds after a
+        // single error.
         let refused = self.proposals.propose(now, &mut local.node, stamp, job, &admitted);
         refused.map_or(Step::Done, Step::Retry)
     }

@@ -150,9 +150,9 @@ impl Proposals {
         self.synced.push_back((index, now.mono()));
     }
 
-    /// Removes and returns the next batch that waited for a different entry at this index, or for
-    /// an entry of an earlier term. The commit of `entry` proves that the batch's own entries were
-    /// not executed.
+    /// Removes and returns the next batch that is lost now that `entry` is committed. A batch is
+    /// lost if it waited for a different entry at this index, or for an entry of an earlier term.
+    /// Its remaining entries can never be committed, so their writes were not executed.
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
         while self.least_term < entry.term {
             match self.waiting.iter().position(|it| it.span.term < entry.term) {

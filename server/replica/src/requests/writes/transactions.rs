@@ -4,13 +4,14 @@
 //! including those without effects, so that their replies are committed and a retry gets the same
 //! replies.
 //!
-//! An entry's *guard* records the leader's assumption that earlier entries take effect as
-//! predicted. If that turns out to be wrong, the entry is *outdated* and has no effect.
+//! Transactions run against the *lookahead*, the leader's prediction of the state after all entries
+//! in its log are applied. An entry's *guard* records the assumption that the earlier entries take
+//! effect as predicted. If that turns out to be wrong, the entry is *outdated* and has no effect.
 //!
 //! Small transactions share an entry, called a *bundle*. A transaction gets its own entry if its
-//! index matters: a flush removes the items with lower indexes, and `WATCH` compares indexes with
-//! the revision that it read. A database swap also gets its own entry, because the lookahead cannot
-//! follow it.
+//! log index matters. For example, a flush removes the items that were written at lower indexes,
+//! and `WATCH` compares the index of an item's last write with the index at which it was read. A
+//! database swap also gets its own entry, because the lookahead cannot predict the state after it.
 
 use std::time::Duration;
 
@@ -97,8 +98,8 @@ enum Stop {
     LargeRead,
     /// The transaction at this position needs a thread.
     Long(usize),
-    /// A transaction ran with the wrong revision, because the transactions before it turned out to
-    /// need entries.
+    /// A transaction used its own revision (its log index), and assumed that the transactions
+    /// before it need no entries. They turned out to need entries, so the revision was wrong.
     Misplaced,
 }
 
@@ -248,8 +249,9 @@ impl Proposer<'_> {
                 return stop;
             }
             proposed.cost.growth += growth.max(0).unsigned_abs();
-            // Only this batch may rely on the memory that it frees, because its guards fail
-            // together.
+            // Only later transactions of this batch may use the memory that it frees. If the entry
+            // that frees the memory turns out to be outdated, their entries are outdated too. That
+            // is not guaranteed for other batches.
             net_growth += growth;
         }
         Stop::Enough
@@ -333,7 +335,8 @@ impl Proposer<'_> {
         open.last = position;
         open.work_bytes += done.work_bytes;
         self.writes.bundle.add(position - open.first, &effects);
-        // After a transaction that will be skipped, the next one needs another guard.
+        // Close the bundle if the guard has changed. That happens when the lookahead predicts that
+        // this transaction will be skipped, and the next transaction then needs the new guard.
         let is_complete = guard.is_some_and(|guard| guard != lookahead.guard())
             || open.work_bytes >= BUNDLE_WORK_BYTES
             || self.writes.bundle.encoded_bytes() >= BUNDLE_BYTES;
@@ -364,9 +367,12 @@ impl Proposer<'_> {
         !proposed.is_guarded || proposed.bundle.is_some() || self.executor.look_ahead(self.local)
     }
 
-    /// Returns whether even a plain `SET` must see the proposed entries, either to tell whether its
-    /// key is new, or because they may contain a change of `notify-keyspace-events` that an earlier
-    /// leader acknowledged.
+    /// Returns whether keyspace notifications require even a plain `SET` to run against the
+    /// lookahead. There are two reasons:
+    ///
+    /// - Notifications of new keys are enabled, so the `SET` must know whether its key exists.
+    /// - Entries from an earlier term are still unapplied. They may contain an acknowledged change
+    ///   of `notify-keyspace-events`.
     #[inline]
     fn notifications_need_state(&self) -> bool {
         self.local.keystore.keyspace_events().has(Class::New)

@@ -1,33 +1,36 @@
-//! Answers writes that turn out to change nothing without logging them. Examples are an `LPOP` of
+//! Answers writes that turn out to change nothing, without logging them. Examples are an `LPOP` of
 //! an empty list, a failed `SET NX`, a script that only reads, and a command that fails.
 //!
-//! Such a transaction is effectively a read of the lookahead. Its reply waits here until that read
-//! is linearizable, which requires that:
+//! Such a transaction is effectively a read of the *lookahead*, the leader's prediction of the
+//! state at the end of its log. Its reply waits here until that read is linearizable, which
+//! requires that:
 //!
 //! 1. A majority has confirmed this leader since the batch arrived, so its log contained all
 //!    acknowledged writes. A lease would make this depend on clocks, so all writes are logged when
 //!    leases are enabled.
-//! 2. The entries that the transaction saw are applied, in the same term, and as the guard
-//!    predicted.
-//! 3. Nothing expires between the time of the last of those entries and the transaction's own time,
-//!    so the transaction missed no item that a later leader could still return.
+//! 2. The entries that the transaction saw are applied, in the same term, and with the predicted
+//!    effects.
+//! 3. No item expires between the time of the last of those entries and the transaction's own time.
+//!    Otherwise the transaction could treat an item as expired although no entry records that, and
+//!    a later leader could still return the item.
 //!
 //! If the applied state differs from what the batch saw, the batch runs again and is logged.
 //!
-//! **Invariant.** If a client receives such a reply, no attempt of its write ever takes effect. The
-//! session has no record of the write, so this needs an argument for each case:
+//! **Invariant.** If a client receives such a reply, no attempt of its write ever takes effect.
+//! Normally the session detects a repeated write, but it has no record of an unlogged one. Each
+//! risk is therefore prevented separately:
 //!
-//! | what could go wrong | why it does not |
+//! | Risk | Prevention |
 //! | --- | --- |
-//! | an earlier attempt is logged or in flight | this one is marked possibly executed, and logged |
-//! | a later attempt takes effect | a forwarder takes only the answer to its latest attempt |
-//! | this attempt arrives twice | a link delivers a frame once, and a relay never resends one |
-//! | a client retries a write that it numbered | only `txn` has such numbers, and it is logged |
-//! | a retry runs it after later writes of its batch | it is logged with them, or answered first |
-//! | the session expires while in use | a write is logged if the session needs a refresh |
+//! | An earlier attempt is logged or in flight. | A retry is marked as possibly executed, and is always logged. |
+//! | A later attempt takes effect. | The sender accepts only the reply to its latest attempt. |
+//! | This attempt arrives twice. | A link delivers each frame once, and a relaying server never resends one. |
+//! | A client retries a write under its own ID. | Only `txn` requests have such IDs, and they are always logged. |
+//! | A retry runs the write after later writes of its batch. | The write is either logged with those writes or answered before they run. |
+//! | The session expires while in use. | A write is logged if its session needs a refresh. |
 //!
-//! A session needs a refresh if no entry has used it for `SESSION_REFRESHED_AFTER`. Writes from a
-//! forwarder of an older release are always logged.
+//! A session needs a refresh if no entry has used it for `SESSION_REFRESHED_AFTER`. Writes that
+//! were forwarded by an older release are always logged.
 //!
 //! An unlogged write leaves a gap in its session's sequence numbers. That is harmless, because
 //! reads leave gaps too.
