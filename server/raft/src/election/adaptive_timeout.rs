@@ -44,7 +44,7 @@ pub(crate) struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    fn note(&mut self, now: Time, silence: u64) {
+    fn record_silence(&mut self, now: Time, silence: u64) {
         if now >= self.window_ends {
             let last = if now < self.window_ends + WINDOW_US { self.longest.0 } else { [0; 2] };
             self.longest = ([0; 2], last);
@@ -150,7 +150,7 @@ impl<P: Payload> Node<P> {
     /// which does not predict future delays.
     pub(crate) fn note_silence(&mut self, silence: u64) {
         if self.has_adaptive_timeout() && silence <= self.config.election_timeout_limit_us {
-            self.adaptive_timeout.note(self.now, silence);
+            self.adaptive_timeout.record_silence(self.now, silence);
         }
     }
 
@@ -170,26 +170,26 @@ mod tests {
         let mut adaptive_timeout = AdaptiveTimeout::default();
         let ms = |(min, max): (u64, u64)| (min / 1000, max / 1000);
         let mut now = 5_000_000;
-        adaptive_timeout.note(now, 60_000);
+        adaptive_timeout.record_silence(now, 60_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400));
-        adaptive_timeout.note(now, 100_000);
+        adaptive_timeout.record_silence(now, 100_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400), "once is not usual");
-        adaptive_timeout.note(now, 100_000);
-        adaptive_timeout.note(now, 50_000);
+        adaptive_timeout.record_silence(now, 100_000);
+        adaptive_timeout.record_silence(now, 50_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (300, 600));
-        adaptive_timeout.note(now, 700_000);
-        adaptive_timeout.note(now, 800_000);
+        adaptive_timeout.record_silence(now, 700_000);
+        adaptive_timeout.record_silence(now, 800_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
         // A silence still counts in the next window, and expires after that.
         now += WINDOW_US;
-        adaptive_timeout.note(now, 50_000);
+        adaptive_timeout.record_silence(now, 50_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
         now += WINDOW_US;
-        adaptive_timeout.note(now, 50_000);
+        adaptive_timeout.record_silence(now, 50_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400));
         // A silence also expires if no new samples arrive.
-        adaptive_timeout.note(now, 700_000);
-        adaptive_timeout.note(now, 700_000);
+        adaptive_timeout.record_silence(now, 700_000);
+        adaptive_timeout.record_silence(now, 700_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now + 2 * WINDOW_US, &config)), (200, 400));
     }
 

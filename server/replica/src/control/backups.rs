@@ -10,7 +10,7 @@
 //! follower, since the leader is the busiest server, and it orders a backup only while no other
 //! backup is in progress. If the chosen server dies or fails, the leader chooses again after
 //! [`AGAIN_AFTER`] and prefers a server that has not failed. This state is not replicated. Instead,
-//! a new leader waits for [`HEARD_AFTER`] to collect the other servers' reports.
+//! a new leader waits for [`COLLECT_REPORTS_FOR`] to collect the other servers' reports.
 //!
 //! A server that is partitioned from the cluster while writing a backup still finishes it. Two
 //! backups may then be written concurrently, and both are complete.
@@ -36,7 +36,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a new leader waits for reports from all live servers before it orders a backup.
-const HEARD_AFTER: Duration = Duration::from_secs(3);
+const COLLECT_REPORTS_FOR: Duration = Duration::from_secs(3);
 
 /// If the chosen server has not produced a backup after this time, and none is in progress, the
 /// leader chooses again.
@@ -51,7 +51,7 @@ const HANGS_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub(super) struct Backups {
     /// When this server last reported to the leader.
-    told: Option<Time>,
+    reported_at: Option<Time>,
     /// When this server became leader, or `None` if it is not the leader.
     leads_since: Option<Time>,
     others: BTreeMap<NodeId, (Time, control::Backups)>,
@@ -120,7 +120,7 @@ impl Backups {
             self.newest = None;
             now.mono_us
         });
-        if elapsed(now, since) < HEARD_AFTER {
+        if elapsed(now, since) < COLLECT_REPORTS_FOR {
             return;
         }
         self.shipping.tick(now, driver, devices);
@@ -174,12 +174,12 @@ impl Backups {
     }
 
     fn report_to_leader(&mut self, now: Now, driver: &Driver, devices: &mut impl Links) {
-        let is_due = self.told.is_none_or(|told| elapsed(now, told) >= REPORT_EVERY);
+        let is_due = self.reported_at.is_none_or(|at| elapsed(now, at) >= REPORT_EVERY);
         if let (Some(own), Some(leader), true) =
             (driver.published().backups.as_ref(), driver.node().leader(), is_due)
         {
             tell_peer(leader, &ToPeer::Backups(own.clone()), devices);
-            self.told = Some(now.mono_us);
+            self.reported_at = Some(now.mono_us);
         }
     }
 
@@ -328,7 +328,7 @@ impl Backups {
         if let Some(mut own) = driver.published().backups.clone() {
             change(&mut own);
             driver.published_mut().backups = Some(own);
-            self.told = None;
+            self.reported_at = None;
         }
     }
 }

@@ -29,9 +29,9 @@ const REPORT_INTERVAL_DIVISOR: u32 = 64;
 pub(crate) struct Joining {
     began: Time,
     /// The highest commit index received from a leader.
-    heard: Index,
-    told_member: bool,
-    told_progress: Option<(Time, Progress)>,
+    leader_commit: Index,
+    reported_member: bool,
+    reported_progress: Option<(Time, Progress)>,
     replaces: Vec<ServerId>,
     is_over: bool,
 }
@@ -40,9 +40,9 @@ impl Joining {
     pub(crate) fn new(now: Now) -> Self {
         Joining {
             began: now.mono_us,
-            heard: 0,
-            told_member: false,
-            told_progress: None,
+            leader_commit: 0,
+            reported_member: false,
+            reported_progress: None,
             replaces: Vec::new(),
             is_over: false,
         }
@@ -65,7 +65,7 @@ impl Joining {
             Message::Append { commit, .. }
             | Message::Heartbeat { commit, .. }
             | Message::SnapshotChunk { meta: SnapshotMeta { index: commit, .. }, .. } => {
-                self.heard = self.heard.max(*commit);
+                self.leader_commit = self.leader_commit.max(*commit);
             }
             _ => {}
         }
@@ -86,7 +86,7 @@ impl Joining {
         if driver.node().leader().is_none() || role == Role::Candidate {
             return;
         }
-        if !std::mem::replace(&mut self.told_member, true) {
+        if !std::mem::replace(&mut self.reported_member, true) {
             devices.tell(Progress::Member { cluster: driver.process().cluster, id, role });
         }
         let members = driver.roster().committed();
@@ -102,7 +102,7 @@ impl Joining {
             true => node.has_committed_own_term().then(|| node.commit()),
             false => driver.poll_first_read_index(now),
         };
-        let commit = self.heard.max(needed.unwrap_or(0));
+        let commit = self.leader_commit.max(needed.unwrap_or(0));
         let is_in_sync = needed.is_some() && applied >= commit;
         let format = driver.keystore().stamp().version;
         if own.is_some_and(|own| own.voter) && is_in_sync {
@@ -141,14 +141,14 @@ impl Joining {
         devices: &mut (impl Monitor + SnapshotStore),
     ) {
         let pause = MIN_REPORT_INTERVAL.max(elapsed(now, self.began) / REPORT_INTERVAL_DIVISOR);
-        if self.told_progress.as_ref().is_some_and(|(at, _)| elapsed(now, *at) < pause) {
+        if self.reported_progress.as_ref().is_some_and(|(at, _)| elapsed(now, *at) < pause) {
             return;
         }
         let commit = commit.max(applied);
         let progress = Progress::Syncing { applied, commit, snapshot: devices.arriving() };
-        if self.told_progress.as_ref().is_none_or(|(_, told)| *told != progress) {
+        if self.reported_progress.as_ref().is_none_or(|(_, reported)| *reported != progress) {
             devices.tell(progress.clone());
-            self.told_progress = Some((now.mono_us, progress));
+            self.reported_progress = Some((now.mono_us, progress));
         }
     }
 }

@@ -63,7 +63,7 @@ impl PendingMember {
     pub fn hear(&mut self, lb: SocketAddr, message: ToServer) -> Heard {
         match message {
             ToServer::Registered { lb: name, cluster, waiting_for } => {
-                let is_news = self.note(lb, cluster);
+                let is_news = self.record_reply(lb, cluster);
                 Heard::Registered { lb: name, waiting_for, is_news }
             }
             ToServer::Refused { why, dismissed, .. } => {
@@ -96,7 +96,7 @@ impl PendingMember {
     /// Records that a load balancer has replied, and which cluster it belongs to. The report passes
     /// that cluster on to the other load balancers, so that none of them founds a second one.
     /// Returns whether the report changed.
-    fn note(&mut self, lb: SocketAddr, cluster: Option<ClusterId>) -> bool {
+    fn record_reply(&mut self, lb: SocketAddr, cluster: Option<ClusterId>) -> bool {
         let report = &mut self.report;
         let unheard = report.unheard.len();
         report.unheard.retain(|address| *address != lb);

@@ -57,7 +57,7 @@ pub(super) struct InForce {
     own_limits: KeystoreLimits,
     own_lease_reads: bool,
     /// The leader to which this follower last reported its options, and when.
-    told: Option<(NodeId, Time)>,
+    last_report: Option<(NodeId, Time)>,
     leading: Leading,
     /// Whether the settings were reapplied since the last [`InForce::take_change`].
     has_changed: bool,
@@ -69,14 +69,14 @@ pub(super) struct InForce {
 struct Leading {
     term: Term,
     since: Time,
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, OptionsReport>,
     /// The index of the last proposed change, and when it was proposed.
     proposed: Option<(Index, Time)>,
     /// The source of the last proposed change that came from an operator's order.
     order: Option<Source>,
 }
 
-struct Heard {
+struct OptionsReport {
     at: Time,
     options: Options,
     /// The version of the follower's settings, if they are confirmed.
@@ -92,7 +92,7 @@ impl InForce {
             options: Options::new(),
             own_limits: driver.keystore().limits(),
             own_lease_reads: driver.node().config().lease_reads,
-            told: None,
+            last_report: None,
             leading: Leading::default(),
             has_changed: false,
         }
@@ -136,7 +136,7 @@ impl SettingsHandler<'_> {
         options: Options,
         devices: &mut (impl ClientPort + LoadBalancers),
     ) {
-        (self.in_force.options, self.in_force.told) = (options, None);
+        (self.in_force.options, self.in_force.last_report) = (options, None);
         let applied = Arc::clone(self.driver.keystore().settings());
         if applied.version() > self.in_force.settings.version() {
             self.in_force.settings = applied;
@@ -162,7 +162,7 @@ impl SettingsHandler<'_> {
                 self.take_settings(now, Arc::default(), true, devices);
             }
             Some(leader) => self.tell_options(now, leader, devices),
-            None => self.in_force.told = None,
+            None => self.in_force.last_report = None,
         }
     }
 
@@ -213,9 +213,9 @@ impl SettingsHandler<'_> {
     }
 
     fn tell_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
-        let InForce { settings, is_confirmed, options, told, .. } = &mut self.in_force;
+        let InForce { settings, is_confirmed, options, last_report, .. } = &mut self.in_force;
         let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
-        if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
+        if last_report.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
             let mut differing = settings.adoptable(options);
             // Do not offer the Redis configuration to a leader whose release lacks ACLs. That
@@ -231,7 +231,7 @@ impl SettingsHandler<'_> {
             }
             let message = ToPeer::Options { confirmed, differing };
             if tell_peer(leader, &message, devices) {
-                *told = Some((leader, now.mono_us));
+                *last_report = Some((leader, now.mono_us));
             }
         }
     }
@@ -245,7 +245,7 @@ impl SettingsHandler<'_> {
         devices: &mut (impl Links + ClientPort + LoadBalancers),
     ) {
         if self.driver.node().is_leader() {
-            let heard = Heard { at: now.mono_us, options, confirmed, is_answered: false };
+            let heard = OptionsReport { at: now.mono_us, options, confirmed, is_answered: false };
             self.leading(now).heard.insert(from, heard);
             self.tick(now, devices);
         }

@@ -256,13 +256,13 @@ impl Forwarding {
     /// Parks a batch from one of this server's clients until there is a leader.
     fn park(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         job.waits.begin(Wait::Leader, now.mono());
-        let is_hopeless = local.progress.deadline_of(&job) <= now.mono()
+        let cannot_wait_for_leader = local.progress.deadline_of(&job) <= now.mono()
             || local.obstacles.cut_off.is_certain(now, &local.node);
         if local.obstacles.stopping {
             job.give_up(Refusal::ShuttingDown);
         } else if job.can_go_to_router() && !local.node.is_leader() {
             job.finish_in_part();
-        } else if is_hopeless && !job.persists(now.mono()) {
+        } else if cannot_wait_for_leader && !job.persists(now.mono()) {
             job.give_up(Refusal::NoLeader);
         } else if let Err(job) = self.parked.park(job) {
             job.give_up(Refusal::Busy);

@@ -64,7 +64,7 @@ pub(crate) struct Log {
     grown_bytes: u64,
     /// The limit on `grown_bytes` while a checkpoint is being written. Above it, further batches
     /// wait.
-    most_grown_bytes: u64,
+    max_grown_bytes: u64,
     /// Bytes written since the server started.
     written_bytes: u64,
     tail: Tail,
@@ -88,7 +88,7 @@ impl Log {
             average,
             latency,
             grown_bytes,
-            most_grown_bytes: u64::MAX,
+            max_grown_bytes: u64::MAX,
             written_bytes: 0,
             tail,
             last,
@@ -110,7 +110,7 @@ impl Log {
     /// needs.
     #[inline]
     fn awaits_checkpoint(&self) -> bool {
-        self.grown_bytes > self.most_grown_bytes
+        self.grown_bytes > self.max_grown_bytes
     }
 
     /// Returns whether the next batch may be written now.
@@ -223,19 +223,19 @@ impl Log {
     /// `room_bytes` until it ends.
     pub(crate) fn begin_checkpoint(&mut self, room_bytes: u64) {
         self.grown_bytes = 0;
-        self.most_grown_bytes = room_bytes;
+        self.max_grown_bytes = room_bytes;
     }
 
     /// Records that the checkpoint has completed or failed.
     pub(crate) fn end_checkpoint(&mut self) {
-        self.most_grown_bytes = u64::MAX;
+        self.max_grown_bytes = u64::MAX;
     }
 
     /// Returns the first index of the tail kept for lagging servers, limiting the tail to about
-    /// `most_bytes`. Returns 0 if the entire log should be kept.
-    pub(crate) fn first_of_tail(&self, most_bytes: u64) -> Index {
+    /// `max_bytes`. Returns 0 if the entire log should be kept.
+    pub(crate) fn first_of_tail(&self, max_bytes: u64) -> Index {
         let Tail { marks, bytes, .. } = &self.tail;
-        let cut = marks.iter().rfind(|(_, at)| bytes - at >= most_bytes);
+        let cut = marks.iter().rfind(|(_, at)| bytes - at >= max_bytes);
         self.tail.first().max(cut.map_or(0, |(index, _)| index + 1))
     }
 }
@@ -340,7 +340,7 @@ pub(crate) struct WriteErrors {
     followed_at: Time,
     handed_over: Option<Time>,
     /// The trouble that this server last reported to its leader.
-    told: Option<Trouble>,
+    reported_trouble: Option<Trouble>,
     /// The followers that cannot write their logs. Each value holds the time of the report, the
     /// reason, and whether the follower still accepts deletes.
     followers: BTreeMap<NodeId, (Time, Trouble, bool)>,
@@ -451,13 +451,17 @@ impl WriteErrors {
             self.followed_at = now.mono_us;
         }
         self.hand_over_if_stuck(now, driver);
-        if self.trouble().or(self.told).is_some()
+        if self.trouble().or(self.reported_trouble).is_some()
             && let Some(leader) = driver.local.other_leader()
             && driver.local.versions.shares(leader, LOG_TROUBLE)
         {
-            self.told = self.trouble();
+            self.reported_trouble = self.trouble();
             let takes_deletes = self.is_on_reserve && self.trouble.is_none();
-            tell_peer(leader, &ToPeer::LogTrouble { trouble: self.told, takes_deletes }, links);
+            tell_peer(
+                leader,
+                &ToPeer::LogTrouble { trouble: self.reported_trouble, takes_deletes },
+                links,
+            );
         }
     }
 

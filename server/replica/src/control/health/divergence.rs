@@ -23,7 +23,7 @@ struct Differ {
     since: Time,
     why: String,
     /// Whether the requirement to refetch all data at the next start is recorded on disk.
-    is_noted: bool,
+    is_recorded: bool,
 }
 
 impl Divergence {
@@ -51,8 +51,8 @@ impl Divergence {
             );
         }
         tracing::error!("{why}: this server serves no requests until it has fetched their data");
-        let is_noted = devices.want_refetch(&why);
-        self.differ = Some(Differ { since: now.mono_us, why, is_noted });
+        let is_recorded = devices.want_refetch(&why);
+        self.differ = Some(Differ { since: now.mono_us, why, is_recorded });
         reporter.note(now, Condition::DataDiffer, driver, devices);
     }
 
@@ -78,8 +78,8 @@ impl Divergence {
         );
         tracing::error!("{why}");
         let since = now.mono_us;
-        let is_noted = false;
-        self.differ.get_or_insert(Differ { since, why: why.clone(), is_noted });
+        let is_recorded = false;
+        self.differ.get_or_insert(Differ { since, why: why.clone(), is_recorded });
         reporter.note(now, Condition::DataDiffer, driver, devices);
         shutdown.refuse(why);
     }
@@ -99,8 +99,8 @@ impl Divergence {
             && (!driver.node().is_leader() || elapsed(now, differ.since) > HAND_OVER_WITHIN)
             && !shutdown.is_ending()
         {
-            differ.is_noted = differ.is_noted || devices.want_refetch(&differ.why);
-            if differ.is_noted {
+            differ.is_recorded = differ.is_recorded || devices.want_refetch(&differ.why);
+            if differ.is_recorded {
                 shutdown.end(NeedsRestart::data_differ(&differ.why).into());
             }
         }

@@ -214,13 +214,13 @@ impl Health {
 
     /// Returns whether `peer` recently reported that it is healthy enough to replace this server,
     /// which is slow because of `trouble`.
-    fn is_well(&self, now: Time, peer: NodeId, trouble: Trouble) -> bool {
+    fn is_healthy(&self, now: Time, peer: NodeId, trouble: Trouble) -> bool {
         let needs_processor =
             trouble == Trouble::SlowCpu && self.process.suspended_us() < SLOW_PROCESS_US;
         self.peers.get(&peer).is_some_and(|(at, pace)| {
             let is_recent = now.saturating_sub(*at) <= MAX_AGE_US;
             let sync = Duration::from_micros(pace.sync_us);
-            let is_well = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
+            let is_healthy = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
             let has_processor = !needs_processor || pace.queued_us < CROWDED_US;
             let has_network = match trouble == Trouble::SlowNetwork {
                 // Check the peer's own report too. If latency varies on all links, a few pings can
@@ -228,14 +228,14 @@ impl Health {
                 true => self.pings.prefer(now, peer) && pace.majority_us < SLOW_NETWORK_US / 2,
                 false => pace.majority_us <= self.majority_us.max(SLOW_NETWORK_US / 2),
             };
-            is_recent && is_well && has_processor && has_network
+            is_recent && is_healthy && has_processor && has_network
         })
     }
 
     /// Returns whether `peer` recently reported that it would perform no worse as leader than this
     /// server.
     pub(super) fn is_fit(&self, now: Now, peer: NodeId) -> bool {
-        self.is_well(now.mono_us, peer, Trouble::SlowDisk)
+        self.is_healthy(now.mono_us, peer, Trouble::SlowDisk)
     }
 
     /// Tracks term changes, and sets the earliest time at which this server may transfer
@@ -333,7 +333,7 @@ impl Health {
         let peers = driver.node().status().peers;
         let fit = peers.iter().filter(|peer| {
             let follows = peer.suffrage == Suffrage::Voter && peer.state == PeerState::Replicate;
-            follows && self.is_well(now, peer.id, trouble)
+            follows && self.is_healthy(now, peer.id, trouble)
         });
         fit.max_by_key(|peer| peer.matched).map(|peer| peer.id)
     }

@@ -96,7 +96,7 @@ fn cpu_starved_leader_rejects_cpu_starved_successor() {
         for (peer, queued_us) in [(2, 10), (3, 300)] {
             health.reported(now, NodeId(peer), Pace { queued_us, ..Pace::default() });
         }
-        [2, 3].map(|peer| health.is_well(now.mono_us, NodeId(peer), Trouble::SlowCpu))
+        [2, 3].map(|peer| health.is_healthy(now.mono_us, NodeId(peer), Trouble::SlowCpu))
     };
     assert_eq!(take_over(450 * MS), [true, false], "it waits for a processor, and so does srv-3");
     assert_eq!(take_over(0), [true, true], "it was suspended, and they are not");
@@ -195,10 +195,10 @@ fn only_healthy_peer_is_eligible_to_take_over() {
     health.reported(now, NodeId(3), Pace { stalled_us: 50 * MS, ..well });
     health.reported(now, NodeId(4), Pace { sync_us: 60 * MS, ..well });
     health.reported(now, NodeId(5), Pace { majority_us: 15 * MS, ..well });
-    let is_well = |id, at| health.is_well(at, NodeId(id), Trouble::SlowDisk);
-    let well = [2, 3, 4, 5, 6].map(|id| is_well(id, START));
+    let is_healthy = |id, at| health.is_healthy(at, NodeId(id), Trouble::SlowDisk);
+    let well = [2, 3, 4, 5, 6].map(|id| is_healthy(id, START));
     assert_eq!(well, [true, false, false, false, false]);
-    assert!(!is_well(2, START + 5 * SECOND_US), "its report is too old");
+    assert!(!is_healthy(2, START + 5 * SECOND_US), "its report is too old");
 }
 
 #[test]
@@ -211,17 +211,17 @@ fn slow_network_causes_transfer_only_to_faster_peer() {
     assert_eq!(health.too_slow(START + SLOW_NETWORK_FOR_US - 1), None);
     assert_eq!(health.too_slow(START + SLOW_NETWORK_FOR_US), Some(Trouble::SlowNetwork));
     // Only pings can show that a peer's network is better, and their results expire quickly.
-    let mut is_well = |after_ms, own_ms, majority_ms| {
+    let mut is_healthy = |after_ms, own_ms, majority_ms| {
         let at = START + after_ms * MS;
         health.pings.compare(at, NodeId(2), own_ms * MS, majority_ms * MS);
         health.reported(Now { mono_us: at, ..now }, NodeId(2), Pace::default());
-        health.is_well(at, NodeId(2), Trouble::SlowNetwork)
+        health.is_healthy(at, NodeId(2), Trouble::SlowNetwork)
     };
-    assert_eq!([0, 100, 200].map(|at| is_well(at, 40, 10)), [false, false, true]);
-    assert!(!is_well(300, 40, 11), "a change gains little");
-    assert_eq!([400, 600].map(|at| is_well(at, 20, 1)), [false, true]);
-    assert!(!is_well(700, 19, 1), "it is not slow any more");
-    assert_eq!([800, 9_000].map(|at| is_well(at, 40, 10)), [false, false], "nothing since then");
+    assert_eq!([0, 100, 200].map(|at| is_healthy(at, 40, 10)), [false, false, true]);
+    assert!(!is_healthy(300, 40, 11), "a change gains little");
+    assert_eq!([400, 600].map(|at| is_healthy(at, 20, 1)), [false, true]);
+    assert!(!is_healthy(700, 19, 1), "it is not slow any more");
+    assert_eq!([800, 9_000].map(|at| is_healthy(at, 40, 10)), [false, false], "nothing since then");
     let named = START + NAMED_AFTER_US;
     health.note_majority(named, 12 * MS);
     assert_eq!(health.slow_for_long(named), Some(Trouble::SlowNetwork));
@@ -235,10 +235,10 @@ fn peer_with_slow_links_is_ineligible_despite_fast_pings() {
     let at = START + 200 * MS;
     health.pings.compare(START, NodeId(2), 80 * MS, 15 * MS);
     health.pings.compare(at, NodeId(2), 80 * MS, 15 * MS);
-    for (majority_us, is_well) in [(MS, true), (30 * MS, false)] {
+    for (majority_us, is_healthy) in [(MS, true), (30 * MS, false)] {
         let pace = Pace { majority_us, ..Pace::default() };
         health.reported(Now { mono_us: at, wall_ms: 0 }, NodeId(2), pace);
-        assert_eq!(health.is_well(at, NodeId(2), Trouble::SlowNetwork), is_well);
+        assert_eq!(health.is_healthy(at, NodeId(2), Trouble::SlowNetwork), is_healthy);
     }
 }
 

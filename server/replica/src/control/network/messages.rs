@@ -304,8 +304,8 @@ impl Replica {
 pub(crate) struct Forwarders {
     /// The links of the load balancers that have sent requests and understand progress frames.
     lbs: BTreeSet<u64>,
-    told: Option<Duration>,
-    told_syncing: Option<Duration>,
+    reported_progress_at: Option<Duration>,
+    reported_syncing_at: Option<Duration>,
 }
 
 impl Forwarders {
@@ -316,9 +316,9 @@ impl Forwarders {
     /// Sends a progress frame to all forwarders if there was progress since the last call.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
-        let works = std::mem::replace(&mut self.told, progress.at) != progress.at;
-        let syncs =
-            std::mem::replace(&mut self.told_syncing, progress.syncing_at) != progress.syncing_at;
+        let works = std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
+        let syncs = std::mem::replace(&mut self.reported_syncing_at, progress.syncing_at)
+            != progress.syncing_at;
         if !works && !syncs {
             return;
         }

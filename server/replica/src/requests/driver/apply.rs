@@ -21,7 +21,7 @@ use crate::requests::writes::unlogged::Results;
 const MANY: usize = 8;
 
 /// The maximum number of entries applied in one turn, however small they are.
-const MOST_ENTRIES: usize = 16 * 1024;
+const MAX_ENTRIES_PER_TURN: usize = 16 * 1024;
 
 /// The reason why applying entries stops early.
 enum Stop {
@@ -330,10 +330,10 @@ impl Driver {
 fn max_entries_to_apply(local: &LocalState) -> usize {
     // No clients are waiting here for entries from earlier terms.
     if !local.node.is_leader() || !local.committed.begins_in(local.node.term()) {
-        return MOST_ENTRIES;
+        return MAX_ENTRIES_PER_TURN;
     }
     let waiting = local.node.last_index() - local.keystore.applied();
-    (waiting as usize).div_ceil(2).clamp(2 * MANY, MOST_ENTRIES)
+    (waiting as usize).div_ceil(2).clamp(2 * MANY, MAX_ENTRIES_PER_TURN)
 }
 
 // Replies to writes that needed no log entry. See `writes/unlogged.rs`.

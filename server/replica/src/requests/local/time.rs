@@ -61,7 +61,7 @@ const SLEW: Time = 2000;
 const MARGIN_MS: u64 = 250;
 
 /// A follower has no bound on the leader's time if it has not received the time for this long.
-const TOLD_LATELY_US: Time = 1_000_000;
+const RECEIVED_RECENTLY_US: Time = 1_000_000;
 
 /// For a reset, wall clocks agree if they differ by at most this much. A cluster that is ahead by
 /// less needs no reset.
@@ -80,10 +80,10 @@ pub(crate) struct Clock {
     anchor: (u64, Time),
     /// The latest cluster time that this server has received, or has determined as leader.
     told_ms: u64,
-    /// The newest term in which this server sent or received a clock query. `told_at` is when it
-    /// last received the time in that term.
+    /// The newest term in which this server sent or received a clock query. `received_at` is when
+    /// it last received the time in that term.
     term: Term,
-    told_at: Option<Time>,
+    received_at: Option<Time>,
     leading: Leading,
     /// The wall clock and the cluster time at the last comparison, both in Unix milliseconds.
     compared: (u64, u64),
@@ -183,7 +183,7 @@ impl Clock {
         self.time_ms(now, context).unwrap_or_else(|| {
             let wall_ms = context.shifted(now.wall_ms);
             let steady_ms = self.steady_ms(now, context);
-            let is_off = self.told_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
+            let is_off = self.received_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
             if is_off { steady_ms } else { vote(wall_ms, steady_ms) }
         })
     }
@@ -191,8 +191,8 @@ impl Clock {
     /// On a follower, returns a time that the leader's cluster time has not reached yet, or `None`
     /// if no such bound is known.
     pub(crate) fn bound_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
-        let is_lately = |at: &Time| now.mono_us < at + TOLD_LATELY_US;
-        self.told_at.filter(is_lately).filter(|_| self.term == context.node.term())?;
+        let is_recent = |at: &Time| now.mono_us < at + RECEIVED_RECENTLY_US;
+        self.received_at.filter(is_recent).filter(|_| self.term == context.node.term())?;
         let estimate_ms = context.shifted(now.wall_ms).max(self.steady_ms(now, context));
         Some(estimate_ms.max(self.told_ms).saturating_add(MARGIN_MS))
     }
@@ -208,7 +208,7 @@ impl Clock {
     /// to determine the cluster time.
     fn count(&mut self, now: Now, context: Context<'_>) {
         if self.term != context.node.term() {
-            (self.term, self.told_at, self.leading) =
+            (self.term, self.received_at, self.leading) =
                 (context.node.term(), None, Leading::default());
         }
         let own_ms = vote(context.shifted(now.wall_ms), self.steady_ms(now, context));
@@ -269,10 +269,10 @@ impl Clock {
                 if term >= self.term.max(context.node.term()) =>
             {
                 if term > self.term {
-                    (self.term, self.told_at, self.leading) = (term, None, Leading::default());
+                    (self.term, self.received_at, self.leading) = (term, None, Leading::default());
                 }
                 if let Some(time_ms) = time_ms {
-                    (self.anchor, self.told_at) = ((time_ms, now.mono_us), Some(now.mono_us));
+                    (self.anchor, self.received_at) = ((time_ms, now.mono_us), Some(now.mono_us));
                     self.told_ms = self.told_ms.max(time_ms);
                 }
                 let steady_ms = self.steady_ms(now, context);
@@ -301,7 +301,7 @@ impl Clock {
             self.count(now, context);
         }
         let estimate_ms = self.estimate_ms(now, context);
-        if self.is_news(estimate_ms.saturating_sub(context.vote_offset_ms()), now.wall_ms) {
+        if self.became_far_off(estimate_ms.saturating_sub(context.vote_offset_ms()), now.wall_ms) {
             tracing::warn!(
                 behind_s = self.behind_ms() / 1000,
                 ahead_s = self.ahead_ms() / 1000,
@@ -313,7 +313,7 @@ impl Clock {
     }
 
     /// Returns whether this machine's clock is far off now but was not at the last comparison.
-    fn is_news(&mut self, cluster_ms: u64, wall_ms: u64) -> bool {
+    fn became_far_off(&mut self, cluster_ms: u64, wall_ms: u64) -> bool {
         self.compared = (wall_ms, cluster_ms);
         let was_far = self.is_far;
         self.is_far = cluster_ms.abs_diff(wall_ms) > if was_far { NEAR_MS } else { FAR_MS };
@@ -542,12 +542,12 @@ mod tests {
     fn far_off_clock_is_reported_once_per_episode() {
         const NOW_MS: u64 = 1_700_000_000_000;
         let mut clock = Clock::default();
-        let mut says = |behind_ms: u64| clock.is_news(NOW_MS + behind_ms, NOW_MS);
+        let mut says = |behind_ms: u64| clock.became_far_off(NOW_MS + behind_ms, NOW_MS);
         assert!(!says(60_000) && says(60_001));
         assert!(!says(90_000), "that is no news");
         assert!(!says(30_001) && !says(60_001), "it was not well in between");
         assert!(!says(30_000) && says(60_001));
-        assert!(!says(0) && clock.is_news(NOW_MS, NOW_MS + 60_001));
+        assert!(!says(0) && clock.became_far_off(NOW_MS, NOW_MS + 60_001));
         assert_eq!((clock.behind_ms(), clock.ahead_ms()), (0, 60_001));
     }
 

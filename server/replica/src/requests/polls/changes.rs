@@ -14,7 +14,7 @@ use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Now};
 
 /// The maximum number of waiting polls. Each port has one.
-const MOST_POLLS: usize = 4096;
+const MAX_POLLS: usize = 4096;
 
 /// The approximate size limit for one reply, and for all replies of one turn.
 const ANSWER_BYTES: usize = 256 * 1024;
@@ -38,7 +38,7 @@ impl Changes {
     }
 
     pub(crate) fn add(&mut self, job: Box<Job>, poll: ChangesPoll, deadline: Time) {
-        let Some(job) = self.table.admit(job, MOST_POLLS) else { return };
+        let Some(job) = self.table.admit(job, MAX_POLLS) else { return };
         self.arrivals += 1;
         self.table.park(self.arrivals, Parked { job, poll, deadline, bytes: 0 });
     }

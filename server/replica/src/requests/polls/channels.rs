@@ -29,7 +29,7 @@ const CHECKS_PER_LEASE: Time = 10;
 
 /// The maximum number of waiting polls. Each port has one active poll. Polls that a port has
 /// abandoned also remain here briefly.
-const MOST_POLLS: usize = 4096;
+const MAX_POLLS: usize = 4096;
 
 /// The approximate size limit for one reply, and for all replies of one turn.
 const ANSWER_BYTES: usize = 4 * REPLY_PART_BYTES;
@@ -64,7 +64,7 @@ impl Channels {
         if let Some(lease) = self.leases.get_mut(&poll.port) {
             lease.missed_checks = 0;
         }
-        let Some(job) = self.table.admit(job, MOST_POLLS) else { return };
+        let Some(job) = self.table.admit(job, MAX_POLLS) else { return };
         self.arrivals += 1;
         self.table.park(self.arrivals, Parked { job, poll: poll.after, deadline, bytes: 0 });
     }

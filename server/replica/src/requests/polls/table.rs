@@ -53,8 +53,8 @@ impl<Id: Ord + Copy, P> Table<Id, P> {
     }
 
     /// Returns the batch of a new poll if the table has space for it. Otherwise refuses it as busy.
-    pub(super) fn admit(&self, job: Box<Job>, most_polls: usize) -> Option<Box<Job>> {
-        if self.len() < most_polls && self.bytes <= MAX_POLLS_BYTES {
+    pub(super) fn admit(&self, job: Box<Job>, max_polls: usize) -> Option<Box<Job>> {
+        if self.len() < max_polls && self.bytes <= MAX_POLLS_BYTES {
             return Some(job);
         }
         job.give_up(Refusal::Busy);

@@ -143,7 +143,7 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
 // however, the applied state already gives the right answer.
 
 /// The maximum size of the entries examined in one turn.
-const MOST_BYTES: usize = 256 * 1024;
+const MAX_EXAMINED_BYTES: usize = 256 * 1024;
 
 /// A summary of what the next committed entries change.
 pub(super) struct Unapplied {
@@ -163,7 +163,7 @@ impl Unapplied {
         let mut bytes = 0;
         while let Some(entry) = local.committed.get(unapplied.through + 1)
             && let Body::Command(payload) = &entry.body
-            && bytes + payload.0.len() <= MOST_BYTES
+            && bytes + payload.0.len() <= MAX_EXAMINED_BYTES
             && let Ok(command) = Command::decode(&payload.0)
             && command.stamp().offset_ms == offset_ms
             && command.unbundle().all(|it| unapplied.add_keys(&it.action))

@@ -37,7 +37,7 @@ const PERIOD_US: Time = 30_000_000;
 #[derive(Default)]
 pub(crate) struct Lists {
     waiting: VecDeque<Waiting>,
-    under_way: Option<(Waiting, Scan)>,
+    in_progress: Option<(Waiting, Scan)>,
     advanced_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
@@ -139,7 +139,7 @@ impl Lists {
     /// Removes and returns all batches, discarding any partial output.
     pub(crate) fn take_all(&mut self) -> Jobs {
         let mut jobs: Jobs = self.waiting.drain(..).map(|waiting| waiting.job).collect();
-        if let Some((Waiting { mut job, .. }, _)) = self.under_way.take() {
+        if let Some((Waiting { mut job, .. }, _)) = self.in_progress.take() {
             job.batch.out.clear();
             jobs.push_front(job);
         }
@@ -147,7 +147,7 @@ impl Lists {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.under_way.is_none() && self.waiting.is_empty()
+        self.in_progress.is_none() && self.waiting.is_empty()
     }
 
     /// Returns when the next slice of work is due, if there is any.
@@ -168,10 +168,10 @@ impl Lists {
         // A snapshot or a database swap has discarded the index, so restart the scan.
         let is_lost =
             |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
-        if let Some((waiting, _)) = self.under_way.take_if(|(_, scan)| is_lost(scan)) {
+        if let Some((waiting, _)) = self.in_progress.take_if(|(_, scan)| is_lost(scan)) {
             self.waiting.push_front(waiting);
         }
-        if self.under_way.is_none() {
+        if self.in_progress.is_none() {
             self.choose_index(now, keystore);
         }
         self.is_indexing = keystore.work_on_index(SLOTS);
@@ -179,14 +179,14 @@ impl Lists {
         // The index cannot be changed while a page is in progress, so `choose_index` was skipped
         // above. After that page, stop for this slice, so that the index is chosen again before the
         // next page starts.
-        let is_last = self.under_way.is_some();
+        let is_last = self.in_progress.is_some();
         let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
         while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
             && let Some((mut waiting, mut scan)) =
-                self.under_way.take().or_else(|| self.begin(keystore))
+                self.in_progress.take().or_else(|| self.begin(keystore))
         {
             if !scan.advance(&mut waiting.job.batch, keystore, slots) {
-                self.under_way = Some((waiting, scan));
+                self.in_progress = Some((waiting, scan));
                 return;
             }
             waiting.job.batch.finish();

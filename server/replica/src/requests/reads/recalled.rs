@@ -24,7 +24,7 @@ use crate::requests::job::items::answer_read;
 use crate::requests::local::{LocalState, Now};
 
 /// The maximum size of the retained items, including values that are shared with the keystore.
-const MOST_BYTES: usize = 64 * 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 64 * 1024 * 1024;
 
 /// The items retained for the unacknowledged writes of all sessions.
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Recalled {
         }
         self.bytes += seen.bytes;
         self.bytes -= session.writes.insert(id.sequence, seen).map_or(0, |old| old.bytes);
-        while self.bytes > MOST_BYTES
+        while self.bytes > MAX_RETAINED_BYTES
             && let Some((&id, oldest)) = self.sessions.iter_mut().min_by_key(|(_, it)| it.used_at)
         {
             match oldest.writes.pop_first() {
@@ -151,8 +151,11 @@ mod tests {
         let id = |session, sequence, done_below| RequestId { session, sequence, done_below };
         let ids = [id(1, 1, 1), id(2, 1, 1), id(2, 2, 1), id(2, 3, 2), id(2, 4, 2)];
         for (second, id) in (0..).zip(ids) {
-            let seen =
-                RecalledItems { packed_keys: [].into(), items: Vec::new(), bytes: MOST_BYTES / 3 };
+            let seen = RecalledItems {
+                packed_keys: [].into(),
+                items: Vec::new(),
+                bytes: MAX_RETAINED_BYTES / 3,
+            };
             recalled.keep(Duration::from_secs(second), id, seen);
         }
         assert_eq!(ids.map(|id| recalled.before(id).is_some()), [false, false, true, true, true]);

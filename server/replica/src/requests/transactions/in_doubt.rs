@@ -29,8 +29,8 @@ use crate::requests::local::{LocalState, Now};
 const CHECK_EVERY_US: Time = 1_000_000;
 
 /// One check settles at most this many pops, and requeues about this many bytes.
-const MOST_POPS: usize = 2000;
-const MOST_BYTES: usize = 2 * 1024 * 1024;
+const MAX_POPS_PER_CHECK: usize = 2000;
+const MAX_BYTES_PER_CHECK: usize = 2 * 1024 * 1024;
 
 #[derive(Default)]
 pub(crate) struct InDoubt {
@@ -72,7 +72,7 @@ impl InDoubt {
         let Some(before) = self.overdue_before(local) else { return };
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
         let (settlements, bytes) = settle_overdue(overdue.collect(), &local.keystore);
-        if bytes > 2 * MOST_BYTES {
+        if bytes > 2 * MAX_BYTES_PER_CHECK {
             self.long = Some(Batch::unheard(vec![Request::Transaction(settlements.transaction())]));
         } else if settlements.is_empty()
             || executor.propose_own(now, local, stamp, &settlements.transaction()).is_none()
@@ -119,7 +119,7 @@ fn settle_overdue(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Set
     let mut kept_pops = 0;
     let mut kept_bytes = 0;
     for pop in &overdue {
-        if settlements.len() == MOST_POPS || returned_bytes > MOST_BYTES {
+        if settlements.len() == MAX_POPS_PER_CHECK || returned_bytes > MAX_BYTES_PER_CHECK {
             break;
         }
         if returns(pop) {

@@ -37,7 +37,7 @@ use pacing::Pacing;
 use task::Task;
 
 /// Transactions wait while the lookahead uses more memory than this.
-const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The counter for task numbers. It is global because a server may restart within its process and
 /// then receive the result of a task from its earlier run.
@@ -145,8 +145,8 @@ impl Executor {
         if std::mem::replace(&mut self.term, node.term()) != node.term() {
             lookahead.clear();
         }
-        lookahead.follow(keystore, MOST_LOOKAHEAD_BYTES);
-        while lookahead.through() < node.last_index() && lookahead.bytes() <= MOST_LOOKAHEAD_BYTES {
+        lookahead.follow(keystore, MAX_LOOKAHEAD_BYTES);
+        while lookahead.through() < node.last_index() && lookahead.bytes() <= MAX_LOOKAHEAD_BYTES {
             let index = lookahead.through() + 1;
             let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
             let Ok(command) = decode(entry).transpose() else { break };

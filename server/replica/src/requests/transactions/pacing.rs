@@ -21,7 +21,7 @@ use raft::Time;
 const BYTES_PER_US: usize = 2048;
 
 /// The debt above which transactions wait.
-const MOST_DEBT_US: Time = 10_000;
+const MAX_DEBT_US: Time = 10_000;
 
 /// Work that takes at least this long is charged double, so that other work gets as much time
 /// afterward.
@@ -57,7 +57,7 @@ impl Pacing {
     }
 
     fn due_at(&self, has_script: bool) -> Time {
-        self.paid_at[usize::from(has_script)].saturating_sub(MOST_DEBT_US)
+        self.paid_at[usize::from(has_script)].saturating_sub(MAX_DEBT_US)
     }
 
     /// Charges the work of a transaction, and the running time of its scripts if it has any.

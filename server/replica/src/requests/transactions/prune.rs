@@ -18,7 +18,7 @@ use crate::requests::local::{LocalState, Now};
 const DELAY_MS: u64 = 25;
 
 /// The maximum number of hashes pruned in one step.
-const MOST_HASHES: usize = 256;
+const MAX_HASHES_PER_STEP: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Pruning {
@@ -62,7 +62,7 @@ impl Pruning {
         executor: &mut Executor,
         stamp: Stamp,
     ) -> Option<u64> {
-        let hashes = local.keystore.hashes_to_prune(stamp.clock_ms, MOST_HASHES);
+        let hashes = local.keystore.hashes_to_prune(stamp.clock_ms, MAX_HASHES_PER_STEP);
         if hashes.is_empty() {
             return Some(1);
         }

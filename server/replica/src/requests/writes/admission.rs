@@ -238,10 +238,10 @@ fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
 /// Writes wait while the eviction debt exceeds this many bytes. The debt is the memory of the
 /// admitted writes minus the memory of the victims chosen for them. If more victims were chosen
 /// than needed, the surplus counts for at most the same amount.
-const MOST_DEBT_BYTES: i64 = 1 << 20;
+const MAX_DEBT_BYTES: i64 = 1 << 20;
 
 /// Background eviction pauses while this many chosen victims are waiting to be applied.
-const MOST_CHOSEN: usize = 16 * 1024;
+const MAX_CHOSEN_VICTIMS: usize = 16 * 1024;
 
 /// The interval between eviction steps.
 const INTERVAL_US: Time = 1000;
@@ -296,7 +296,7 @@ impl Evictions {
     /// Chooses victims worth `bytes`, never the key `spared`. Returns whether any were found.
     fn choose(&mut self, keystore: &mut Keystore, bytes: u64, spared: &[u8]) -> bool {
         let Some(victims) = keystore.choose_victims(bytes, spared) else { return false };
-        self.balance = self.balance.saturating_add_unsigned(victims.bytes).min(MOST_DEBT_BYTES);
+        self.balance = self.balance.saturating_add_unsigned(victims.bytes).min(MAX_DEBT_BYTES);
         self.victims.push(victims);
         true
     }
@@ -309,14 +309,14 @@ impl Evictions {
         self.next = Some(now.mono_us + INTERVAL_US);
         // Normally wait for the sweep, which may show that a deleted prefix has freed enough space.
         (keystore.is_settled() || self.is_behind())
-            && keystore.chosen_victims() < MOST_CHOSEN
+            && keystore.chosen_victims() < MAX_CHOSEN_VICTIMS
             && self.choose(keystore, 1, b"")
     }
 
     /// Returns whether eviction is so far behind that writes must wait.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
-        self.balance < -MOST_DEBT_BYTES
+        self.balance < -MAX_DEBT_BYTES
     }
 
     /// Returns when the next eviction step is due.

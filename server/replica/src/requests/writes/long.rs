@@ -44,7 +44,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// No further script gets a thread while this many tasks are running. Only one long write and one
 /// long read are active at a time, so the other tasks are abandoned ones whose threads have not
 /// ended.
-const MOST_RUNNING: usize = 4;
+const MAX_RUNNING_TASKS: usize = 4;
 
 struct Write {
     job: Box<Job>,
@@ -167,7 +167,7 @@ impl LongWrites {
         let term = local.node.term();
         let mut write =
             Write { job, position, term, stamp, id, guard: lookahead.guard(), stage, script: None };
-        if has_script && executor.running >= MOST_RUNNING {
+        if has_script && executor.running >= MAX_RUNNING_TASKS {
             write.abort(&NO_THREAD);
         } else {
             let kept = self.scripts.take().filter(|scripts| scripts.limits() == limits);
