@@ -98,7 +98,9 @@ pub(crate) async fn demand_token(
         return refuse("This needs the token: Authorization: Bearer TOKEN\n");
     };
     match token.read() {
-        Ok(right) if right.as_ref() == digest(&SHA256, given_token).as_ref() => next.run(request).await,
+        Ok(right) if right.as_ref() == digest(&SHA256, given_token).as_ref() => {
+            next.run(request).await
+        }
         Ok(_) => {
             token.note_wrong(from);
             tokio::time::sleep(PENALTY).await;

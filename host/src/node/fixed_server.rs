@@ -113,7 +113,9 @@ pub fn serve_member(
 fn spawn_printer() -> SyncSender<String> {
     let (lines, line_channel) = sync_channel(MAX_QUEUED_LINES);
     // If the thread cannot be spawned, the lines are dropped.
-    spawn_without_signals("progress", move || line_channel.iter().for_each(|line: String| say!("{line}")));
+    spawn_without_signals("progress", move || {
+        line_channel.iter().for_each(|line: String| say!("{line}"))
+    });
     lines
 }
 

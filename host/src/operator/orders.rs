@@ -207,7 +207,8 @@ impl OrderChannel {
             return Err(timeout_failure(why));
         }
         let left = self.until.saturating_duration_since(Instant::now());
-        if !self.printed_reasons.iter().any(|reason| reason == why) && left + NOTICE_AFTER < TIMEOUT {
+        if !self.printed_reasons.iter().any(|reason| reason == why) && left + NOTICE_AFTER < TIMEOUT
+        {
             self.printed_reasons.push(why.to_owned());
             complain!("store: {why}; waiting up to {} s", left.as_secs() + 1);
         }

@@ -128,11 +128,16 @@ pub(super) fn open(
 ) -> anyhow::Result<Opened> {
     let options = resources.config.log_options();
     let log_end = resources.folder.identity().and_then(|identity| identity.log);
-    let start =
-        match read(&resources.config, id, log_end, (options, newest_bytes), &*resources.progress)? {
-            Read::Start(start) => *start,
-            Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
-        };
+    let start = match read(
+        &resources.config,
+        id,
+        log_end,
+        (options, newest_bytes),
+        &*resources.progress,
+    )? {
+        Read::Start(start) => *start,
+        Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
+    };
     let Start { restored, mut keystore, log, replayed, found } = start;
     if let Err(error) =
         keystore_file::restore_usages(&resources.config.keystore_file, &mut keystore)

@@ -88,7 +88,7 @@ impl AddressArgs {
     mut_arg("cport", |it| it.help("Port for clients (TCP) [default: 5002]")),
     mut_arg("sport", |it| it.help("Port for servers (UDP) [default: 5001]")),
     mut_arg("join", |it| it.help(
-        "Load balancers of a running cluster, by their addresses for servers, e.g. \
+        "Addresses at which the load balancers of a running cluster accept servers, e.g. \
              `a:5001`. The cluster's servers then also register with this one [default: the \
              other load balancers in the data directory]"
     )),

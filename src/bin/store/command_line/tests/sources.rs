@@ -174,7 +174,7 @@ fn config_file_errors_name_the_line() {
         ("\nhartbeat = '1s'", "line 2: there is no option `hartbeat`: did you mean `heartbeat`?"),
         ("memory = 64", "did you mean `memory-limit`?"),
         ("port = 11211", "did you mean `cport`?"),
-        ("colour = 1", "line 1: there is no option `colour`: the help"),
+        ("colour = 1", "line 1: there is no option `colour`: see the help"),
         ("[lb]\nheartbeat = '1s'", "move it to [server]"),
         ("[server]\nservers = 3", "move it to the top"),
         ("[servers]", "there is no table `servers`"),

@@ -285,7 +285,7 @@ mod tests {
             format!("---\nm:\n{SERVERS}r: # Redis\n  redis: true\n  redis_db: '3'\n{SERVERS}");
         assert_eq!(choose(&text, None).unwrap().1, [0, 3]);
         assert_eq!(choose(&text, Some("r")).unwrap().1, [3]);
-        assert!(choose(&text, Some("x")).unwrap_err().ends_with("only: `m`, `r`"));
+        assert!(choose(&text, Some("x")).unwrap_err().ends_with("the pools are: `m`, `r`"));
         let text = format!("m:\n{SERVERS}r:\n  hash: md5\n{SERVERS}");
         assert!(choose(&text, None).unwrap_err().contains("differ in"));
         assert!(choose(&text, Some("r")).unwrap_err().contains("but other owners"));
