@@ -229,7 +229,7 @@ impl Directives {
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> Error {
-    Error(format!("{}: {error}; a redis.conf is expected there", path.display()))
+    Error(format!("{}: {error}; specify the path of a readable redis.conf", path.display()))
 }
 
 /// Returns whether the file given by `--config` is a redis.conf. The extension is not enough,

@@ -62,7 +62,7 @@ fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir
     match password {
         None if !options.has(AUTH_FILE) && is_in_use() => {
             complain!(
-                "store: the password of an earlier start still applies: remove it with \
+                "store: the password of an earlier start still applies. To remove it, use \
                  --requirepass ''"
             );
         }

@@ -87,8 +87,8 @@ impl Cluster {
             None => {
                 let local = lbs::find(false).map_err(Failure::usage)?;
                 complain!(
-                    "store: {} knows no load balancer, so this command tries {}; name \
-                         others with --lb or {}",
+                    "store: no load balancer is recorded in {}, so this command tries {}; name \
+                     others with --lb or {}",
                     data_dir.dir().display(),
                     local,
                     lbs::VARIABLE

@@ -279,7 +279,7 @@ impl PkiFile {
             Some((_, what)) => what,
             None if self.text.trim_ascii().is_empty() => "the file is empty",
             None if self.der().is_some() => "it has something else in DER; are two files swapped?",
-            None => "it is neither DER nor PEM, which has -----BEGIN ...----- on a line of its own",
+            None => "it is neither DER nor PEM (PEM has -----BEGIN ...----- on a line of its own)",
         }
     }
 }

@@ -62,7 +62,7 @@ impl Members {
         let name = record.info.name.clone();
         if id == driver.node().id() {
             return OrderOutcome::Refused(format!(
-                "{name} leads: hand over first with `store transfer`, then remove it"
+                "{name} leads: move the leadership with `store transfer`, then remove it"
             ));
         }
         let status = driver.node().status();
@@ -71,7 +71,7 @@ impl Members {
             match few_voters(now, id, voters, &status.peers) {
                 Some(FewVoters::For(why)) => {
                     return OrderOutcome::Refused(format!(
-                        "without {name} {why}; --force removes it anyway"
+                        "without {name}, {why}; --force removes it anyway"
                     ));
                 }
                 Some(FewVoters::Perhaps) => {
@@ -251,7 +251,7 @@ fn unknown(driver: &Driver, server: &str) -> OrderOutcome {
     let members = driver.roster().in_force();
     let names: Vec<_> = members.iter().map(|member| &*member.info.name).collect();
     OrderOutcome::Unknown(format!(
-        "no member is called {server}, or has that id: there are {}",
+        "no member is called {server} or has that id; the members are {}",
         names.join(", ")
     ))
 }

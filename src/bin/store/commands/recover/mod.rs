@@ -157,8 +157,8 @@ fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {
         None => Ok(lbs),
         Some((lb, pid)) => Err(Failure::refused(format!(
-            "{} is running (pid {pid}) and still remembers the lost cluster: stop \
-                 everything first with `store down`",
+            "{} is running (pid {pid}) and still remembers the old cluster. If a majority of the \
+             servers is permanently lost, stop everything first with `store down`",
             lb.name
         ))),
     }

@@ -205,8 +205,8 @@ pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
     });
     if let Some(path) = foreign.iter().min() {
         return Err(Failure::refused(format!(
-            "{} is not empty, it holds {}: a restore creates a new cluster and never \
-                 changes an existing one; choose another directory with --dir",
+            "{} is not empty (it holds {}): a restore creates a new cluster and never \
+             changes an existing one; choose another directory with --dir",
             data_dir.dir().display(),
             path.file_name().unwrap_or_default().display()
         )));
