@@ -126,7 +126,7 @@ fn wait_for_leader(
     within: Duration,
 ) -> CommandResult<(String, SocketAddr, Option<SocketAddr>)> {
     let until = Instant::now() + within;
-    let mut trouble = "it names none".to_owned();
+    let mut trouble = "but it reports no leader".to_owned();
     while Instant::now() < until {
         let asked = query::status(&[lb]);
         processes.iter_mut().try_for_each(Background::check)?;
@@ -136,7 +136,7 @@ fn wait_for_leader(
                     let dashboard = status.lb.as_ref().and_then(|lb| lb.http);
                     return Ok((name.clone(), leader.client, dashboard));
                 }
-                trouble = "it names none".to_owned();
+                trouble = "but it reports no leader".to_owned();
             }
             Err(why) => trouble = why,
         }
