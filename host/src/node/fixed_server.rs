@@ -93,7 +93,7 @@ pub fn serve_member(
             tell(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
         }
         Progress::Repairing { what } => {
-            tell(format!("{} is repairing its files: {what}", node.name))
+            tell(format!("{} is repairing its files: {what}", node.name));
         }
         Progress::Registered { .. }
         | Progress::Rejoins { .. }
@@ -114,7 +114,7 @@ fn spawn_printer() -> SyncSender<String> {
     let (lines, line_channel) = sync_channel(MAX_QUEUED_LINES);
     // If the thread cannot be spawned, the lines are dropped.
     spawn_without_signals("progress", move || {
-        line_channel.iter().for_each(|line: String| say!("{line}"))
+        line_channel.iter().for_each(|line: String| say!("{line}"));
     });
     lines
 }

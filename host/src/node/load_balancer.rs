@@ -222,7 +222,7 @@ fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAdd
                 return;
             }
             Err(failure) => {
-                warn!("could not introduce this load balancer to any server: {failure}")
+                warn!("could not introduce this load balancer to any server: {failure}");
             }
         }
         std::thread::sleep(INTRODUCE_EVERY);
