@@ -1,4 +1,5 @@
-//! A port's options, and the configuration that its connections share.
+//! The options of a *port*, the part of a node that accepts and serves Redis and memcached clients.
+//! A node builds one [`PortConfig`] from its [`PortOptions`], and each connection gets a clone.
 
 use std::num::NonZero;
 use std::path::{Path, PathBuf};

@@ -30,6 +30,7 @@ pub(super) struct Profile {
     pub(super) library_version: Bytes,
     /// The server mode that `HELLO` reports.
     pub(super) mode: Mode,
+    /// Whether `HELLO` reports the role `replica` instead of `master`.
     pub(super) is_at_replica: bool,
 }
 
@@ -144,6 +145,7 @@ pub(super) enum Replying {
     Off,
     /// Neither the current command nor the next gets a reply. Each runs in a batch of its own.
     SkipsTwo,
+    /// The current command gets no reply, but the next one does.
     SkipsOne,
 }
 

@@ -14,7 +14,9 @@ const NO_REPLICAS: Reply =
 #[derive(Default, Debug)]
 pub(super) struct ReplicaOptions {
     request: RdbRequest,
+    /// Whether the client has sent `REPLCONF listening-port`, which identifies a real replica.
     is_replica: bool,
+    /// Whether the client has sent a `SYNC` that was accepted.
     is_asked: bool,
 }
 

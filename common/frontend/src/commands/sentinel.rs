@@ -129,12 +129,15 @@ impl Sentinel {
     }
 }
 
+/// Runs one command. `SENTINEL`, `INFO` and `ROLE` are answered from `view`. Connection commands go
+/// to the client port's dispatcher, and all other commands are rejected.
 fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> Parsed {
     let name = command.name().to_ascii_lowercase();
     let verb = commands::check(command.words()).map(|spec| spec.verb);
     let is_full = state.subscription_counts().iter().sum::<usize>() >= MAX_SUBSCRIPTIONS;
     let reply = match (&name[..], &command.arguments()[..], verb) {
         _ if is_http(&name) => return Parsed::Broken,
+        // The dispatcher has no value limit until the client is admitted.
         (b"sentinel" | b"role" | b"info", ..) if state.max_value_bytes.is_none() => NO_AUTH,
         (b"sentinel", [], _) => wrong_arity("sentinel"),
         (b"sentinel", [subcommand, rest @ ..], _) => view.answer(subcommand, rest),

@@ -173,12 +173,15 @@ impl Subscriptions {
 
     /// Records whether `input` begins with another subscribe or unsubscribe command.
     pub(super) fn peek(&mut self, input: &[u8]) {
+        // The command name is on the third line: `*<count>`, `$<length>`, `<name>`.
         let start = input[..input.len().min(40)].strip_prefix(b"*").unwrap_or_default();
         let name = start.split(|byte| *byte == b'\n').nth(2).and_then(|it| it.strip_suffix(b"\r"));
         let verb = name.and_then(Spec::named).and_then(|spec| spec.verb);
         self.is_continued = matches!(verb, Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)));
     }
 
+    /// Adds or removes one subscription and, if that had an effect, records it in the pending
+    /// change.
     pub(super) fn set(&mut self, topic: Topic, is_subscribed: bool) {
         let names = &mut self.names[topic.kind as usize];
         match is_subscribed {
@@ -189,12 +192,17 @@ impl Subscriptions {
         self.change.get_or_insert_default().topics.insert(topic, is_subscribed);
     }
 
+    /// Runs a subscribe or unsubscribe command, and appends its replies to the pending change.
     pub(super) fn run(&mut self, subscribing: Subscribing, is_resp3: bool, prefix: &Bytes) {
         let Subscribing { kind, adds, mut names, .. } = subscribing;
         self.change.get_or_insert_default().prefix = prefix.clone();
+
+        // An unsubscribe command without names ends all subscriptions of its kind.
         if names.is_empty() {
             names.extend(self.names[kind as usize].iter().cloned());
         }
+
+        // Send one reply per name or, if there are no names, a single reply with a nil name.
         let start = ["", "p", "s"][kind as usize];
         let word = [start, if adds { "subscribe" } else { "unsubscribe" }].concat();
         let nothing = names.is_empty().then_some(None);

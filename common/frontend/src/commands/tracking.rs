@@ -1,4 +1,6 @@
-//! Implements `CLIENT TRACKING`, `CACHING`, `GETREDIR` and `TRACKINGINFO`.
+//! Implements `CLIENT TRACKING`, `CACHING`, `GETREDIR` and `TRACKINGINFO`, the commands that
+//! control client-side caching. This module only validates and stores a connection's options. The
+//! invalidations are sent by `handler/redis/caching.rs`.
 
 use std::sync::Arc;
 
@@ -73,6 +75,9 @@ impl Tracking {
         if spec.is_some_and(|spec| spec.first_word() == "client") {
             return;
         }
+
+        // In `OPTIN` mode, the client caches a reply only after `CLIENT CACHING YES`. In the other
+        // modes, it caches every reply except after `CLIENT CACHING NO`.
         let caches = (self.options.mode == OptIn) == std::mem::take(&mut self.is_exception);
         let uses_keys = spec.is_some_and(|spec| match spec.verb {
             Some(verb) => verb == Verb::Exec,
@@ -137,6 +142,8 @@ impl TrackingArguments<'_> {
                  bytes, not executed: use shorter ones"
             )));
         }
+
+        // A new prefix may overlap neither an existing prefix nor another new one.
         let TrackingArguments { redirect, skips_own, .. } = self;
         let mut new = TrackingOptions { mode, redirect, skips_own, prefixes: [].into() };
         for prefix in self.prefixes {
@@ -148,6 +155,8 @@ impl TrackingArguments<'_> {
             }
             new.prefixes.insert(prefix.to_vec());
         }
+
+        // `BCAST` without a prefix tracks the empty prefix, which matches every key.
         match mode == Broadcast && new.prefixes.is_empty() {
             true => new.prefixes = [Vec::new()].into(),
             false => new.prefixes.extend(old.prefixes),
@@ -178,6 +187,7 @@ fn flags(tracking: &Tracking) -> Vec<Reply> {
     flags.into_iter().filter(|flag| flag.1).map(|flag| Reply::bulk(flag.0)).collect()
 }
 
+/// Parses the client id after `REDIRECT`, and checks that this client may redirect to it.
 fn target(node: Option<&Registration>, id: &[u8]) -> Result<u64, Reply> {
     let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
     match node.is_some_and(|node| node.may_redirect_to(id)) {
@@ -211,6 +221,7 @@ pub(super) fn caching(
     }
 }
 
+/// Handles `CLIENT CACHING YES | NO`.
 fn make_exception(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bool) -> Reply {
     let Some(tracking) = tracking else {
         return Reply::fixed_error(

@@ -9,8 +9,11 @@
 //! as soon as it has its replies. The replies are therefore withheld until the client goes quiet:
 //!
 //! ```text
-//! client       INCR INCR ... INCR INCR                      INCR (repeated elsewhere)
-//! connection   runs them     runs them   silence   replies, close
+//! client                          connection
+//! sends a pipeline -------------> runs the commands and withholds their replies
+//! sends nothing for a while
+//!                  <------------- sends all replies and closes
+//! sends its next pipeline ------> (not executed, so the client can safely resend it elsewhere)
 //! ```
 
 use std::time::Duration;
@@ -30,8 +33,10 @@ pub(crate) const WITHHOLD: Duration = Duration::from_millis(250);
 /// connection can close without waiting for a pause.
 const TRICKLES_AFTER: Duration = Duration::from_millis(500);
 
+/// The state of a connection whose port is draining.
 #[derive(Default)]
 pub(crate) struct Draining {
+    /// The time after which the connection starts no further batch.
     pub(super) until: Duration,
     /// Whether the connection can move, which requires a successor process and a socket without
     /// TLS.

@@ -49,7 +49,7 @@ impl Inbox {
             let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { KEEP_BYTES };
             self.backlog.push_back(BytesMut::with_capacity(bytes));
         }
-        self.backlog.back_mut().expect("there is a chunk")
+        self.backlog.back_mut().expect("a chunk was just added if the backlog was empty")
     }
 
     /// Records that `bytes` bytes were appended to the [buffer](Inbox::buffer).

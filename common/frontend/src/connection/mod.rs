@@ -133,7 +133,9 @@ pub struct Connection {
     /// When the client last sent something or got a reply.
     pub(crate) active_at: Duration,
     pub(crate) draining: Option<Box<Draining>>,
+    /// The time at which the connection stops, even in the middle of a pipeline.
     pub(crate) stops_at: Option<Duration>,
+    /// When `CLIENT KILL` was applied to this connection.
     pub(crate) killed_at: Option<Duration>,
     /// Set once the connection is ending and runs no more requests.
     pub(crate) ending: Option<Ending>,
@@ -345,6 +347,8 @@ impl Connection {
         self.has_room() || (self.inbox.backlog_bytes() == 0 && self.is_trusted)
     }
 
+    /// Returns whether the connection may buffer more: the client is trusted, and neither its own
+    /// buffer limit nor the port's is exceeded.
     pub(crate) fn has_room(&self) -> bool {
         !self.is_over_its_bound() && !self.config.counters.is_over_budget() && self.is_trusted
     }
@@ -390,6 +394,8 @@ impl Connection {
         if !is_slow {
             return None;
         }
+
+        // Find out when the client last made progress in reading or sending.
         let since = match self.outbox.is_blocked {
             true => self.outbox.since,
             false => self.held.progress(now, undecoded),
@@ -400,6 +406,8 @@ impl Connection {
         if self.is_over_its_bound() && self.is_due(now, self.outbox.written_at + GRACE_PERIOD) {
             return Some(Ending::OverItsBound);
         }
+
+        // While memory is scarce, disconnect a client that has stalled for the grace period.
         let is_over_budget =
             self.config.counters.is_over_budget() || self.permit_contended == Some(true);
         (is_over_budget && self.is_due(now, since + GRACE_PERIOD)).then_some(Ending::OverPortsBound)

@@ -59,7 +59,9 @@ pub(crate) struct Outbox {
 enum Probe {
     #[default]
     Unsent,
+    /// The first byte of the reply is queued as a chunk of its own.
     Queued,
+    /// The first byte has been written, and the rest is held back until this time.
     WaitsUntil(Duration),
     Over,
 }
@@ -82,6 +84,7 @@ struct Chunk {
 }
 
 impl Chunk {
+    /// Returns whether more output may be appended, given a size limit of `below_bytes`.
     fn takes_more(&self, below_bytes: usize) -> bool {
         self.size.replies < below_bytes && self.unacked.is_none() && self.fence.is_none()
     }
@@ -253,6 +256,7 @@ impl Outbox {
         self.total.replies - first.size.replies + first.replies.len()
     }
 
+    /// Returns the next replies to write, unless a fence or a probe is holding them back.
     #[inline]
     pub(crate) fn first(&mut self) -> Option<&mut Replies> {
         let first = self.chunks.front_mut()?;

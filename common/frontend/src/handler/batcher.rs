@@ -1,4 +1,8 @@
 //! Builds the next batch by decoding requests and checking them against the client's permissions.
+//!
+//! A *batch* is a run of consecutive requests from one client, which the handler passes to the
+//! node's [service](crate::batch::Service) as a unit. A denied request keeps its position in the
+//! batch, but is replaced by a *pre-answered* request that already holds the error reply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -109,6 +113,9 @@ impl<D: Decoder> Batcher<D> {
     pub(super) fn decode(&mut self, inbox: &mut Inbox, config: &PortConfig) {
         self.bytes = 0;
         self.ids = WriteIds::default();
+
+        // Requests that were decoded earlier come first: postponed batches, then the deferred
+        // request.
         if let Some(Postponed { requests, bytes, ending }) = self.postponed.pop_front() {
             (self.requests, self.bytes, self.ending) = (requests, bytes, ending);
             return;
@@ -137,6 +144,8 @@ impl<D: Decoder> Batcher<D> {
                 Parsed::Login(login) => Err(login),
                 Parsed::Shutdown { understood } => self.shut_down(understood, config),
             };
+
+            // Stop at a login, because its outcome decides what the following requests may do.
             let request = match passed {
                 Ok(request) => request,
                 Err(login) => {
@@ -187,8 +196,9 @@ impl<D: Decoder> Batcher<D> {
                 _ if request.kind() == Kind::Local => Ok(()),
                 None => Err(Denial::Command("auth")),
                 Some(scope) => request.confine(scope).and_then(|()| {
-                    let misread = request.transaction().filter(|_| old_names != self.renames);
-                    misread.map_or(Ok(()), |it| it.check_names(scope))
+                    // If the renames have changed, the transaction was decoded under the old ones.
+                    let outdated = request.transaction().filter(|_| old_names != self.renames);
+                    outdated.map_or(Ok(()), |it| it.check_names(scope))
                 }),
             };
             if let Err(denial) = result {
@@ -242,6 +252,8 @@ impl<D: Decoder> Batcher<D> {
         self.ends_process
     }
 
+    /// Passes the gate's current user to the client list and the decoder. Admits the client to the
+    /// decoder unless it still has to log in.
     fn publish_user(&mut self, config: &PortConfig) {
         if let Some(registration) = &self.registration {
             registration.client.set_user(self.gate.user());

@@ -1,5 +1,8 @@
 //! The logic shared by the Redis and memcached handlers: decoding a batch, sending it to the
 //! service, and receiving it back. The service may answer a batch in several parts.
+//!
+//! The [service](crate::batch::Service) is the part of the node that executes or forwards batches.
+//! A batch's [*origin*](Finish) is the callback to which the service returns it with its replies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,7 +198,7 @@ impl<D: Decoder> Core<D> {
             }
             None => request.is_write(),
         };
-        let left = self
+        let remaining = self
             .connection
             .config
             .counters
@@ -204,13 +207,15 @@ impl<D: Decoder> Core<D> {
         // Do not hold health checks or the `store` command. They use memcached's protocol and
         // request no data.
         let is_concerned = |it: &Request| needs_data(it) || matches!(it, Request::Replied(_));
-        let left = left.filter(|_| {
+        let remaining = remaining.filter(|_| {
             self.batcher.requests.iter().any(is_concerned) && !self.batcher.gate.is_by_key()
         });
-        if std::mem::replace(&mut self.is_held, left.is_some()) {
+
+        // Time spent in the pause does not count toward the deadline of the requests.
+        if std::mem::replace(&mut self.is_held, remaining.is_some()) {
             self.connection.read_at = now;
         }
-        self.connection.wake_at(now + left?);
+        self.connection.wake_at(now + remaining?);
         self.connection.is_parked = true;
         let ends = self.connection.has_input_ended || self.connection.is_stopping();
         Some(if ends { self.connection.end(Ending::Orderly) } else { Some(Step::Wait) })
@@ -302,6 +307,8 @@ impl<D: Decoder> Core<D> {
             .after(now.saturating_sub(connection.read_at))
             .within(config.answer_within)
             .with_items(config.items_in_an_answer());
+
+        // A batch that still lacks the settings or a subscription has waited too long for them.
         if is_refused || !self.is_confirmed || self.behind_subscription != 0 {
             refuse_data(&mut batcher.decoder, &mut batch);
         }
@@ -396,12 +403,17 @@ impl<D: Decoder> Core<D> {
         if self.exchange.is_out {
             return flow.follows_up;
         }
+
+        // While requests can run, read only once all buffered ones have been handled.
         if self.connection.ending.is_none()
             && self.connection.may_run(flow.runs_on)
             && !self.connection.is_parked
         {
             return self.connection.inbox.is_starved() && !self.batcher.has_requests();
         }
+
+        // Otherwise read ahead if the connection is waiting. The client may be stuck in a write, or
+        // may disconnect.
         (self.connection.outbox.is_blocked
             || self.connection.is_parked
             || self.connection.is_fenced())
@@ -474,10 +486,10 @@ impl<D: Decoder> Core<D> {
 
 /// Replaces the batch's data requests with the refusal that they would get without a leader.
 fn refuse_data(decoder: &mut impl Decoder, batch: &mut Batch) {
-    let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+    let refusal = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
     for request in &mut batch.requests {
         if needs_data(request) {
-            *request = decoder.answer(Notice::Refused(why), request.noreply());
+            *request = decoder.answer(Notice::Refused(refusal), request.noreply());
         }
     }
     // The refusal of the first half answers the entire request.

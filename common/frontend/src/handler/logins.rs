@@ -2,7 +2,7 @@
 //!
 //! When the port starts to require logins, clients that have not sent a password are disconnected.
 //! A client's login may already be in the input buffer or the socket, however, so the handler first
-//! gives it a brief chance to arrive (the *last call*).
+//! gives it a brief chance to arrive (the *grace period*).
 
 use std::time::Duration;
 
@@ -79,6 +79,9 @@ impl Logins {
             self.last_call = None;
             return review(core);
         }
+
+        // The port has just started to require logins. Decode a copy of the input to see whether
+        // the client's next request is one.
         if core.connection.inbox.is_exhausted {
             core.connection.inbox.refill();
         }
@@ -95,6 +98,8 @@ impl Logins {
         if !is_login {
             return review(core);
         }
+
+        // Apply the new rules with the login pending, then decode it from the real input.
         if let Review::Revoked = core.batcher.gate.review(true) {
             return core.connection.end(Ending::Revoked);
         }

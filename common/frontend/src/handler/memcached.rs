@@ -1,4 +1,5 @@
-//! The handler for memcached clients. Its only state between requests is the login.
+//! The [handler](super) for memcached clients: the state machine that turns one client's input into
+//! batches of requests, and queues their replies. Its only state between requests is the login.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +82,8 @@ impl MemcachedHandler {
         if core.has_new_rules() {
             return self.logins.review_between_batches(now, core, false);
         }
+
+        // During a restart, hand the connection to the next process between two batches.
         if core.connection.has_successor()
             && core.is_between_batches()
             && core.batcher.decoder.can_move()
@@ -95,6 +98,8 @@ impl MemcachedHandler {
         if !core.connection.may_run(core.connection.withholds_for_drain()) {
             return Some(Step::Wait);
         }
+
+        // Finish what has already been decoded before decoding more.
         if core.batcher.login.is_some() {
             return self.logins.log_in(now, core);
         }
@@ -127,6 +132,8 @@ impl MemcachedHandler {
         None
     }
 
+    /// Decides what to do with the decoded requests: hold them back, start a watch, or pass them to
+    /// the service.
     #[inline]
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         let core = &mut self.core;

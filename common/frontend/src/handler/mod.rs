@@ -6,6 +6,9 @@
 //! output <-------- Connection <-------------- handle_finished ---+
 //! ```
 //!
+//! The *service* is the part of the node that executes or forwards batches of requests. The
+//! handler's *owner* is the connection's task, or the simulator.
+//!
 //! The owner calls [`Handler::poll`] after each input and performs the [`Step`] that it returns.
 //! Regardless of the step, the owner also writes while there is [output](Handler::output), and
 //! reads while the handler [wants input](Handler::wants_input).

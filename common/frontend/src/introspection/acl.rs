@@ -16,6 +16,7 @@ use super::acl_log::AclLog;
 use super::client::User;
 use crate::access::Access;
 
+/// The ACL line of the implied `default` user on a port without users.
 const OPEN: &str = "user default on nopass ~* &* +@all";
 
 const NO_FILE: Reply = Reply::fixed_error(
@@ -23,6 +24,7 @@ const NO_FILE: Reply = Reply::fixed_error(
      without one. To have one, give aclfile in redis.conf",
 );
 
+/// Runs the `ACL` subcommand `spec` on behalf of `user`.
 pub(super) fn answer(
     (access, log): (&Access, &AclLog),
     user: &User,
@@ -47,6 +49,7 @@ pub(super) fn answer(
         ("cat", [name], _) => quoting("ERR Unknown category '", name, "'"),
         ("genpass", [], _) => new_password(256)?,
         ("genpass", [bits], _) => new_password(integer(bits).ok_or(NOT_AN_INTEGER)?)?,
+        // The remaining subcommands concern other users.
         _ if user.is_confined() => NO_PERMISSION,
         ("users", _, None) => texts([DEFAULT_USER]),
         ("users", _, Some(all)) => texts(all.names()),
@@ -70,6 +73,7 @@ fn texts(all: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Reply {
     Reply::Array(all.into_iter().map(Reply::bulk).collect())
 }
 
+/// Handles `ACL DRYRUN`, which reports whether `user` would be permitted to run a command.
 fn dry_run(name: &[u8], user: &acl::User, words: &[&[u8]]) -> Answer {
     let spec = check(words.iter().copied()).map_err(|error| match &error {
         Reply::Error(text) if text.starts_with(b"ERR unknown") => {
@@ -101,6 +105,7 @@ fn path(access: &Access) -> Result<PathBuf, Reply> {
     access.directives.own("aclfile").filter(|it| !it.is_empty()).map(PathBuf::from).ok_or(NO_FILE)
 }
 
+/// Handles `ACL SAVE`, which makes every host write the current users to its ACL file.
 fn save(access: &Access) -> Answer {
     path(access)?;
     let change = || {

@@ -62,9 +62,9 @@ struct Entries {
 }
 
 impl AclLog {
-    /// Records an event. `client` is the client's line in `CLIENT LIST`, and `most` is the value of
-    /// `acllog-max-len`.
-    pub(super) fn add(&self, event: Event, client: String, most: Option<i64>) {
+    /// Records an event. `client` is the client's line in `CLIENT LIST`, and `max_len` is the value
+    /// of `acllog-max-len`.
+    pub(super) fn add(&self, event: Event, client: String, max_len: Option<i64>) {
         let Entries { newest_first, next_id, by_reason } = &mut *locked(&self.0);
         let now_ms = unix_ms();
         *by_reason.entry(event.reason).or_default() += 1;
@@ -86,7 +86,7 @@ impl AclLog {
             }
         };
         newest_first.push_front(entry);
-        newest_first.truncate(most.unwrap_or(128).clamp(0, MOST_LOG_ENTRIES) as usize);
+        newest_first.truncate(max_len.unwrap_or(128).clamp(0, MOST_LOG_ENTRIES) as usize);
     }
 
     /// Returns the total number of events with this `reason`.

@@ -12,6 +12,7 @@ pub(crate) struct AwaitedKeys {
     /// number of clients blocked on the key. The second is how many of them would be unblocked if
     /// the key were deleted.
     waiters: HashMap<u64, [i64; 2]>,
+    /// The number of blocked clients whose command has a timeout.
     with_timeout: i64,
 }
 

@@ -137,6 +137,7 @@ impl User {
         self.scope.prefix.is_empty() || self.name == other.name
     }
 
+    /// Returns whether this user may kill, unblock or redirect to the clients of `other`.
     pub(super) fn may_interrupt(&self, other: &User) -> bool {
         !self.is_confined() || self.name == other.name
     }
@@ -299,8 +300,8 @@ fn word(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(|it: char| it.is_whitespace() || it.is_control(), "_")
 }
 
-// Invalidations that other connections have redirected to a client.
-
+/// The cache invalidations that other connections have sent to a client because of `CLIENT TRACKING
+/// ... REDIRECT`.
 #[derive(Default, Debug)]
 pub(crate) struct Redirected {
     unread: Mutex<Vec<Invalidation>>,
@@ -321,6 +322,8 @@ impl Redirected {
         self.is_used.load(Ordering::Acquire)
     }
 
+    /// Queues invalidations. If the queue grows too large, or an invalidation names no keys, the
+    /// queue is replaced by a single invalidation of everything.
     pub(crate) fn add(&self, more: Vec<Invalidation>) {
         self.is_used.store(true, Ordering::Release);
         let mut unread = locked(&self.unread);

@@ -1,4 +1,6 @@
-//! The counters and measurements of a port.
+//! The counters and measurements of a client port, which `INFO`, `stats` and the metrics report.
+//! [`Counters`] also holds the administrative state that the port's connections share, such as the
+//! client list, the monitors and the slow log.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -118,7 +120,9 @@ macro_rules! counters {
             pub(crate) listeners: OnceLock<Vec<String>>,
             /// The addresses of the connected clients, each with its number of connections.
             pub(crate) clients: Mutex<BTreeMap<ClientAddress, usize>>,
+            /// The totals at the last `stats reset`, which `stats` subtracts.
             pub(super) stats_baseline: Baseline,
+            /// The totals at the last `CONFIG RESETSTAT`, which `INFO` subtracts.
             pub(super) info_baseline: Baseline,
         }
 
@@ -422,11 +426,11 @@ impl Counters {
     }
 }
 
-/// Adds a sample to a moving average in nanoseconds, with a weight of `1 / many`. The first sample
-/// initializes the average.
-fn average(of: &Counter, newest: Duration, many: u64) {
-    let average = of.get();
+/// Adds a sample to a moving average in nanoseconds, with a weight of `1 / window`. The first
+/// sample initializes the average.
+fn average(counter: &Counter, newest: Duration, window: u64) {
+    let average = counter.get();
     let newest = newest.as_nanos() as u64;
-    let sum = average * (many - 1) + newest;
-    of.set(if average == 0 { newest } else { sum / many });
+    let sum = average * (window - 1) + newest;
+    counter.set(if average == 0 { newest } else { sum / window });
 }

@@ -42,6 +42,7 @@ const SECTIONS: [Section; 8] = [
     ("Latencystats", false, latencies),
 ];
 
+/// Returns whether any of the sections `names` may have fields that only a server knows.
 pub(super) fn needs_server(names: &[&[u8]]) -> bool {
     let own = SECTIONS.iter().filter(|(_, needs_server, _)| !needs_server);
     let is_own = |name: &&[u8]| own.clone().any(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
@@ -58,12 +59,16 @@ pub(super) fn complete_info(
     let texts = of_server.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
     let mut sections: Vec<Vec<String>> =
         texts.map(|text| text.split("\r\n").map(str::to_owned).collect()).collect();
+
+    // Report this node's role and replicas instead of the server's.
     if let Some(lines) = sections.iter_mut().find(|lines| lines[0] == "# Replication") {
         let offset =
             lines.iter().find_map(|it| it.strip_prefix("master_repl_offset:")?.parse().ok());
         lines.retain(|it| !it.starts_with("role:") && !it.starts_with("connected_slaves:"));
         lines.splice(1..1, shard.replication(offset.unwrap_or(0)));
     }
+
+    // Merge in this node's fields. A section that the server did not send goes before `Keyspace`.
     for (title, _, lines) in SECTIONS.iter().filter(|(title, ..)| is_wanted(title, names)) {
         let head = format!("# {title}");
         let place_of = |head: &str| sections.iter().position(|section| section[0] == head);

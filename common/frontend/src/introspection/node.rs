@@ -1,4 +1,6 @@
-//! Answers the commands that Redis tools use to inspect a node.
+//! [`Registration`], through which a connection reaches the state that it shares with the other
+//! connections of its port: the client list, the monitors, the counters and the users. It also runs
+//! the commands that inspect or manage the node, such as `CLIENT LIST`, `SLOWLOG` and `CLUSTER`.
 
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -41,14 +41,18 @@ impl Parameters<'_> {
     /// Builds the complete reply to `CONFIG GET`. `of_server` holds the names and values that a
     /// server returned.
     pub(crate) fn get(&self, patterns: &[&[u8]], of_server: &[[&[u8]; 2]]) -> Reply {
-        let mut left = Vec::from_iter(
+        // A name is removed from this list once it has matched, so that it is reported only once.
+        let mut unmatched = Vec::from_iter(
             directives::parameters().flat_map(|row| row.names().map(move |it| (it, row))),
         );
-        left.sort_unstable_by_key(|(name, _)| *name);
+        unmatched.sort_unstable_by_key(|(name, _)| *name);
         let mut found = Vec::new();
         for word in patterns {
             let pattern = word.to_ascii_lowercase();
-            for (alias, row) in left.extract_if(.., |it| glob::matches(&pattern, it.0.as_bytes())) {
+            for (alias, row) in
+                unmatched.extract_if(.., |it| glob::matches(&pattern, it.0.as_bytes()))
+            {
+                // Prefer the server's value, unless the host's file takes precedence.
                 let is_own = self.is_as_in_the_file(row)
                     && self.access.settings().parameter(row.name).is_none();
                 let reported = of_server
@@ -75,12 +79,14 @@ impl Parameters<'_> {
         OutputLimits::merged(values.into_iter().flatten()).to_string().into_bytes()
     }
 
+    /// Returns whether `row` is one of `AS_IN_THE_FILE`, and the host's file sets it to a value
+    /// that the store satisfies.
     fn is_as_in_the_file(&self, row: &Directive) -> bool {
-        let is_true = |it: String| {
+        let is_satisfied = |it: String| {
             row.name != "databases" || it.parse().is_ok_and(|it: u32| it <= DATABASES.into())
         };
         AS_IN_THE_FILE.contains(&row.name)
-            && self.access.directives.own(row.name).is_some_and(is_true)
+            && self.access.directives.own(row.name).is_some_and(is_satisfied)
     }
 
     /// Handles `CONFIG REWRITE`. Blocks until all hosts have written their files.
@@ -107,6 +113,7 @@ impl Parameters<'_> {
         known
     }
 
+    /// Returns the value of a parameter according to this node, without asking a server.
     fn own_value(&self, row: &Directive) -> Vec<u8> {
         let text = match (row.name, self.access.directives.own(row.name)) {
             ("requirepass", _) => return self.password(),

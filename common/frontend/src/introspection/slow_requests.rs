@@ -79,13 +79,13 @@ impl SlowRequests {
         entry.extend([words, Reply::bulk(&client.address), Reply::Bulk(details.state.name)]);
         recent.next_id += 1;
         recent.entries.push_front((details.user, Reply::Array(entry)));
-        let most = recent.most_entries;
-        recent.entries.truncate(most);
+        let max_len = recent.most_entries;
+        recent.entries.truncate(max_len);
 
         let took_ms = took.as_millis() as u64;
         recent.longest_ms = recent.longest_ms.max(took_ms);
         match recent.spikes.front_mut() {
-            Some([at_s, most_ms]) if *at_s == now_s => *most_ms = took_ms.max(*most_ms),
+            Some([at_s, max_ms]) if *at_s == now_s => *max_ms = took_ms.max(*max_ms),
             _ => recent.spikes.push_front([now_s, took_ms]),
         }
         recent.spikes.truncate(MAX_SPIKES);

@@ -122,6 +122,9 @@ async fn start_task(
     // Publishers wait for connections that may have an unread `SUBSCRIBE` (see
     // `task/publish_order.rs`). They must not wait for a client that has yet to authenticate.
     let is_trusted = !config.access.is_guarded_at(&socket);
+
+    // Read the PROXY header, if any. A client that has an id was inherited from the previous
+    // process, which has already done so.
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);
         match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
@@ -170,6 +173,8 @@ async fn enter(
     // The login deadline does not apply if the port requires neither TLS nor a login.
     let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
     let mut is_idle = pin!(idle(config.idle_limit().filter(|_| !is_guarded)));
+
+    // Wait for the first byte. Until it arrives, the socket can still move to the next process.
     if resumed.is_none() && input.is_empty() {
         // A new socket can be reported as readable before any data arrives, so peek instead.
         let mut first = [0];
@@ -185,6 +190,8 @@ async fn enter(
             _ = socket.peek(&mut first) => {}
         }
     }
+
+    // Perform the TLS handshake, if any. A resumed connection never uses TLS.
     input.reserve(INITIAL_BYTES);
     let (mut read, mut write) = socket.into_split();
     let (session, gate) = match resumed {
@@ -210,6 +217,8 @@ async fn enter(
             () = idle(config.idle_limit()) => None,
         },
     };
+
+    // The protocol is still unknown. During a drain, hand the socket to the next process.
     if protocol.is_none() {
         let may_move = config.drains && session.is_none() && !registration.client.is_killed();
         if may_move && shutdown.is_cancelled() {

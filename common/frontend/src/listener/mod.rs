@@ -144,6 +144,9 @@ impl Listener {
                 },
             }
         }
+
+        // Stop accepting, hand on the inherited clients that were never served, and wait for the
+        // open connections to end.
         drop(reader);
         let unlinking = sockets.close();
         inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
@@ -156,6 +159,9 @@ impl Listener {
                 connections.shutdown().await;
             }
         }
+
+        // Let the port's own tasks send their last requests, and save the acks that remain unsent
+        // for the next process.
         closed.cancel();
         let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
         let unsent = config.acks.unsent();
@@ -255,6 +261,7 @@ async fn reload_access_files(access: Arc<Access>) {
     reload::regularly(read, "users and certificates stay as they were").await;
 }
 
+/// Waits briefly after a failed accept, and logs a rate-limited warning.
 async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
     if warned.is_none_or(|at| at.elapsed() >= ACCEPT_WARNING) {
         *warned = Some(Instant::now());

@@ -42,6 +42,7 @@ pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut v
     let mut unauthenticated = UnauthenticatedTasks::default();
     let mut warned = None;
     for id in 1.. {
+        // Without a view, leave new clients in the backlog if the next process gets this socket.
         let is_for_successor = views.borrow().is_none() && handover::stays_open(port);
         tokio::select! {
             biased;
@@ -110,6 +111,7 @@ struct Client {
 }
 
 impl Client {
+    /// Runs the client's commands one at a time, and sends it the events for each new view.
     async fn serve(&mut self, mut views: Views, mut rules: watch::Receiver<()>) -> io::Result<()> {
         let mut previous_view = None;
         loop {

@@ -46,7 +46,9 @@ pub struct Acks(Arc<Mutex<Queue>>);
 #[derive(Debug)]
 struct Queue {
     last_tag: u64,
+    /// The settlements that have not been sent yet.
     waiting: Settlements,
+    /// The settlements of the request in flight.
     sent: Settlements,
     /// `None` while there is nothing to send.
     poller: Option<Poller>,
@@ -128,9 +130,9 @@ impl Acks {
         let joins_pop = std::mem::take(has_pop) && now >= *joins_pops_from;
         (joins_pop || poller.is_due(now)).then(|| {
             *joins_pops_from = now + GATHER;
-            let some = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MAX_TAGS));
-            sent.acked = some(&mut waiting.acked);
-            sent.requeued = some(&mut waiting.requeued);
+            let take = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MAX_TAGS));
+            sent.acked = take(&mut waiting.acked);
+            sent.requeued = take(&mut waiting.requeued);
             poller.send(sent.transaction())
         })
     }
@@ -235,7 +237,7 @@ pub(crate) fn leave_acks(dir: &Path, unsent: &Settlements) {
     let path = dir.join(UNSENT_FILE);
     let result = match unsent.is_empty() {
         true => std::fs::remove_file(&path),
-        false => Disk::replace(&path, &serde_json::to_vec(unsent).expect("these are numbers")),
+        false => Disk::replace(&path, &serde_json::to_vec(unsent).expect("tags always serialize")),
     };
     if let Some(error) = result.err().filter(|it| it.kind() != ErrorKind::NotFound) {
         let pops = unsent.len();

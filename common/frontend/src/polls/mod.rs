@@ -1,5 +1,9 @@
 //! The port's side of [long polls](model::request::poll). Watches, waiters, the Pub/Sub hub and the
 //! tracker each decide what to request next. A `Poller` sends the request and decodes its outcome.
+//!
+//! A *watch* follows the changes under a key prefix, and a *waiter* runs one blocking command. The
+//! *hub* fetches the messages for all subscribers of the port, and the *tracker* fetches the
+//! changed keys for client-side caching.
 
 mod acks;
 pub mod channels;

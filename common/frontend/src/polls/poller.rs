@@ -1,9 +1,7 @@
 //! Sends a request on the port's own behalf, decodes its outcome, and schedules its repetition.
 //!
-//! ```text
-//! due -- send --> sent -- answered --------> due at once
-//!                   +---- anything else ---> due after a pause
-//! ```
+//! A [`Poller`] has at most one request in flight. After a reply of the expected kind, the next
+//! request is due at once. After an error or a refusal, it is due after a short delay.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -76,6 +74,7 @@ impl Call {
 /// The outcome of a call.
 #[derive(PartialEq, Debug)]
 pub(super) enum Outcome {
+    /// A reply of the kind of poll that the poller expects.
     Answered(Answer),
     /// An error reply, or a reply that the poller was not asked to decode.
     Replied(Reply),
@@ -163,6 +162,7 @@ pub(crate) struct PendingCall {
     pub(crate) answer: Returning,
 }
 
+/// Passes a call's receipt and its final reply to the [`PendingCall`], on separate channels.
 struct Origin {
     receipt: Mutex<Option<oneshot::Sender<KeysAnswer>>>,
     answer: Arc<dyn Finish>,

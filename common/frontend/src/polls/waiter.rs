@@ -5,12 +5,13 @@
 //! the command itself. The leader acknowledges the first poll with a *receipt*, whose *ticket* is
 //! the waiter's position in the queues of its keys.
 //!
-//! ```text
-//!            +-- not yet --+       +------- nil: another client was faster ----+
-//!            v             |       v                                           |
-//! begins --> poll ---------+---> poll -- ready --> attempt: the command runs --+--> its reply
-//!                                  +-- the time is up --> nil
-//! ```
+//! | State | Event | Next step |
+//! | --- | --- | --- |
+//! | Polling | No element is ready yet. | Poll again. |
+//! | Polling | An element is ready. | Make an attempt. |
+//! | Polling | The timeout expires. | Reply nil. |
+//! | Attempting | Another client has taken the element. | Poll again. |
+//! | Attempting | The command returns an element or an error. | Send that reply. |
 //!
 //! The simulator checks these invariants:
 //!
@@ -254,9 +255,13 @@ impl Waiter {
 
     /// Advances the waiter as far as possible. Each call, and the reply, is returned only once.
     pub fn poll(&mut self, now: Duration) -> WaiterStep {
+        // A waiter that must end first waits for its ticket, which it needs to leave the queue.
         if self.interrupted.is_some() && self.ticket_due_at.is_some_and(|at| now < at) {
             return WaiterStep::Wait(self.ticket_due_at);
         }
+
+        // Apply an interruption or the timeout, unless an attempt may have taken an element. Nil is
+        // a correct reply only if the keys were seen empty, so otherwise make one attempt.
         if !self.has_run() {
             if let Some(reply) = self.interrupted.take() {
                 self.state = WaiterState::Done(reply);
@@ -264,6 +269,8 @@ impl Waiter {
                 self.state = if self.was_empty { self.timed_out() } else { WaiterState::Ready };
             }
         }
+
+        // A lapsed command must not take an element.
         if matches!(self.state, WaiterState::Ready) && self.lapsed.is_some() {
             self.state = if self.was_empty {
                 self.timed_out()
@@ -271,6 +278,8 @@ impl Waiter {
                 WaiterState::Done(self.lapsed.take())
             };
         }
+
+        // Give up the ticket once it is no longer needed.
         let leaves = match self.state {
             // The request to leave the queue is sent after the attempt, so it reaches the leader
             // after the element has been taken.
@@ -284,6 +293,8 @@ impl Waiter {
             let poll = KeysPoll::leaving(&self.command, ticket);
             return WaiterStep::Call(Call::new(Poll::Keys(poll)));
         }
+
+        // Send the next poll or attempt, if one is due.
         let mut call = match &mut self.state {
             WaiterState::Polling if self.poller.is_due(now) => {
                 self.must_leave = self.ticket.is_some();
@@ -379,6 +390,7 @@ impl Waiter {
         if answer.is_ready { WaiterState::Ready } else { WaiterState::Polling }
     }
 
+    /// Updates the waiter from the leader's receipt or reply to a poll.
     fn learn(&mut self, answer: &KeysAnswer) {
         self.is_in_outage = false;
         self.command.set_ids(&answer.ids);
@@ -431,10 +443,10 @@ impl Waiter {
         self.has_waited = true;
         self.poller.back_off(now);
         let max_pause = self.max_pause.filter(|_| !self.was_empty);
-        let patience = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
+        let max_wait = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
         let lapses_at = self.lapses_at().filter(|_| why.is_outage() && why != Refusal::Busy);
         match max_pause {
-            _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + patience)) => {
+            _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + max_wait)) => {
                 WaiterState::Polling
             }
             Some(_) => {
@@ -450,7 +462,8 @@ impl Waiter {
     /// Returns when the waiter lapses if there is still no leader. Returns `None` if it never
     /// lapses, for example because the command removes no elements.
     fn lapses_at(&self) -> Option<Duration> {
-        let patience = match self.max_pause {
+        // The minimum time to wait for a leader, counted from the last contact with one.
+        let min_wait = match self.max_pause {
             _ if !self.command.transaction.needs().entry => return None,
             _ if self.was_empty && self.can_requeue() => Duration::ZERO,
             Some(_) if self.is_in_outage => Duration::ZERO,
@@ -458,7 +471,7 @@ impl Waiter {
             None if self.can_requeue() => self.answer_within,
             None => return None,
         };
-        Some(self.deadline().checked_add(GRACE)?.max(self.last_contact_at + patience))
+        Some(self.deadline().checked_add(GRACE)?.max(self.last_contact_at + min_wait))
     }
 
     /// Returns when the command's timeout expires.

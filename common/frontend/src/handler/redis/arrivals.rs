@@ -44,6 +44,8 @@ impl Arrivals {
     /// input.
     pub(super) fn delay(&self, bytes_behind: usize) -> Duration {
         let Some(outage) = &self.outage else { return Duration::ZERO };
+
+        // Walk back from the newest read to the one that delivered the end of the command.
         let mut sum = 0;
         let read = self.reads.iter().rev().find(|(_, bytes)| {
             sum += bytes;

@@ -1,5 +1,8 @@
 //! The state of a handler whose next request is a blocking command. The handler keeps reading
 //! meanwhile, to detect a disconnect.
+//!
+//! A [`Waiter`] runs the command against the leader. This module drives it, and ends it early if
+//! the client disconnects, the port stops or the client's permissions change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,11 +76,11 @@ impl Blocked {
         self.counters.is_some() && !self.waiter.is_ending()
     }
 
-    /// Passes an input to the waiter through `tell`, and informs the port if the waiter saw an
+    /// Passes an input to the waiter through `update`, and informs the port if the waiter saw an
     /// outage begin or end.
-    pub(super) fn tell(&mut self, config: &PortConfig, tell: impl FnOnce(&mut Waiter)) {
+    pub(super) fn tell(&mut self, config: &PortConfig, update: impl FnOnce(&mut Waiter)) {
         let was_in_outage = self.waiter.is_in_outage();
-        tell(&mut self.waiter);
+        update(&mut self.waiter);
         if self.waiter.is_in_outage() != was_in_outage {
             config.isolation.set_outage(!was_in_outage);
         }
@@ -110,6 +113,8 @@ impl Blocked {
         let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();
         let has_left =
             (core.connection.has_input_ended && !may_read_on) || core.connection.ending.is_some();
+
+        // Tell the waiter about anything that ends the command early.
         if has_left {
             waiter.handle_close();
         } else if unblocks {
@@ -120,8 +125,10 @@ impl Blocked {
         } else if stops {
             waiter.interrupt(None);
         } else if !core.connection.may_read_ahead() {
+            // The connection cannot keep reading, so it would not notice a disconnect.
             waiter.interrupt(Some(&Err(Refusal::Busy)));
         } else if core.batcher.gate.is_outdated() && !waiter.has_run() {
+            // Apply the new access rules, and cancel the wait if they deny or alter the command.
             let before = blocking(core).cloned();
             let step = review(core);
             if blocking(core) != before.as_ref() {
@@ -129,6 +136,7 @@ impl Blocked {
             }
             return WaiterOutcome::Pending(step);
         }
+
         match waiter.poll(now) {
             WaiterStep::Call(next) => {
                 *call = Some(next);
@@ -148,6 +156,7 @@ impl Blocked {
                 let unacked = waiter.take_unacked();
                 match reply {
                     _ if core.connection.ending.is_some() => WaiterOutcome::Cancelled,
+                    // Nobody will read the reply. Dropping `unacked` requeues the element.
                     Some(_) if has_given_up && unacked.is_some() => {
                         core.connection.end(Ending::Orderly);
                         WaiterOutcome::Cancelled

@@ -56,6 +56,7 @@ pub(super) struct Caching {
 
 /// A batch in flight that contains tracked transactions.
 struct TrackedBatch {
+    /// The cache's epoch when the batch was sent, or `None` if it was sent without footprints.
     epoch: Option<u64>,
     footprints: Arc<OnceLock<Vec<Footprint>>>,
 }
@@ -93,6 +94,8 @@ impl Caching {
     ) -> Arc<dyn Finish> {
         let holds = requests.iter().any(Request::is_write) || Shown::by(requests).is_none();
         self.held_since = holds.then_some(now);
+
+        // Footprints are requested only while the cache has an epoch.
         let epoch = self.cache.epoch();
         let mut is_tracked = false;
         for request in requests {
@@ -164,7 +167,7 @@ impl Shown {
         let tracked = transactions.filter(|it| it.tracked() != Tracked::Nothing).count();
         match requests.iter().filter(shows).count() {
             0 => None,
-            all if all == tracked => Some(Shown::Footprints(all)),
+            count if count == tracked => Some(Shown::Footprints(count)),
             _ => Some(Shown::Present),
         }
     }
@@ -223,6 +226,8 @@ impl Invalidator<'_> {
                 // An empty redirect tells the other connection that it is now a target.
                 node.redirect(id, Vec::new());
             }
+
+            // Flush the client's cache if its permissions have changed.
             if std::mem::replace(&mut caching.scope, scope.clone())
                 .is_some_and(|old| Some(old) != scope)
             {
@@ -251,20 +256,25 @@ impl Invalidator<'_> {
         if has_moved {
             caching.cache.invalidate_everything();
         }
+
+        // Report the last batch to the tracker, but only once no fence precedes its replies.
+        // Otherwise an invalidation could overtake the read that it invalidates.
         if self.core.connection.outbox.fences_before_reply > 0 {
             return;
         }
         std::mem::take(&mut caching.popped).iter().for_each(|key| caching.cache.handle_write(key));
-        let back = caching.sent.as_ref().filter(|_| !self.core.exchange.is_out);
-        let has_replies = back.is_some_and(|sent| sent.footprints.get().is_some());
+        let returned = caching.sent.as_ref().filter(|_| !self.core.exchange.is_out);
+        let has_replies = returned.is_some_and(|sent| sent.footprints.get().is_some());
         if let Some(sent) = caching.sent.take_if(|_| has_replies) {
             caching
                 .cache
                 .handle_replies(sent.epoch, sent.footprints.get().map_or(&[], Vec::as_slice));
-            let goes_on = sent.epoch.is_none() && self.core.exchange.is_rest;
+            let is_continued = sent.epoch.is_none() && self.core.exchange.is_rest;
             caching.sent =
-                goes_on.then(|| TrackedBatch { epoch: None, footprints: Arc::default() });
+                is_continued.then(|| TrackedBatch { epoch: None, footprints: Arc::default() });
         }
+
+        // Hold the invalidations back while a fence is closed, or briefly for a pending reply.
         if !self.core.exchange.is_out {
             caching.held_since = self.is_popping.then(|| caching.held_since.unwrap_or(now));
         }
@@ -274,10 +284,14 @@ impl Invalidator<'_> {
         {
             return;
         }
-        let has_room = has_replies || self.takes_invalidations();
-        let Some(caching) = self.caching.as_ref().filter(|_| has_room || redirects) else { return };
+
+        // Deliver the invalidations. Redirected ones need no space in this client's output.
+        let has_space = has_replies || self.takes_invalidations();
+        let Some(caching) = self.caching.as_ref().filter(|_| has_space || redirects) else {
+            return;
+        };
         let own = caching.cache.take_except(|_, _| false, |all| self.redirect(all));
-        if has_room && !own.is_empty() {
+        if has_space && !own.is_empty() {
             self.push_invalidations(now, own, false);
         }
     }
@@ -326,7 +340,7 @@ impl Invalidator<'_> {
     pub(super) fn fence_replies(&mut self, now: Duration, shown: Shown, delivery: Delivery) {
         let footprints = self.caching.as_ref().map_or(&[][..], |it| it.footprints());
         let is_known = delivery == Delivery::HasRefusals
-            || matches!(shown, Shown::Footprints(all) if all == footprints.len());
+            || matches!(shown, Shown::Footprints(count) if count == footprints.len());
         let index = footprints.iter().map(|it| it.index).max().unwrap_or(0);
         self.fence(now, is_known.then_some(index));
         self.core.connection.outbox.fences_before_reply = self.core.connection.outbox.fences();
@@ -335,6 +349,7 @@ impl Invalidator<'_> {
     /// Puts a fence before the reply to a blocking command if that reply contains an element.
     #[cold]
     pub(super) fn fence_unblocked(&mut self, now: Duration, requests: &[Request], reply: &Replies) {
+        // Nil replies (`_`, `*-1` and `$-1`) and errors (`-`) contain no element.
         if !matches!(reply.chunk(), [b'_' | b'-', ..] | [b'*' | b'$', b'-', ..]) {
             self.caching.iter_mut().for_each(|it| it.handle_unblocked(requests));
             self.fence_replies(now, Shown::Present, Delivery::Pending);
@@ -407,6 +422,8 @@ impl Invalidator<'_> {
         self.core.connection.outbox.bytes() <= KEEP_BYTES
     }
 
+    /// Encodes invalidations into `out`. One that names a key that the client may not access is
+    /// replaced by a flush of the entire cache.
     fn put_invalidations(
         &mut self,
         all: Vec<Invalidation>,

@@ -6,10 +6,10 @@
 //! and the handler sends a *follow-up*:
 //!
 //! ```text
-//! handler                             leader
-//! INCR a  --------------------------> logs it
-//!         <-------------------------- its place
-//! INCR b, a follow-up to that place > logs it behind the first, or gives it back
+//! handler                                  leader
+//! sends INCR a --------------------------> appends INCR a to the log
+//!              <-------------------------- reports the log position of INCR a
+//! sends INCR b with that position -------> appends INCR b after it, or returns it unexecuted
 //! ```
 //!
 //! **Invariant**, checked by the simulator: a follow-up takes effect only after all batches before
@@ -75,6 +75,7 @@ impl FollowUps {
 
     /// Decodes and offers a follow-up, if there is one. The handler's state must allow follow-ups.
     pub(super) fn offer(&mut self, core: &mut Core<RedisDecoder>) -> Step {
+        // Decode a follow-up, unless one is already waiting to be taken.
         if self.displaced_bytes.is_none() {
             if core.batcher.has_requests() || !self.has_room(core) {
                 return Step::Wait;
@@ -94,6 +95,9 @@ impl FollowUps {
             }
             self.displaced_bytes = Some(bytes);
         }
+
+        // Only short transactions that include a write may run as a follow-up. Any other batch is
+        // postponed until those in flight are answered.
         let requests = &core.batcher.requests;
         if requests.iter().all(|it| it.transaction().is_some() && !it.is_long())
             && requests.iter().any(Request::is_write)
@@ -134,7 +138,7 @@ impl FollowUps {
         origin: Arc<dyn Finish>,
     ) -> Batch {
         let requests = std::mem::take(&mut core.batcher.requests);
-        let displaced_bytes = self.displaced_bytes.take().expect("the step says so");
+        let displaced_bytes = self.displaced_bytes.take().expect("`offer` has decoded a follow-up");
         let bytes = std::mem::replace(&mut core.batcher.bytes, displaced_bytes);
         self.sent.push_back(SentFollowUp { requests: requests.len(), bytes, began: now });
         core.exchange.has_follow_ups = true;
@@ -159,6 +163,8 @@ impl FollowUps {
         if self.is_in_turn(core) {
             return Some(finished);
         }
+
+        // Earlier requests must run again, so this batch has to wait for them if it is unexecuted.
         if finished.complete && finished.out.is_empty() {
             let Core { batcher, connection, .. } = core;
             batcher.postpone(self.returned, finished.rest.requests, &mut connection.inbox);

@@ -210,6 +210,8 @@ impl RedisHandler {
     #[inline]
     pub(super) fn handle_input(&mut self, now: Duration, bytes: usize) {
         let Core { connection, batcher, exchange, .. } = &self.core;
+
+        // A new pipeline starts if the client had received all replies before it sent this input.
         let was_empty = connection.inbox.is_starved() && connection.inbox.input.len() == bytes;
         let was_idle =
             was_empty && !connection.is_readable && !batcher.has_requests() && !exchange.is_out;
@@ -232,6 +234,8 @@ impl RedisHandler {
         if !self.core.batcher.gate.passes_all() {
             origin = script_denials::logged(&self.core.batcher, origin);
         }
+
+        // If another batch is in flight, this one is a follow-up.
         if self.core.exchange.is_out {
             origin = self.monitored.send(&mut self.core, origin);
             let mut batch = self.follow_ups.take_batch(now, &mut self.core, origin);
@@ -239,6 +243,9 @@ impl RedisHandler {
             self.pause.lend_patience(&self.core, now, &mut batch);
             return batch;
         }
+
+        // The origin is the callback that receives the finished batch. Wrap it once for each
+        // feature that must see the replies before the client does.
         if let Some(awaited) = self.core.batcher.decoder.awaited() {
             origin = Arc::new(Reading { origin, awaited: awaited.clone() });
         }
@@ -297,11 +304,13 @@ impl RedisHandler {
             self.invalidator().fence_replies(now, shown, delivery);
         }
         self.core.exchange.is_out = false;
-        let goes_on = complete && self.core.connection.ending.is_none();
+        let stays_open = complete && self.core.connection.ending.is_none();
+
+        // Let the outage logic retry or convert refusals. It returns the replies if it does not.
         if delivery == Delivery::HasRefusals {
             let refusals = Protocol::Resp.count_refusals(&out);
             out = self.core.batcher.decoder.word_limits(&requests, out);
-            if goes_on {
+            if stays_open {
                 let pops = has_final_pop(&requests);
                 let Err(plain) = self.outage().pause_refused(now, (&mut requests, &mut rest), out)
                 else {
@@ -316,7 +325,7 @@ impl RedisHandler {
             }
             self.core.connection.config.counters.failed(refusals);
         }
-        if !goes_on {
+        if !stays_open {
             self.core.connection.ending.get_or_insert(Ending::Orderly);
             return;
         }
@@ -357,9 +366,9 @@ impl RedisHandler {
         blocked.call.take()
     }
 
-    pub(super) fn tell_waiter(&mut self, tell: impl FnOnce(&mut Waiter)) {
+    pub(super) fn tell_waiter(&mut self, update: impl FnOnce(&mut Waiter)) {
         if let Activity::Blocked(blocked) = &mut self.activity {
-            blocked.tell(&self.core.connection.config, tell);
+            blocked.tell(&self.core.connection.config, update);
         }
     }
 
@@ -630,6 +639,8 @@ impl RedisHandler {
             self.publish_decoder_changes();
             return step;
         }
+
+        // During a restart, hand the connection to the next process between two batches.
         let may_move = self.core.connection.has_successor()
             && self.core.is_between_batches()
             && !self.pipeline.refuses_rest()
@@ -637,6 +648,9 @@ impl RedisHandler {
         if (may_move && self.try_to_move(now, None)) || self.core.must_stop(now) {
             return self.core.connection.end(Ending::Orderly);
         }
+
+        // Apply a subscription change once the requests before it are answered. Later requests wait
+        // until it has taken effect.
         let batcher = &mut self.core.batcher;
         if batcher.decoder.has_subscriptions()
             && !batcher.has_requests()
@@ -650,6 +664,8 @@ impl RedisHandler {
         if !self.core.connection.may_run(self.flow().runs_on) {
             return Some(Step::Wait);
         }
+
+        // Finish what has already been decoded before decoding more.
         if self.core.batcher.login.is_some() {
             return self.log_in(now);
         }
@@ -733,6 +749,8 @@ impl RedisHandler {
         {
             return held;
         }
+
+        // Do not overtake another client's subscription that has not taken effect yet.
         let core = &mut self.core;
         if core.behind_subscription != 0 {
             let newest = self.subscription.before_own(core.behind_subscription);
@@ -743,11 +761,15 @@ impl RedisHandler {
                 return Some(Step::Wait);
             }
         }
+
+        // A client with a cache waits until the tracker has caught up.
         if core.connection.outbox.fences_before_reply > 0
             || self.caching.as_ref().is_some_and(|it| it.must_wait())
         {
             return Some(Step::Wait);
         }
+
+        // `take_batch` will replace the data requests with refusals, so there is no need to wait.
         if self.pipeline.refuses_rest() {
             return Some(Step::Call(0));
         }
@@ -797,10 +819,12 @@ impl RedisHandler {
                 if self.pause.has_begun() {
                     self.pause.note_wait(now, now);
                 }
-                let behind = self.core.connection.inbox.input.len()
+
+                // The time that an outage has delayed the command counts toward its timeout.
+                let bytes_after = self.core.connection.inbox.input.len()
                     + self.core.connection.inbox.backlog_bytes();
                 let delay =
-                    self.pause.arrivals.as_ref().map_or(Duration::ZERO, |it| it.delay(behind));
+                    self.pause.arrivals.as_ref().map_or(Duration::ZERO, |it| it.delay(bytes_after));
                 let waiter = Waiter::new(
                     now,
                     command,
@@ -862,8 +886,8 @@ impl RedisHandler {
         if cannot_read && self.core.is_overdue(now) {
             return self.core.connection.end(Ending::Orderly);
         }
-        if max_pause(&self.core).is_some_and(|most| {
-            self.core.connection.is_due(now, self.core.connection.read_at + most)
+        if max_pause(&self.core).is_some_and(|limit| {
+            self.core.connection.is_due(now, self.core.connection.read_at + limit)
         }) {
             return self.core.connection.end(Ending::Lingering);
         }
@@ -905,6 +929,8 @@ impl RedisHandler {
         self.subscription.update_pending(&self.core, is_stuck);
     }
 
+    /// Handles a subscriber that the Pub/Sub hub has dropped. A subscriber that fell behind is
+    /// disconnected at once. Any other gets an error for each unanswered subscription command.
     #[cold]
     fn dismiss(&mut self, now: Duration, why: Dismissal) {
         let commands = self.subscription.leave();

@@ -1,5 +1,8 @@
 //! Requests the [calls made by scripts](model::transaction::ScriptCalls) while the node has a
 //! monitor, and extracts them from the replies.
+//!
+//! A *monitor* is a client that has sent `MONITOR`. Scripts run on a server, so the client's node
+//! can show their calls only if the server returns them with the reply.
 
 use std::sync::{Arc, Weak};
 

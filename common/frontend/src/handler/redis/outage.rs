@@ -70,6 +70,7 @@ pub(super) struct Pause {
     /// When the decoded requests started waiting for the cluster, if they were held back or
     /// refused.
     since: Option<Duration>,
+    /// The earliest time at which a refused batch may be sent again.
     repeat_at: Duration,
     /// Whether the pipeline has received `LOADING` and may have more requests, which must be
     /// refused too.
@@ -156,8 +157,8 @@ impl Pause {
         now: Duration,
         batch: &mut Batch,
     ) {
-        if let (Some(most), Some(presence)) = (max_pause(core), &self.presence) {
-            let left = self.since.map_or(most, |since| (since + most).saturating_sub(now));
+        if let (Some(limit), Some(presence)) = (max_pause(core), &self.presence) {
+            let left = self.since.map_or(limit, |since| (since + limit).saturating_sub(now));
             batch.set_patience(presence, left);
         }
     }
@@ -214,13 +215,13 @@ impl Pause {
         now: Duration,
         since: Duration,
     ) -> bool {
-        let Some(most) = max_pause(core) else {
+        let Some(limit) = max_pause(core) else {
             return core.connection.is_due(now, since + core.connection.config.answer_within);
         };
         self.reads_on = Some(since);
         self.presence.is_none()
             || core.connection.config.isolation.reach() == Reach::OthersMay
-            || core.connection.is_due(now, since + most)
+            || core.connection.is_due(now, since + limit)
     }
 
     /// Returns whether a client that is waiting for messages or elements may stay at a port that is
@@ -250,13 +251,16 @@ impl Outage<'_> {
     /// service, and otherwise the result of this transition.
     #[inline(never)]
     pub(super) fn hold_batch(&mut self, now: Duration) -> Option<Option<Step>> {
-        let most = max_pause(self.core)?;
+        let limit = max_pause(self.core)?;
         if self.pause.presence.is_none() {
             return Some(self.core.connection.end(Ending::Lingering));
         }
         if !self.core.batcher.requests.iter().any(needs_data) {
             return None;
         }
+
+        // If the port is cut off from the leader, answer `INFO` locally. Disconnect the client if
+        // another port may be able to serve it.
         let reach = self.core.connection.config.isolation.reach();
         if reach != Reach::Leader && self.answer_info(now) {
             return Some(None);
@@ -275,6 +279,9 @@ impl Outage<'_> {
                 self.core.connection.inbox.is_empty().then_some(self.core.connection.read_at);
             return None;
         }
+
+        // The batch is waiting for a retry or for the cluster's settings. Give up on the settings
+        // once the pause reaches its limit or the connection cannot keep reading.
         let since = *self.pause.since.get_or_insert(self.core.connection.read_at);
         self.pause.reads_on = Some(since);
         if !self.core.is_confirmed {
@@ -283,7 +290,7 @@ impl Outage<'_> {
             {
                 return Some(None);
             }
-            if self.core.connection.is_due(now, since + most)
+            if self.core.connection.is_due(now, since + limit)
                 || !self.core.connection.may_read_ahead()
             {
                 self.refuse_decoded(now);
@@ -293,6 +300,8 @@ impl Outage<'_> {
         if !self.core.is_confirmed || !self.core.connection.is_due(now, self.pause.repeat_at) {
             return Some(Some(Step::Wait));
         }
+
+        // Send the batch with a fresh deadline.
         self.core.connection.read_at = now;
         None
     }
@@ -308,11 +317,14 @@ impl Outage<'_> {
         (requests, rest): (&mut Vec<Request>, &mut Rest),
         out: Replies,
     ) -> Result<(), Replies> {
-        let Some(most) = max_pause(self.core) else { return Err(out) };
+        let Some(limit) = max_pause(self.core) else { return Err(out) };
         let refused = Refused::of(requests, out)?;
         if self.answer_info(now) {
             return Ok(());
         }
+
+        // Find the first request to retry. If those before it were answered, the client has made
+        // progress, so the pause starts over.
         let repeatable =
             refused.repeatable_from().filter(|_| refused.reasons().all(Refusal::is_outage));
         if repeatable > Some(0) {
@@ -324,13 +336,17 @@ impl Outage<'_> {
         let stops = self.core.connection.stops_at.is_some()
             || (self.core.connection.is_stopping()
                 && refused.reasons().any(|it| it == Refusal::ShuttingDown));
-        let waits = now < since + most && !stops && self.core.connection.may_read_ahead();
+
+        // Retry either in this process or in the next. If neither is possible, give up.
+        let waits = now < since + limit && !stops && self.core.connection.may_read_ahead();
         let moves = self.may_move_with(requests) && rest.requests.is_empty();
         let Some(from) = repeatable.filter(|_| waits || moves) else {
             self.keep_rest(std::mem::take(&mut rest.requests));
             self.give_up(now, refused);
             return Ok(());
         };
+
+        // Make the unanswered requests the next batch, and deliver the replies to the others.
         requests.drain(..from);
         requests.append(&mut rest.requests);
         self.keep_rest(std::mem::take(requests));
@@ -350,14 +366,21 @@ impl Outage<'_> {
     pub(super) fn give_up(&mut self, now: Duration, refused: Refused) {
         self.pause.end();
         self.core.connection.config.counters.failed(refused.reasons().count() as u64);
+
+        // Two errors are safe to send: `MISCONF` for a disk problem, and `LOADING` if no part of
+        // the pipeline can have taken effect, because clients retry after it.
         let is_first = self.pipeline.batches == 0 || self.pause.refuses_rest;
-        let is_of_disk = refused.reasons().all(|why| why.can_be_repeated() && !why.is_outage());
+        let is_disk_error = refused.reasons().all(|why| why.can_be_repeated() && !why.is_outage());
         let is_harmless =
             is_first && !refused.may_have_effect() && !self.core.batcher.decoder.is_muted();
-        let stays = self.pause.presence.is_some()
+        let keeps_client = self.pause.presence.is_some()
             && self.core.connection.config.isolation.reach() != Reach::OthersMay;
-        if !(is_of_disk || (is_harmless && stays)) || (refused.has_lone_exec() && !is_first) {
-            if let Some(why) = refused.reasons().next().filter(|_| stays) {
+
+        // If no error is safe, deliver the replies before the first refusal and close.
+        if !(is_disk_error || (is_harmless && keeps_client))
+            || (refused.has_lone_exec() && !is_first)
+        {
+            if let Some(why) = refused.reasons().next().filter(|_| keeps_client) {
                 let client = self.core.connection.client;
                 tracing::info!(%client, ?why, "closed a connection whose requests have no answer");
             }
@@ -370,10 +393,10 @@ impl Outage<'_> {
         }
         // No client retries after `MISCONF`, so the rest of the pipeline may run.
         self.pause.refuses_rest |=
-            !is_of_disk && (self.core.has_more() || self.pipeline.bytes > UNSPLIT_BYTES);
+            !is_disk_error && (self.core.has_more() || self.pipeline.bytes > UNSPLIT_BYTES);
         self.deliver_worded(
             now,
-            refused.into_worded(if is_of_disk { "MISCONF" } else { "LOADING" }),
+            refused.into_worded(if is_disk_error { "MISCONF" } else { "LOADING" }),
         );
     }
 

@@ -92,15 +92,21 @@ impl Pipeline {
         if !resp::has_failure(&replies) {
             return Some(replies);
         }
+
+        // After a long wait, refuse the rest of the pipeline too, unless this batch is all of it.
         let is_whole = !has_more && self.bytes <= UNSPLIT_BYTES;
         if is_late && !is_whole {
             self.withheld_until.get_or_insert(now + WITHHOLD);
             self.refuses_rest = true;
         }
+
+        // Keep `TRYAGAIN` only if the client can safely resend the entire pipeline.
         let is_harmless = self.batches == 1 && resp::are_writes_refused(requests, &replies);
         if is_harmless && is_whole {
             return Some(replies);
         }
+
+        // A single large command may be the entire pipeline. Wait to see whether more follows.
         if is_harmless && !has_more && requests.len() == 1 {
             self.withheld_until = Some(now + WITHHOLD);
             self.undecided = Some(replies);

@@ -12,6 +12,8 @@ use crate::commands::RedisDecoder;
 use crate::handler::batcher::Batcher;
 use crate::introspection::Registration;
 
+/// Wraps the origin of a batch, which is the callback that receives its replies, and logs the
+/// script denials among those replies.
 struct Logging {
     origin: Arc<dyn Finish>,
     node: Arc<Registration>,

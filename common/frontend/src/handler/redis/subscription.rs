@@ -212,6 +212,9 @@ impl Subscription {
         {
             subscribed.subscriber.set_max_unread_bytes(max_unread_bytes);
         }
+
+        // If the pending change has taken effect, restart the deadline of the requests after it,
+        // and leave the hub if no subscription remains.
         let mail = subscribed.subscriber.take()?;
         if subscribed.changing.take_if(|_| !mail.is_changing).is_some() {
             core.connection.read_at = now;
@@ -220,6 +223,9 @@ impl Subscription {
         if mail.pieces.is_empty() {
             return Ok(None);
         }
+
+        // Dismiss a subscriber whose unread output exceeds the limit. Large messages get a bounded
+        // extra allowance, so that one of them does not disconnect a client that keeps up.
         let counters = &core.connection.config.counters;
         let max_bytes = if counters.is_over_budget() { KEEP_BYTES } else { max_unread_bytes };
         let mut large_bytes = 0;

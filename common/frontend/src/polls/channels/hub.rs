@@ -41,9 +41,11 @@ struct Registering {
     /// Whether no changed counts were left over for a later registration. If so, this
     /// registration's marker confirms the subscription changes in progress.
     is_last: bool,
+    /// Whether this registration replaces all earlier counts instead of updating them.
     replaces: bool,
 }
 
+/// The hub's position in the ring.
 struct Cursor {
     /// The id of the last message received.
     after: EventId,
@@ -51,6 +53,7 @@ struct Cursor {
     undelivered: Bytes,
     /// The pattern at which delivery of the first undelivered message resumes.
     next_pattern: Option<Bytes>,
+    /// Identifies the cluster whose ring is being read. `None` until the first reply.
     cluster: Option<Bytes>,
     poller: Poller,
 }
@@ -77,6 +80,7 @@ pub(super) struct Hub {
     pub(super) subscribers: Subscribers,
     /// Wakes the task that drives the hub.
     pub(super) waker: Waker,
+    /// The name under which the cluster knows this port.
     port: Bytes,
     /// The sequence number of the last registration.
     number: u64,
@@ -195,6 +199,7 @@ impl Hub {
     pub(super) fn handle_registered(&mut self, now: Duration, finished: Finished) {
         let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else { return };
         match it.poller.handle_answer(now, finished) {
+            // The registration succeeded, and completes when its marker appears in the ring.
             Outcome::Replied(Reply::Integer(index)) => {
                 it.poller.stop();
                 self.cursor.get_or_insert(Cursor::new(now, EventId::end_of(index.unsigned_abs())));
@@ -239,6 +244,7 @@ impl Hub {
             if message.audience != Audience::Port {
                 work_bytes +=
                     self.subscribers.fan_out(&encoded, message, &mut messages, &mut next_pattern);
+                // The message is only partly delivered, so keep it for the next step.
                 if next_pattern.is_some() {
                     messages = before;
                 }

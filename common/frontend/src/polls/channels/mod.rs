@@ -6,8 +6,10 @@
 //! ring. The output for a subscriber is its *mail*.
 //!
 //! ```text
-//! connection -- change --> hub -- registration --> leader --> log --> ring
-//! connection <-- mail ---- hub <-- poll: messages and markers --------+
+//! connection --- subscription change ---> hub --- registration ---> leader
+//!                                                                     | adds a marker
+//!                                                                     v
+//! connection <--------- mail ------------ hub <------ poll -------- ring
 //! ```
 //!
 //! **Invariants.**

@@ -53,8 +53,11 @@ struct Table {
     arrivals: u64,
     /// The wakers of the connections that are waiting for each pending subscription.
     waiting: BTreeMap<u64, Vec<Waker>>,
+    /// The numbers of the pending subscriptions to each channel.
     channels: BTreeMap<Bytes, BTreeSet<u64>>,
+    /// The numbers of the pending subscriptions to patterns.
     patterns: BTreeSet<u64>,
+    /// The numbers of the pending subscriptions that may match keyspace notifications.
     notifications: BTreeSet<u64>,
 }
 
@@ -123,9 +126,9 @@ impl PendingSubscriptions {
 
     /// Returns whether a transaction must wait for a subscription numbered up to `newest`. If so,
     /// `waker` is woken when that subscription is no longer pending.
-    pub(crate) fn blocks(&self, it: &Transaction, newest: u64, waker: &Waker) -> bool {
+    pub(crate) fn blocks(&self, transaction: &Transaction, newest: u64, waker: &Waker) -> bool {
         let mut table = locked(&self.table);
-        let Some(number) = table.blocking_subscription(it, newest) else { return false };
+        let Some(number) = table.blocking_subscription(transaction, newest) else { return false };
         let wakers = table.waiting.entry(number).or_default();
         if !wakers.iter().any(|other| other.will_wake(waker)) {
             wakers.push(waker.clone());

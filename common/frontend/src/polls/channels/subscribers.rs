@@ -1,10 +1,14 @@
 //! The subscribers of a port's Pub/Sub hub. The hub reports their counts to the cluster in requests
 //! called *registrations*. Subscription changes are processed in rounds, so that many share one
-//! registration, and thus one log entry:
+//! registration, and thus one log entry. Each change passes through three states:
 //!
-//! ```text
-//! waiting --> admitted (counted in a registration) --> confirmed (routed, and its replies are sent)
-//! ```
+//! 1. It is *waiting* until the next round starts.
+//! 2. It is *admitted* once it is included in the counts that are being registered.
+//! 3. It is *confirmed* once the registration has taken effect. From then on, messages are routed
+//!    accordingly, and the client gets the replies to its commands.
+//!
+//! The hub reads messages from the *ring*, the cluster's ring buffer of published messages, and
+//! this module distributes them to the subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -78,6 +82,8 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Queues encoded output for the client, or dismisses the client if it has fallen too far
+    /// behind. `share_bytes` is its share of the memory of `piece`.
     #[inline]
     pub(super) fn post(&mut self, piece: Bytes, share_bytes: usize) {
         if self.unread_bytes > self.max_unread_bytes.unwrap_or(MAX_UNREAD_MESSAGE_BYTES) {
@@ -287,6 +293,7 @@ impl Subscribers {
         }
     }
 
+    /// Adds a change to the counts, or dismisses its client if the port's limit would be exceeded.
     fn admit(&mut self, id: usize, change: Change) {
         let client = &mut self.clients[id];
         let added = change.topics.iter().filter(|(_, is_wanted)| **is_wanted);
@@ -388,6 +395,9 @@ impl Subscribers {
         let [channels, patterns, shards] = &self.routes;
         let is_shard = first.audience == Audience::Shard;
         let mut work_bytes = PIECE_BYTES;
+
+        // Collect the routes: the channel's own subscribers, unless this call resumes an earlier
+        // one, and those of each matching pattern.
         let from = next_pattern.take();
         let named = if is_shard { shards } else { channels }.get(first.channel);
         let mut routes = Vec::from_iter(named.filter(|_| from.is_none()).map(|ids| (None, ids)));
@@ -413,6 +423,9 @@ impl Subscribers {
             }
             _ => vec![first],
         };
+
+        // Encode the run once per route and RESP version. Skip clients that got it from the
+        // previous process, or whose user's prefix excludes it.
         let subject = subject(first.channel, first.payload);
         for (pattern, ids) in routes {
             let mut pieces: [Option<Vec<Bytes>>; 2] = [None, None];

@@ -55,6 +55,7 @@ pub(super) struct Caches {
 }
 
 impl Caches {
+    /// Returns a number that identifies the log being followed, or `None` if there is none.
     pub(super) fn epoch(&self) -> Option<u64> {
         (!self.latest.is_empty()).then_some(self.logs)
     }
@@ -110,6 +111,8 @@ impl Caches {
             let is_announced = self.announced.contains(&(index, hash(key)));
             return if is_announced { 0 } else { self.invalidate(index, key, None) };
         }
+
+        // All keys under the prefix `key` have changed.
         self.floor = self.floor.max(index);
         let keys = self.table.keys_with(key, MANY_KEYS);
         if key.is_empty() || keys.len() == MANY_KEYS {
@@ -145,6 +148,7 @@ impl Caches {
         let spared = options.skips_own.then_some(id);
         let mut skipped = BTreeSet::new();
         for footprint in footprints {
+            // The presumed index of the client's own write. See the module documentation.
             let own = footprint.index.saturating_add(1);
             if footprint.flushes {
                 self.handle_change(Changed::everything(own));
@@ -170,6 +174,7 @@ impl Caches {
         }
     }
 
+    /// Invalidates `key` for the client `id`, which may have changed it without a footprint.
     pub(super) fn handle_write(&mut self, id: u64, key: &[u8]) {
         let options = &self.mailboxes.of(id).options;
         if !options.skips_own
@@ -263,6 +268,7 @@ pub(super) struct Table {
     readers: usize,
     /// The last key evicted. Keys are evicted in sorted order.
     evicted: Bytes,
+    /// Discarded reads, which are freed in small steps to avoid a long stall.
     garbage: Vec<btree_map::IntoIter<Bytes, Vec<Reader>>>,
     /// The clients that follow each prefix, grouped by prefix length.
     prefixes: BTreeMap<usize, BTreeMap<Vec<u8>, BTreeSet<u64>>>,
@@ -314,10 +320,10 @@ impl Table {
         Some(self.evicted.clone())
     }
 
-    /// Returns up to `most` tracked keys that start with `prefix`.
-    fn keys_with(&self, prefix: &[u8], most: usize) -> Vec<Bytes> {
+    /// Returns up to `limit` tracked keys that start with `prefix`.
+    fn keys_with(&self, prefix: &[u8], limit: usize) -> Vec<Bytes> {
         let later = self.reads.range::<[u8], _>((Included(prefix), Unbounded)).map(|(key, _)| key);
-        later.take_while(|key| key.starts_with(prefix)).take(most).cloned().collect()
+        later.take_while(|key| key.starts_with(prefix)).take(limit).cloned().collect()
     }
 
     fn forget_reads(&mut self) {

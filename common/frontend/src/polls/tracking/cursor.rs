@@ -1,5 +1,9 @@
 //! Follows the stream of changed keys at the leader. One poll is in flight at a time, and it is
 //! retried indefinitely.
+//!
+//! The port's [tracker](super) passes these changes to [`Caches`], which turns them into
+//! invalidations for client-side caching. This file also implements *fences*, which hold back a
+//! client's output until the tracker has seen the changes that precede it.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -53,6 +57,8 @@ impl Cursor {
         self.last.as_ref().map_or(&[], |last| &last.log)
     }
 
+    /// Processes some of the received changes, and returns the next poll once none remain. Also
+    /// invalidates all caches if the leader has been silent for too long.
     pub(super) fn poll(
         &mut self,
         now: Duration,
@@ -90,6 +96,8 @@ impl Cursor {
         self.start(caches);
     }
 
+    /// Accepts the reply `next`. If it does not continue the previous reply, invalidates all caches
+    /// and starts over.
     fn advance(&mut self, now: Duration, next: ChangesAnswer, caches: &mut Caches) {
         match self.last.take() {
             Some(last) if last.log == next.log && last.through <= next.through => {}
@@ -105,6 +113,7 @@ impl Cursor {
         self.silent_since = now;
     }
 
+    /// Wakes the clients that were waiting for the cursor's first reply.
     fn start(&mut self, caches: &Caches) {
         if std::mem::take(&mut self.is_starting) {
             caches.mailboxes.wake_all();

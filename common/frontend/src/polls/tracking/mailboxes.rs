@@ -1,5 +1,8 @@
 //! The queue of pending invalidations for each client. A queue that exceeds its limit is replaced
 //! by a single invalidation of everything.
+//!
+//! The port's [tracker](super) fills these *mailboxes* for the clients that use `CLIENT TRACKING`,
+//! and each client's handler moves their contents to its output.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +22,7 @@ pub(super) struct Mailbox {
     pub(super) scope: Scope,
     /// The invalidated keys, each with the log index of its change, or 0 if there is none.
     pub(super) keys: Vec<(u64, Bytes)>,
+    /// Whether an invalidation of everything is pending, which makes `keys` unnecessary.
     has_everything: bool,
     bytes: usize,
     waker: Waker,
@@ -64,7 +68,7 @@ impl Mailboxes {
     }
 
     pub(super) fn of(&mut self, id: u64) -> &mut Mailbox {
-        self.all.get_mut(&id).expect("it is open while its client lives")
+        self.all.get_mut(&id).expect("a mailbox exists as long as its client")
     }
 
     pub(super) fn wake_all(&self) {
@@ -118,14 +122,14 @@ impl Mailboxes {
         ids.into_iter().flat_map(|id| self.take(id)).collect()
     }
 
-    /// Takes a client's invalidations, except those for which `stays` returns true.
+    /// Takes a client's invalidations, except those for which `keep` returns true.
     pub(super) fn take_except(
         &mut self,
         id: u64,
-        stays: impl Fn(u64, &[u8]) -> bool,
+        keep: impl Fn(u64, &[u8]) -> bool,
     ) -> Vec<Invalidation> {
         let left =
-            Vec::from_iter(self.of(id).keys.extract_if(.., |(index, key)| stays(*index, key)));
+            Vec::from_iter(self.of(id).keys.extract_if(.., |(index, key)| keep(*index, key)));
         let taken = self.take(id);
         left.into_iter().for_each(|(index, key)| self.post(&[id], index, &key));
         taken

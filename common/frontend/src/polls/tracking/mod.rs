@@ -1,13 +1,12 @@
 //! Invalidation for client-side caching. The tracking clients of a port share one *tracker*, a
 //! state machine without a socket or a clock. Servers keep no state for them. Instead, each reply
 //! carries a *footprint* with the keys it used and the log index it reflects, and the tracker polls
-//! the leader for changed keys:
+//! the leader for changed keys. For example:
 //!
-//! ```text
-//! GET a       <-- "1", and the footprint: a was read at entry 41      the tracker notes a since 41
-//! its poll    <-- a has changed at 40                                 nothing: the read has seen that
-//! its poll    <-- a has changed at 43                                 the client gets "invalidate a"
-//! ```
+//! 1. A client sends `GET a`. The footprint says that `a` was read at log index 41, and the tracker
+//!    records that.
+//! 2. A poll reports that `a` changed at index 40. The read has seen that change, so it is ignored.
+//! 3. A poll reports that `a` changed at index 43. The client gets an invalidation for `a`.
 //!
 //! Replies and polls can overtake each other. If the change at 43 arrives first, the footprint
 //! shows that the reply is older, and the invalidation immediately follows the reply.
@@ -194,6 +193,7 @@ impl Tracker {
         .await;
     }
 
+    /// Runs `change` under the lock, and then updates the port's tracking counters.
     fn change<T>(&self, change: impl FnOnce(&mut TrackerState) -> T) -> T {
         let mut state = locked(&self.0);
         let result = change(&mut state);
@@ -256,16 +256,16 @@ impl Cache {
         locked(&self.tracker.0).caches.mailboxes.post_everything(self.id);
     }
 
-    /// Passes the pending invalidations to `deliver`, except those for which `stays` returns true.
+    /// Passes the pending invalidations to `deliver`, except those for which `keep` returns true.
     /// The tracker stays locked while `deliver` runs. If `deliver` moves them to the queue of a
     /// `REDIRECT` target, that connection therefore always finds them in one place or the other.
     pub(crate) fn take_except<T>(
         &self,
-        stays: impl Fn(u64, &[u8]) -> bool,
+        keep: impl Fn(u64, &[u8]) -> bool,
         deliver: impl FnOnce(Vec<Invalidation>) -> T,
     ) -> T {
         let mut state = locked(&self.tracker.0);
-        deliver(state.caches.mailboxes.take_except(self.id, stays))
+        deliver(state.caches.mailboxes.take_except(self.id, keep))
     }
 }
 
