@@ -26,20 +26,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 pub(crate) async fn run(
     store: &Cluster,
-    mut say: impl FnMut(String),
+    mut print_line: impl FnMut(String),
 ) -> Result<(), Box<dyn Error>> {
     configure(store, "db-1", "5432").await?;
 
     // Reading the mirror sends no request, and works even while the cluster is unreachable.
     let mut settings = store.mirror(PREFIX).await?;
-    say(format!("the service starts with {}", database(&settings.snapshot())));
+    print_line(format!("the service starts with {}", database(&settings.snapshot())));
 
     configure(store, "db-2", "6432").await?;
-    say(format!("the service changes to {}", database(&settings.changed().await)));
+    print_line(format!("the service changes to {}", database(&settings.changed().await)));
 
     // For a read that must be up to date, `sync` checks with the cluster first.
     store.delete_prefix(PREFIX).await?;
-    say(format!("without settings, it uses {}", database(&settings.sync().await?)));
+    print_line(format!("without settings, it uses {}", database(&settings.sync().await?)));
     Ok(())
 }
 

@@ -204,12 +204,12 @@ async fn measure(
         stop: false,
     }));
     let begin = Instant::now();
-    let mut watch = Stopwatch::start();
+    let mut stopwatch = Stopwatch::start();
     let mut tasks = JoinSet::new();
     for handle in clients {
         tasks.spawn_local(one_client(handle.clone(), shared.clone()));
     }
-    let mut warm = plan.warmup().is_zero();
+    let mut is_warm = plan.warmup().is_zero();
     loop {
         tokio::select! {
             finished = tasks.join_next() => if finished.is_none() { break },
@@ -217,23 +217,24 @@ async fn measure(
         }
         let now = Instant::now();
         let mut shared = shared.borrow_mut();
-        if !warm && now - begin >= plan.warmup() {
-            warm = true;
-            watch = Stopwatch::start();
+        if !is_warm && now - begin >= plan.warmup() {
+            is_warm = true;
+            stopwatch = Stopwatch::start();
             shared.tally = Tally::new();
         }
-        let over = plan.requests.is_none() && now - watch.started() >= plan.duration;
-        if warm && over {
+        let is_over = plan.requests.is_none() && now - stopwatch.started() >= plan.duration;
+        if is_warm && is_over {
             shared.stop = true;
             break;
         }
     }
     let mut tally = std::mem::take(&mut shared.borrow_mut().tally);
-    tally.close(watch.read());
+    tally.close(stopwatch.read());
     while tasks.join_next().await.is_some() {}
     Ok(tally)
 }
 
+/// Sends one request at a time until the run is over or an HTTP/2 error occurs.
 async fn one_client(handle: SendRequest<Bytes>, shared: Rc<RefCell<Shared>>) {
     loop {
         let Some(Request { is_get, path, message }) = shared.borrow_mut().next() else { return };

@@ -29,24 +29,24 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 pub(crate) async fn run(
     store: &Cluster,
-    mut say: impl FnMut(String),
+    mut print_line: impl FnMut(String),
 ) -> Result<(), Box<dyn Error>> {
     let mut observer =
         Observer { watch: store.watch(KEY, WatchOptions::now()).await?, leader: None };
 
     let (resign_ada, resigns) = oneshot::channel();
     let ada = tokio::spawn(candidate(store.clone(), "ada", resigns));
-    say(observer.next_change().await?);
+    print_line(observer.next_change().await?);
 
     let (resign_bob, resigns) = oneshot::channel();
     let bob = tokio::spawn(candidate(store.clone(), "bob", resigns));
     drop(resign_ada);
-    say(observer.next_change().await?);
-    say(observer.next_change().await?);
+    print_line(observer.next_change().await?);
+    print_line(observer.next_change().await?);
 
     drop(resign_bob);
-    say(observer.next_change().await?);
-    say(format!("bob's token is larger than ada's: {}", ada.await?? < bob.await??));
+    print_line(observer.next_change().await?);
+    print_line(format!("bob's token is larger than ada's: {}", ada.await?? < bob.await??));
     Ok(())
 }
 

@@ -30,21 +30,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 pub(crate) async fn run(
     store: &Cluster,
-    mut say: impl FnMut(String),
+    mut print_line: impl FnMut(String),
 ) -> Result<(), Box<dyn Error>> {
     let mut instances = store.mirror(PREFIX).await?;
 
     let first = tokio::spawn(stay_registered(store.clone(), "web-1", "10.0.0.1:80"));
     let second = tokio::spawn(stay_registered(store.clone(), "web-2", "10.0.0.2:80"));
-    say(format!("two have started: {:?}", addresses(&mut instances, 2).await));
+    print_line(format!("two have started: {:?}", addresses(&mut instances, 2).await));
 
     first.abort();
     let _ = first.await;
     store.delete(format!("{PREFIX}web-1")).await?;
-    say(format!("web-1 has left: {:?}", addresses(&mut instances, 1).await));
+    print_line(format!("web-1 has left: {:?}", addresses(&mut instances, 1).await));
 
     second.abort();
-    say(format!("web-2 has crashed: {:?}", addresses(&mut instances, 0).await));
+    print_line(format!("web-2 has crashed: {:?}", addresses(&mut instances, 0).await));
     Ok(())
 }
 

@@ -233,10 +233,10 @@ pub(crate) const ADVICE_SERVER: &str = "check that more than half of the servers
 /// Summarizes why the client could not use the store. A denial from one port is more informative
 /// than other ports being down, so it takes precedence.
 fn obstacle(tried: &[Tried]) -> &'static str {
-    let any = |is_it: fn(&str) -> bool| tried.iter().any(|tried| is_it(&tried.said));
-    if any(|said| said.starts_with(WRONG_PASSWORD)) {
+    let any = |predicate: fn(&str) -> bool| tried.iter().any(|tried| predicate(&tried.said));
+    if any(|message| message.starts_with(WRONG_PASSWORD)) {
         "the store refuses the login"
-    } else if any(|said| said.starts_with(BAD_CERTIFICATE)) {
+    } else if any(|message| message.starts_with(BAD_CERTIFICATE)) {
         "this client does not trust the store"
     } else if any(is_about_access) {
         "the store does not let this client in"

@@ -44,9 +44,9 @@ pub(crate) async fn leader(endpoints: &[SocketAddr]) -> Result<SocketAddr, Failu
         // In `StatusResponse`, field 1 is the header, whose field 2 is `member_id`, and field 4 is
         // `leader`.
         let header = field_bytes(&reply, 1).unwrap_or_default();
-        let member = field_number(header, 2);
-        let leads = field_number(&reply, 4);
-        if member.is_some() && member == leads {
+        let member_id = field_number(header, 2);
+        let leader_id = field_number(&reply, 4);
+        if member_id.is_some() && member_id == leader_id {
             return Ok(*endpoint);
         }
     }
@@ -122,6 +122,9 @@ pub(crate) enum Field<'a> {
 pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
     std::iter::from_fn(move || {
         let tag = varint(&mut rest)?;
+
+        // The low three bits are the wire type: varint (0), 64-bit (1), length-delimited (2) or
+        // 32-bit (5).
         let length = match tag & 7 {
             0 => return Some((tag >> 3, Field::Number(varint(&mut rest)?))),
             1 => 8,

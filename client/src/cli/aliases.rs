@@ -1,13 +1,13 @@
 //! Translates command lines from release b67f1a9, which `client` accepts but no longer documents,
 //! into the current syntax.
 //!
-//! | then | today |
-//! | --- | --- |
-//! | `cas KEY VALUE TOKEN`; in the shell `cas TOKEN KEY VALUE` | `cas KEY TOKEN VALUE` |
-//! | `--timeout 2`, `--duration 0.2`, `--warmup .5s` | `2s`, `200ms`, `500ms` |
-//! | `--lbip` or `--lbport` beside `--lb` | `--lb` alone |
-//! | `bench --json -`, `bench --json FILE` | `bench --json`; the text, and JSON in the file |
-//! | in the shell `?`, `get -key` | `help`, `get -- -key` |
+//! - `cas KEY VALUE TOKEN`, or `cas TOKEN KEY VALUE` in the shell, becomes `cas KEY TOKEN VALUE`.
+//! - The durations in `--timeout 2`, `--duration 0.2` and `--warmup .5s` mean `2s`, `200ms` and
+//!   `500ms`.
+//! - `--lbip` and `--lbport` are dropped if `--lb` is also given.
+//! - `bench --json -` becomes `bench --json`. `bench --json FILE` prints the text report and writes
+//!   the JSON to the file.
+//! - In the shell, `?` becomes `help`, and `get -key` becomes `get -- -key`.
 //!
 //! A line is translated only if it is invalid in the current syntax, so the current meaning wins
 //! when a line is ambiguous. For example, `cas n 5 17` stores 17 if the token is 5.
@@ -26,6 +26,7 @@ use super::values;
 /// Parses the command line in the current syntax, falling back to the old syntax.
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     Arguments::try_parse_from(words).or_else(|error| {
+        // clap also reports `--help` and `--version` as errors.
         if !error.use_stderr() {
             return Err(error);
         }
@@ -40,18 +41,23 @@ fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
     let takes_value = |name: &str| with_values.iter().any(|known| known == name);
     let mut line = CommandLine::new(words, takes_value);
     let mut json_file = None;
+
+    // `--json` used to take a file name, or `-` for standard output. Parse the line again under
+    // that rule, and use the result if it yields such a value.
     if line.command() == Some("bench") {
         let old = CommandLine::new(words, |name| name == "json" || takes_value(name));
-        let is_place = |word: &&OsStr| {
+        let is_destination = |word: &&OsStr| {
             *word == "-" || word.as_encoded_bytes().first().is_some_and(|first| *first != b'-')
         };
-        let place = old.value("json").filter(is_place).map(PathBuf::from);
-        if let Some(place) = place.filter(|_| old.command() == Some("bench")) {
+        let destination = old.value("json").filter(is_destination).map(PathBuf::from);
+        if let Some(destination) = destination.filter(|_| old.command() == Some("bench")) {
             line = old;
             line.remove("json");
-            json_file = Some(place);
+            json_file = Some(destination);
         }
     }
+
+    // The token used to come after the value.
     if line.command() == Some("cas")
         && let [_, value, token] = &mut line.operands()[..]
         && !is_token(value.as_encoded_bytes())
@@ -59,16 +65,22 @@ fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
     {
         std::mem::swap(*value, *token);
     }
+
+    // `--lb` used to be accepted together with these options, and now conflicts with them.
     if line.value("lb").is_some() {
         line.remove("lbip");
         line.remove("lbport");
     }
+
+    // Rewrite durations that only the old parser accepts.
     for option in ["timeout", "duration", "warmup"] {
         line.reword(option, |text| {
             let old = time(text).ok().filter(|_| values::duration(text).is_err())?;
             Some(format!("{}us", old.as_micros()))
         });
     }
+
+    // `--json -` becomes the plain `--json` flag.
     let mut words = line.into_words();
     if json_file.take_if(|file| file.as_os_str() == "-").is_some() {
         words.insert(1, "--json".into());

@@ -10,14 +10,14 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 /// Only pipes, sockets and terminals have a reader.
 fn has_no_reader(timeout: PollTimeout) -> bool {
     let stdout = io::stdout();
-    let mut asked = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    let mut poll_fds = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
     loop {
-        match poll(&mut asked, timeout) {
+        match poll(&mut poll_fds, timeout) {
             Err(Errno::EINTR) => {}
             Err(_) | Ok(0) => return false,
             Ok(_) => {
-                let gone = PollFlags::POLLERR | PollFlags::POLLHUP;
-                return asked[0].revents().is_some_and(|found| found.intersects(gone));
+                let closed = PollFlags::POLLERR | PollFlags::POLLHUP;
+                return poll_fds[0].revents().is_some_and(|found| found.intersects(closed));
             }
         }
     }

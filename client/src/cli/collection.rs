@@ -73,6 +73,7 @@ impl Printer<'_, '_> {
         key: &[u8],
         item_type: ItemType,
     ) -> Result<(), Stop> {
+        // Read the length and the first page in one transaction, so that they agree.
         let length = Op::command([names(item_type).0.as_bytes(), key]);
         let first = Page::ask(key, PART_BYTES, None);
         let mut results = database.run(database.begin().then([length, first])).await?.results;
@@ -91,6 +92,8 @@ impl Printer<'_, '_> {
             else {
                 return Err(refusal(format!("`{}` was removed while it was read", shown(key))));
             };
+
+            // Each page carries the item's cas token, which changes if the collection is modified.
             has_changed = *first_token.get_or_insert(token) != token;
             // A stream's consumer groups follow its entries and are not printed.
             if let Some(end) = elements
@@ -123,6 +126,7 @@ impl Printer<'_, '_> {
         Ok(())
     }
 
+    /// Prints the first line: the key, its token if requested, its type and its length.
     fn head(&mut self, key: &[u8], item_type: ItemType, token: u64, length: i64) -> io::Result<()> {
         let token = if self.with_tokens { format!(" {token}") } else { String::new() };
         let (_, one, several) = names(item_type);

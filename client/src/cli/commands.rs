@@ -1,4 +1,7 @@
 //! Executes the single-request commands and prints their results.
+//!
+//! These are the commands in [`Request`], such as `get`, `set` and `stats`. Both the command line
+//! and `client shell` run them through an [`Executor`].
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -35,6 +38,7 @@ pub(super) struct Executor<'a, 'b> {
 }
 
 impl Executor<'_, '_> {
+    /// Runs a request, prints its result and returns the exit code.
     pub(super) async fn run(&mut self, request: &Request) -> Result<u8, Stop> {
         match self.execute(request).await {
             Err(Stop::Store(Error::TooLarge { bytes, .. })) => {
@@ -102,14 +106,14 @@ impl Executor<'_, '_> {
             Request::Flush(args) => self.flush(args).await,
             Request::Delete(args) => {
                 let key = args.key();
-                let was_there = self.database.delete(&key).await?;
-                self.print_found(&key, was_there, "deleted", "Deleted")
+                let existed = self.database.delete(&key).await?;
+                self.print_found(&key, existed, "deleted", "Deleted")
             }
             Request::Touch(args) => {
                 let key = bytes(&args.key);
                 let exptime = self.exptime(args.exptime)?;
-                let was_there = self.database.touch(&key, exptime).await?;
-                self.print_found(&key, was_there, "touched", "Touched")
+                let existed = self.database.touch(&key, exptime).await?;
+                self.print_found(&key, existed, "touched", "Touched")
             }
             Request::Ttl { key } => self.ttl(&bytes(key)).await,
             Request::Incr(args) => {
@@ -158,14 +162,16 @@ impl Executor<'_, '_> {
         self.store_value(verb, &args.key(), args.value(), &args.with).await
     }
 
+    /// Runs a storage command and prints its outcome. `value_arg` is the value as given on the
+    /// command line, if any.
     async fn store_value(
         &mut self,
         verb: StoreVerb,
         key: &[u8],
-        typed: Option<&OsString>,
-        with: &ValueArgs,
+        value_arg: Option<&OsString>,
+        options: &ValueArgs,
     ) -> Result<u8, Stop> {
-        let Some(value) = self.read_value(typed, with)? else {
+        let Some(value) = self.read_value(value_arg, options)? else {
             let limit = self.value_limit().await;
             let limit = limit.unwrap_or(self.database.cluster.options().max_value_bytes);
             let why = format!("it has more than {limit} bytes; store it in parts");
@@ -180,8 +186,8 @@ impl Executor<'_, '_> {
         {
             return Err(Error::TooLarge { bytes: value.len(), limit: Some(limit) }.into());
         }
-        let exptime = self.exptime(with.exptime)?;
-        let outcome = match self.database.store(verb, key, with.flags, exptime, &value).await {
+        let exptime = self.exptime(options.exptime)?;
+        let outcome = match self.database.store(verb, key, options.flags, exptime, &value).await {
             // Outside database 0, an oversized value shows up as a rejected transaction.
             Err(Stop::Store(Error::ClientError(why))) => {
                 return Err(Stop::Store(match self.value_limit().await {
@@ -216,24 +222,24 @@ impl Executor<'_, '_> {
     /// exceeds the limit; its size is then unknown, because it may never end.
     pub(super) fn read_value(
         &mut self,
-        typed: Option<&OsString>,
-        with: &ValueArgs,
+        value_arg: Option<&OsString>,
+        options: &ValueArgs,
     ) -> Result<Option<Vec<u8>>, Stop> {
         let limit = self.database.cluster.options().max_value_bytes;
         let mut value = Vec::new();
         let mut read = |input: &mut dyn Read| input.take(limit as u64 + 1).read_to_end(&mut value);
-        match (&with.file, typed) {
+        match (&options.file, value_arg) {
             (Some(path), _) => {
-                let why = |error| Stop::Usage(format!("{}: {error}", path.display()));
-                let mut file = File::open(path).map_err(why)?;
-                let bytes = file.metadata().map_err(why)?.len().try_into().unwrap_or(usize::MAX);
+                let file_error = |error| Stop::Usage(format!("{}: {error}", path.display()));
+                let mut file = File::open(path).map_err(file_error)?;
+                let bytes = file.metadata().map_err(file_error)?.len().try_into().unwrap_or(usize::MAX);
                 if bytes > limit {
                     return Err(Error::TooLarge { bytes, limit: None }.into());
                 }
-                read(&mut file).map_err(why)?
+                read(&mut file).map_err(file_error)?
             }
             (None, Some(dash)) if dash == "-" && !self.is_shell => read(&mut self.console.stdin)?,
-            (None, typed) => return Ok(Some(typed.map(bytes).unwrap_or_default())),
+            (None, value_arg) => return Ok(Some(value_arg.map(bytes).unwrap_or_default())),
         };
         Ok((value.len() <= limit).then_some(value))
     }
@@ -271,14 +277,15 @@ impl Executor<'_, '_> {
         Ok(code)
     }
 
+    /// Prints `outcome` or `text` if the key existed, and "not found" otherwise.
     fn print_found(
         &mut self,
         key: &[u8],
-        was_there: bool,
+        existed: bool,
         outcome: &'static str,
         text: &str,
     ) -> Result<u8, Stop> {
-        match was_there {
+        match existed {
             true => self.print_outcome(key, outcome, DONE, text),
             false => {
                 let text = format!("not found: {}", key.escape_ascii());
@@ -335,18 +342,18 @@ impl Executor<'_, '_> {
 
     async fn stats(&mut self, args: &StatsArgs) -> Result<u8, Stop> {
         let what = args.what.join(" ");
-        let mut last = self.database.cluster.stats(&what).await?;
-        self.print_stats(&last)?;
+        let mut previous = self.database.cluster.stats(&what).await?;
+        self.print_stats(&previous)?;
         while let Some(every) = args.watch {
             self.console.stdout.flush()?;
             sleep(every).await;
-            let all = self.database.cluster.stats(&what).await?;
-            let changed: Vec<_> = all.iter().filter(|stat| !last.contains(stat)).cloned().collect();
+            let current = self.database.cluster.stats(&what).await?;
+            let changed: Vec<_> = current.iter().filter(|stat| !previous.contains(stat)).cloned().collect();
             if !self.json {
                 writeln!(self.console.stdout)?;
             }
             self.print_stats(&changed)?;
-            last = all;
+            previous = current;
         }
         Ok(DONE)
     }

@@ -4,6 +4,9 @@
 //! fit in a text protocol line. Each command therefore tries its memcached equivalent first if the
 //! key allows it. After a miss, it checks whether the key holds a collection. All other items are
 //! accessed through transactions.
+//!
+//! A key is called *plain* if memcached commands are tried for it first (see
+//! [`Database::is_plain`]).
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -58,6 +61,8 @@ impl Database {
     /// Reads the items that exist, from a single snapshot.
     pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
         if self.is_plain(keys).await? {
+            // Use the memcached result unless a string is too large for it or a key that it reports
+            // as missing holds a collection.
             let values = async {
                 match with_tokens {
                     true => self.cluster.gets(keys).await,
@@ -89,6 +94,8 @@ impl Database {
                 return Ok(hits);
             }
         }
+
+        // Handle the remaining keys in a transaction, then restore the order of `keys`.
         let others = missing(keys, &hits);
         let touches = others.iter().map(|key| Op::touch(key, expiry(exptime)));
         let done = self.run(self.begin().then(others.iter().map(Op::get)).then(touches)).await?;
@@ -144,6 +151,7 @@ impl Database {
                 ))
             })?;
         }
+        
         // memcached's `add` would treat a collection as missing and overwrite it.
         if self.is_plain(&[key]).await?
             && !(verb == StoreVerb::Add && self.has_transactions().await?)
@@ -154,20 +162,24 @@ impl Database {
                 return Ok(outcome);
             }
         }
+
+        // Emulate the memcached command with a transaction.
         self.cluster.check_size(value)?;
-        let joined = |changed: Option<_>| changed.map_or(Outcome::NotStored, |_| Outcome::Stored);
+        let to_outcome = |changed: Option<_>| changed.map_or(Outcome::NotStored, |_| Outcome::Stored);
         let condition = match verb {
             StoreVerb::Set => None,
             StoreVerb::Add => Some(Condition::missing(key)),
             StoreVerb::Replace => Some(Condition::exists(key)),
             StoreVerb::Cas(token) => Some(Condition::token(key, token)),
             StoreVerb::Append(_) => {
-                return self.rewrite(key, |old| Ok([old, value].concat())).await.map(joined);
+                return self.rewrite(key, |old| Ok([old, value].concat())).await.map(to_outcome);
             }
             StoreVerb::Prepend(_) => {
-                return self.rewrite(key, |old| Ok([value, old].concat())).await.map(joined);
+                return self.rewrite(key, |old| Ok([value, old].concat())).await.map(to_outcome);
             }
         };
+
+        // If the condition fails, `EXISTS` lets a `cas` tell a missing key from a changed one.
         let set = Op::set_with(key, value, flags, expiry(exptime));
         let exists = Op::command([b"exists", key]);
         let done = self.run(self.begin().when(condition).then([set]).otherwise([exists])).await?;
@@ -267,10 +279,12 @@ impl Database {
     /// memcached commands can see.
     pub(super) async fn has_transactions(&self) -> Result<bool, Stop> {
         let known = self.has_transactions.get();
-        if let Some((has, _)) = known.filter(|(has, at)| *has || at.elapsed() < ASK_AGAIN_AFTER) {
-            return Ok(has);
+        if let Some((is_supported, _)) = known.filter(|(is_supported, at)| *is_supported || at.elapsed() < ASK_AGAIN_AFTER) {
+            return Ok(is_supported);
         }
-        let has = match self.cluster.transact(&Transaction::new()).await {
+
+        // Probe with an empty transaction. Only a negative result expires from the cache.
+        let is_supported = match self.cluster.transact(&Transaction::new()).await {
             Ok(_) => true,
             Err(
                 TransactionError::Unsupported
@@ -284,8 +298,8 @@ impl Database {
             }
             Err(error) => return Err(error.into()),
         };
-        self.has_transactions.set(Some((has, Instant::now())));
-        Ok(has)
+        self.has_transactions.set(Some((is_supported, Instant::now())));
+        Ok(is_supported)
     }
 
     /// Returns an empty transaction in this database.
@@ -297,6 +311,7 @@ impl Database {
         Ok(self.cluster.transact(&transaction).await?)
     }
 
+    /// Runs a single operation as a transaction and returns its result.
     pub(super) async fn one(&self, operation: Op) -> Result<Output, Stop> {
         let output = self.run(self.begin().then([operation])).await?.results.pop();
         Ok(output.ok_or_else(TransactionError::misfit)?)
@@ -354,6 +369,7 @@ pub(super) fn no_string(key: &[u8], content: &Content) -> Stop {
     refusal(format!("`{}` is a {}, not a string", shown(key), content.type_name()))
 }
 
+/// Returns an error that is reported as a refused request, with exit code 1.
 pub(super) fn refusal(why: impl Into<String>) -> Stop {
     Error::ClientError(why.into()).into()
 }

@@ -34,6 +34,7 @@ impl<'a> Keys<'a> {
         Ok(Keys { prefix, is_plain, after: None, has_ended: false })
     }
 
+    /// Fetches the next page of keys with their types, and sets `has_ended` after the last one.
     async fn page(&mut self, database: &Database) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
         let cluster = &database.cluster;
         let after = self.after.take();

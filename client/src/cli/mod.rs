@@ -59,11 +59,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
         Err(error) => return explain(&with_suggestion(error, command_line()), console),
     };
     arguments.target.may_guess = arguments.command.may_guess();
-    let is_own = console.is_process;
+
+    // Wrap the streams so that control characters are escaped on a terminal.
+    let is_process = console.is_process;
     let console = &mut Console {
         stdin: console.stdin,
-        stdout: &mut Output::new(&mut console.stdout, is_own && io::stdout().is_terminal()),
-        stderr: &mut Output::new(Messages(console.stderr), is_own && io::stderr().is_terminal()),
+        stdout: &mut Output::new(&mut console.stdout, is_process && io::stdout().is_terminal()),
+        stderr: &mut Output::new(Messages(console.stderr), is_process && io::stderr().is_terminal()),
         ..*console
     };
     let code = match execute(&arguments, console) {

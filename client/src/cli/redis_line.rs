@@ -21,6 +21,8 @@ pub(super) fn reword(words: &[OsString]) -> Option<Vec<OsString>> {
         let options = client.get_arguments().filter(|it| it.get_action().takes_values());
         options.filter_map(clap::Arg::get_long).any(|long| word[2..] == *long.as_bytes())
     };
+
+    // Separate the client's options, with their values, from the command and its arguments.
     let mut rest = words.iter().cloned();
     let mut options = vec![rest.next()?];
     let mut command = Vec::new();
@@ -37,6 +39,8 @@ pub(super) fn reword(words: &[OsString]) -> Option<Vec<OsString>> {
             _ => command.push(word),
         }
     }
+
+    // Decide whether the command is meant for Redis.
     let bytes: Vec<_> = command.iter().map(|word| word.as_encoded_bytes()).collect();
     let name = command.first()?.to_str()?;
     let is_redis = match name {

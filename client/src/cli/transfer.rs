@@ -27,13 +27,13 @@ pub(super) fn dump(
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     let prefix = args.prefix.as_ref().map(bytes).unwrap_or_default();
-    let all = match prefix.is_empty() {
+    let total = match prefix.is_empty() {
         true => runtime.block_on(transfer::count(cluster))?,
         false => None,
     };
     // If the items go to a terminal, a progress bar would garble them.
     let is_drawn = !std::io::stdout().is_terminal();
-    let progress = Progress::new("dump", all);
+    let progress = Progress::new("dump", total);
     let (out, batches) = mpsc::channel(WAITING);
     thread::scope(|scope| {
         // Move the receiver into the scope so that an early return drops it, which stops the other
@@ -55,16 +55,16 @@ pub(super) fn dump(
             }
         }
         progress.finish();
-        let unread = joined(reading).inspect_err(|_| {
+        let skipped = joined(reading).inspect_err(|_| {
             let _ =
                 writeln!(console.stderr, "The dump is incomplete: it ends after {items} items.");
         })?;
         console.warn(prefix_warning(&prefix).filter(|_| items == 0))?;
-        name_refused(&unread, console)?;
-        if unread.refused == 0 {
+        name_refused(&skipped, console)?;
+        if skipped.refused == 0 {
             return Ok(DONE);
         }
-        writeln!(console.stderr, "{items} items dumped, {} were refused", unread.refused)?;
+        writeln!(console.stderr, "{items} items dumped, {} were refused", skipped.refused)?;
         Ok(SAID_NO)
     })
 }

@@ -108,12 +108,12 @@ fn read_arguments(
     parser: &mut Parser,
     executor: &mut Executor<'_, '_>,
 ) -> Result<(), Stop> {
-    for (option, branch, all) in [
+    for (option, branch, texts) in [
         ("--if", None, &args.conditions),
         ("--then", Some(Branch::Then), &args.then),
         ("--else", Some(Branch::Else), &args.otherwise),
     ] {
-        for (number, text) in (1..).zip(all) {
+        for (number, text) in (1..).zip(texts) {
             let text = text.as_encoded_bytes().trim_ascii();
             let added = match branch {
                 None => parser.condition(text, executor),
@@ -142,6 +142,7 @@ fn read_lines(
     Ok(())
 }
 
+/// Returns the usage error for the line or option at `place`.
 fn unsent(place: &str, why: &str) -> Stop {
     Stop::Usage(format!("{place}: {why}; nothing was sent"))
 }
@@ -296,6 +297,7 @@ impl Parser {
     }
 }
 
+/// Translates a shell command into operations, each with the label for printing its result.
 fn operations_of(
     request: &Request,
     executor: &mut Executor<'_, '_>,
@@ -409,12 +411,14 @@ impl Label {
     }
 }
 
+/// The JSON output for a transaction.
 #[derive(Serialize)]
 struct All<'a> {
     outcome: &'static str,
     results: Vec<One<'a>>,
 }
 
+/// The JSON output for one operation.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum One<'a> {

@@ -80,6 +80,8 @@ impl Watcher<'_, '_> {
         };
         let options = options.in_database(database.number());
         let mut watch = database.cluster.watch(prefix, options).await.map_err(End::Watch)?;
+
+        // Report the starting position if the user did not choose it or if it is in the future.
         let now = watch.began_at();
         match from {
             Some(id) if *id > now => self.inform(&format!(
@@ -95,6 +97,8 @@ impl Watcher<'_, '_> {
         let mut was_stalled = false;
         while let Some(update) = watch.next().await {
             let update = update.map_err(End::Watch)?;
+
+            // Report only the beginning and the end of an outage.
             let is_stalled = matches!(update, Update::Stalled(_));
             match &update {
                 Update::Stalled(why) if !was_stalled => {
@@ -109,6 +113,7 @@ impl Watcher<'_, '_> {
         Ok(())
     }
 
+    /// Handles each item, event or bookmark in an update.
     async fn take(&mut self, update: &Update, prefix: &[u8]) -> Result<(), End> {
         match update {
             Update::Items(snapshot) => {

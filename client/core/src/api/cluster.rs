@@ -137,9 +137,10 @@ impl Cluster {
         self.pool.take().await?.discover().await
     }
 
+    /// Runs one request on a pooled connection, retrying it as needed until its deadline.
     pub(crate) async fn run(&self, call: Call) -> Result<Answer, Error> {
         let answer = self.pool.take().await?.run(vec![call]).await.pop();
-        answer.expect("one answer for each request")
+        answer.expect("the router returns one result per request")
     }
 
     /// Reserves a connection for a long wait. See [`Pool::place_to_wait`].
@@ -281,15 +282,15 @@ impl Cluster {
     /// available.
     pub async fn ping(&self, key: impl AsRef<[u8]>) -> Result<(SocketAddr, Duration), Error> {
         let mut router = self.pool.take().await?;
-        let mut before = None;
+        let mut previous = None;
         loop {
             let began = Instant::now();
             let call = self.read_call("get", &[&key])?;
-            router.run(vec![call]).await.pop().expect("one answer for each request")?;
+            router.run(vec![call]).await.pop().expect("the router returns one result per request")?;
             match router.connected_to() {
-                Some(server) if before == Some(server) => return Ok((server, began.elapsed())),
+                Some(server) if previous == Some(server) => return Ok((server, began.elapsed())),
                 // The client had to connect first, so measure again.
-                connected => before = connected,
+                connected => previous = connected,
             }
         }
     }

@@ -1,4 +1,7 @@
 //! Lists or deletes keys with a common prefix.
+//!
+//! These methods use two commands that the store adds to the memcached text protocol: `ml` returns
+//! a page of keys, and `mx` deletes a prefix.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -90,6 +93,7 @@ impl Cluster {
         Err(Error::ListingBroken { cause: "the server sends only empty pages".into() })
     }
 
+    /// Sends a single `ml` request. The page may be empty even if more pages follow.
     async fn page(
         &self,
         keys: usize,

@@ -125,6 +125,8 @@ pub fn check_any_key(key: &[u8]) -> Result<(), Error> {
 }
 
 impl Line {
+    /// Starts a line with the command, the key and, for a command that has a data block, the
+    /// block's size in `bytes`.
     fn new(command: &str, key: &[u8], bytes: Option<usize>) -> Result<Self, Error> {
         check_any_key(key)?;
         let mut line = Line(Vec::with_capacity(2 * key.len() + 64 + TOKEN_BYTES));
@@ -144,6 +146,7 @@ impl Line {
         Ok(line)
     }
 
+    /// Appends the flag `letter` with `value` as its argument. Does nothing if `value` is `None`.
     fn flag(&mut self, letter: &str, value: Option<impl std::fmt::Display>) {
         if let Some(value) = value {
             // Writing to memory cannot fail.
@@ -151,11 +154,13 @@ impl Line {
         }
     }
 
+    /// Appends one or more space-separated flags verbatim.
     fn words(&mut self, words: &str) {
         self.0.push(b' ');
         self.0.extend_from_slice(words.as_bytes());
     }
 
+    /// Ends the line and appends `value` as the data block, if there is one.
     fn end(mut self, value: Option<&[u8]>) -> Vec<u8> {
         self.0.extend_from_slice(b"\r\n");
         let mut bytes = self.0;
@@ -173,12 +178,17 @@ impl MetaGet {
     pub fn call(self, key: &[u8], max_value_bytes: usize) -> Result<Call, Error> {
         let MetaGet { touch, vivify, recache } = self;
         let mut line = Line::new("mg", key, None)?;
+
+        // Ask for the value, the client flags, the cas token, the TTL, whether the item has been
+        // read, and the time since its last use.
         line.words("v f c t h l");
         line.flag("T", touch);
         line.flag("N", vivify);
         line.flag("R", recache);
         let bytes = line.end(None);
         let expect = Expect::Meta { max_value_bytes };
+
+        // Each of these options may modify the item, which makes the request a write.
         Ok(match (touch, vivify, recache) {
             (None, None, None) => Call::read(bytes, expect),
             _ => Call::write(bytes, expect),
@@ -191,6 +201,8 @@ impl MetaSet {
     #[doc(hidden)]
     pub fn call(self, verb: StoreVerb, key: &[u8], value: &[u8]) -> Result<Call, Error> {
         let mut line = Line::new("ms", key, Some(value.len()))?;
+
+        // `c` asks for the new cas token. The `M` flag selects the mode, which defaults to set.
         line.words("c");
         line.flag("F", Some(self.flags));
         line.flag("T", Some(self.exptime));
@@ -228,6 +240,7 @@ impl MetaDelete {
     }
 }
 
+/// Wraps a meta write whose reply has no value.
 fn write(bytes: Vec<u8>) -> Call {
     Call::write(bytes, Expect::Meta { max_value_bytes: 0 })
 }

@@ -54,6 +54,8 @@ pub async fn ask(address: SocketAddr, within: Duration, access: &Access) -> Resu
         Answer::ClientError(why) if is_about_access(&why) => return Err(why),
         _ => {}
     }
+
+    // The peer did not reply with a store node's status, so check whether it is a memcached.
     match connection.call(b"version\r\n", Expect::Version, until).await {
         Ok(Answer::Version(version)) => Ok(Peer::Memcached(version)),
         Ok(answer) => Err(format!("unexpected answer to version: {answer:?}")),

@@ -3,6 +3,10 @@
 //! The loop uses edge-triggered readiness and needs one read and one write per round trip. All
 //! connections share the same buffers, which therefore stay in the CPU cache. A connection buffers
 //! bytes of its own only after a partial read or write.
+//!
+//! `bench/mod.rs` creates one [`Load`] for each phase of a benchmark: prefill, measurement and
+//! cleanup. Each connection sends a batch of requests and waits for all of their replies before it
+//! sends the next batch.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
@@ -36,6 +40,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_AFTER: Duration = Duration::from_millis(20);
 /// The interval for checking the clock, the progress bar and lost connections.
 const TICK: Duration = Duration::from_millis(20);
+/// The interval between updates of the progress bar.
 const SHOW_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait for outstanding replies at the end of a run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,20 +52,29 @@ const READ_BYTES: usize = 256 * 1024;
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     kind: Kind,
+    /// The number of the request's key.
     key: u32,
+    /// The time from which latency is measured: when the request was sent or, at a fixed rate, when
+    /// it was due.
     since: Instant,
 }
 
 /// One connection and its in-flight requests.
 #[derive(Debug)]
 struct Lane {
+    /// `None` while waiting to reconnect.
     socket: Option<Socket>,
+    /// Whether the connection is established and set up.
     connected: bool,
     retry_at: Instant,
+    /// The requests of the current batch, in the order in which they were sent.
     flights: Vec<Flight>,
+    /// The number of requests in the current batch whose replies have arrived.
     answered: usize,
     scanner: Scanner,
+    /// The bytes that the socket has not accepted yet.
     unsent: Vec<u8>,
+    /// The received bytes of an incomplete reply that the scanner has not consumed yet.
     unread: Vec<u8>,
 }
 
@@ -135,14 +149,16 @@ impl<'a> Load<'a> {
 
     /// Warms up, runs the measurement and waits for the outstanding replies.
     pub(crate) fn run(mut self, progress: &ProgressBar) -> io::Result<Tally> {
-        let mut watch = Stopwatch::start();
-        let begin = watch.started();
+        let mut stopwatch = Stopwatch::start();
+        let begin = stopwatch.started();
         if let Some(schedule) = &mut self.schedule {
             schedule.start(begin);
         }
         let warmup = self.plan.warmup();
-        let mut warm = warmup.is_zero();
-        let mut shown = (begin, 0);
+        let mut is_warm = warmup.is_zero();
+
+        // The time and the number of completed requests at the last update of the progress bar.
+        let mut last_shown = (begin, 0);
         let mut events = Events::with_capacity(1024);
         self.feed_free(begin);
         loop {
@@ -152,28 +168,32 @@ impl<'a> Load<'a> {
             }
             self.serve_all(&events);
             let now = Instant::now();
-            if !warm && now - begin >= warmup {
-                warm = true;
-                watch = Stopwatch::start();
+
+            // At the end of the warm-up, discard everything measured so far.
+            if !is_warm && now - begin >= warmup {
+                is_warm = true;
+                stopwatch = Stopwatch::start();
                 self.tally = Tally::new();
-                shown = (now, 0);
+                last_shown = (now, 0);
             }
-            if self.is_over(warm, &watch, now) {
+            if self.is_over(is_warm, &stopwatch, now) {
                 break;
             }
             self.reconnect(now);
             self.feed_free(now);
-            if now - shown.0 >= SHOW_EVERY {
+            if now - last_shown.0 >= SHOW_EVERY {
                 let done = self.tally.done();
-                let per_second = (done - shown.1) as f64 / (now - shown.0).as_secs_f64();
-                let warming = if warm { "" } else { ", warming up" };
+                let per_second = (done - last_shown.1) as f64 / (now - last_shown.0).as_secs_f64();
+                let warming = if is_warm { "" } else { ", warming up" };
                 progress.set_message(format!("{per_second:.0} ops/s{warming}"));
                 let millis = (now - begin).as_millis() as u64;
                 progress.set_position(self.plan.requests.map_or(millis, |_| done));
-                shown = (now, done);
+                last_shown = (now, done);
             }
         }
-        self.tally.close(watch.read());
+        self.tally.close(stopwatch.read());
+
+        // Take the results first, so that replies that arrive while draining are not counted.
         let tally = std::mem::take(&mut self.tally);
         self.drain(&mut events)?;
         Ok(tally)
@@ -218,6 +238,7 @@ impl<'a> Load<'a> {
     fn serve(&mut self, index: usize, writable: bool) {
         let lane = &mut self.lanes[index];
         if !lane.connected {
+            // This event is about a reconnect, which has either succeeded, failed or not finished.
             match lane.socket.take() {
                 Some(Socket::Plain(stream)) if matches!(stream.take_error(), Ok(None)) => {
                     let unix = self.targets.access().unix_socket.as_ref();
@@ -253,6 +274,8 @@ impl<'a> Load<'a> {
         loop {
             let lane = &mut self.lanes[index];
             let Some(socket) = &mut lane.socket else { return };
+
+            // Put the leftover of the previous read in front of the new bytes.
             let kept = lane.unread.len();
             self.input[..kept].copy_from_slice(&lane.unread);
             let received = match socket.read(&mut self.input[kept..]) {
@@ -262,22 +285,23 @@ impl<'a> Load<'a> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return self.lose(index, &format!("connection lost: {error}")),
             };
-            let is_all = kept + received < self.input.len() && socket.is_empty_after_short_read();
+            let is_drained = kept + received < self.input.len() && socket.is_empty_after_short_read();
             let now = Instant::now();
             let filled = kept + received;
-            let has_asked = self.lanes[index].scanner.is_before_waitaof();
+            let has_sent_waitaof = self.lanes[index].scanner.is_before_waitaof();
             if !self.scan(index, filled, now) {
                 return self.lose(index, "an answer that does not fit the request");
             }
             if self.lanes[index].is_free() {
                 self.feed(index, now);
-            } else if !has_asked
+            } else if !has_sent_waitaof
                 && self.targets.redis.is_some_and(|redis| redis.waits_after_reply(self.plan))
                 && self.lanes[index].scanner.is_before_waitaof()
             {
+                // With `--waitaof-after-reply`, the write's reply has just arrived.
                 self.send(index, WAITAOF);
             }
-            if is_all {
+            if is_drained {
                 return;
             }
         }
@@ -354,6 +378,7 @@ impl<'a> Load<'a> {
         self.output = output;
     }
 
+    /// Sends requests on idle connections for as long as any are due.
     fn feed_free(&mut self, now: Instant) {
         while self.budget > 0
             && self.schedule.as_ref().is_none_or(|schedule| schedule.next_due() <= now)
@@ -365,6 +390,7 @@ impl<'a> Load<'a> {
         }
     }
 
+    /// Writes `bytes` to a connection, and buffers whatever the socket does not accept.
     fn send(&mut self, index: usize, bytes: &[u8]) {
         let lane = &mut self.lanes[index];
         let Some(socket) = &mut lane.socket else { return };
@@ -401,6 +427,7 @@ impl<'a> Load<'a> {
         lane.retry_at = Instant::now() + RECONNECT_AFTER;
     }
 
+    /// Starts a non-blocking connect for each lost connection whose retry delay has passed.
     fn reconnect(&mut self, now: Instant) {
         let is_due = |lane: &Lane| lane.socket.is_none() && lane.retry_at <= now;
         if !self.lanes.iter().any(is_due) {
@@ -430,6 +457,7 @@ impl<'a> Load<'a> {
     }
 }
 
+/// Opens connection number `index` and registers it with `poll`. This blocks.
 fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error> {
     let unreachable = |tried: Vec<Tried>| Error::Unreachable { tried, advice: ADVICE_SERVER };
     let address = targets.of(index).ok_or_else(|| unreachable(Vec::new()))?;

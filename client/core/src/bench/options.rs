@@ -185,8 +185,8 @@ impl Plan {
     }
 }
 
-fn count(least: u64, most: u64) -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::new().range(least..=most)
+fn count(min: u64, max: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(min..=max)
 }
 
 fn value_size(text: &str) -> Result<usize, String> {
@@ -201,9 +201,9 @@ fn exptime(text: &str) -> Result<u64, String> {
 }
 
 /// Returns a parser for numbers within these inclusive bounds.
-pub(super) fn within(least: f64, most: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
+pub(super) fn within(min: f64, max: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
     move |text| {
-        let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-        number.ok_or_else(|| format!("it must be between {least} and {most}"))
+        let number = text.parse().ok().filter(|number| (min..=max).contains(number));
+        number.ok_or_else(|| format!("it must be between {min} and {max}"))
     }
 }

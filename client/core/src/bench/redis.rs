@@ -69,6 +69,8 @@ pub(super) fn forms(
         }
         RedisWorkload::Script => vec![vec![b"EVALSHA", SCRIPT_SHA.as_bytes(), b"1", key]],
     };
+
+    // Add the options that apply to writes.
     let ttl = ttl_s.map(|seconds| seconds.to_string());
     if let Some(ttl) = &ttl {
         for set in write.iter_mut().filter(|words| words[0] == b"SET") {
@@ -78,6 +80,8 @@ pub(super) fn forms(
     if plan.waitaof {
         write.push(vec![b"WAITAOF", b"1", b"1", b"0"]);
     }
+
+    // Encode each request, and split it wherever the key's placeholder occurs.
     [vec![get], write, vec![delete]].map(|commands| {
         let mut bytes = Vec::new();
         commands.iter().for_each(|words| put_redis_command(words, &mut bytes));
@@ -133,6 +137,8 @@ impl Replies {
         if self.done == 0 {
             self.error.clear();
         }
+
+        // Compare the line with the expected one. An empty `error` means success.
         let error: &[u8] = match (lines[self.done], line) {
             (wanted, [b'-', ..]) => {
                 self.done += if wanted == Line::Pair { 2 } else { 0 };

@@ -201,7 +201,7 @@ impl Results {
     /// Builds the report from `tally`.
     pub fn new(plan: &Plan, server: String, tally: &Tally) -> Self {
         let mut all = tally.set_us.clone();
-        all.add(&tally.get_us).expect("the same bounds");
+        all.add(&tally.get_us).expect("both histograms have the same bounds");
         let ops = tally.done();
         let gets = tally.hits + tally.misses;
         Results {
@@ -232,7 +232,7 @@ impl Results {
 
     /// Formats the report as JSON, with one field per line.
     pub fn to_json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("numbers and texts have a JSON form")
+        serde_json::to_string_pretty(self).expect("the report always serializes to JSON")
     }
 }
 

@@ -1,4 +1,7 @@
 //! Counts and checks replies without storing them.
+//!
+//! The load generator (`load.rs`) keeps one [`Scanner`] per connection and feeds it the bytes that
+//! it receives, in either the memcached or the Redis protocol.
 
 use super::message::{Kind, Reply, Step};
 use super::options::RedisPlan;
@@ -10,7 +13,9 @@ use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Within {
     Line,
+    /// Inside a value, of which this many bytes remain.
     Value(usize),
+    /// Before the CRLF that ends a value.
     ValueEnd,
 }
 
@@ -18,6 +23,7 @@ enum Within {
 #[derive(Debug)]
 pub(crate) struct Scanner {
     within: Within,
+    /// Whether the current memcached `get` has returned a value.
     hit: bool,
     /// Set if the connection uses the Redis protocol.
     redis: Option<Replies>,
@@ -43,6 +49,7 @@ impl Scanner {
         input: &'a [u8],
         at: &mut usize,
     ) -> Step<'a> {
+        // Fast path for the usual reply to a memcached `set`.
         if kind == Kind::Set && input[*at..].starts_with(b"STORED\r\n") {
             *at += b"STORED\r\n".len();
             return Step::Reply(Reply::Stored);
@@ -66,6 +73,8 @@ impl Scanner {
                     }
                     *at += 2;
                     self.within = Within::Line;
+
+                    // A Redis reply ends with the value, whereas memcached still sends `END`.
                     if self.redis.is_some() {
                         return Step::Reply(Reply::Hit);
                     }

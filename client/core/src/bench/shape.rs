@@ -106,14 +106,16 @@ pub struct Sampler {
 impl Sampler {
     /// Creates a sampler with the seed, keys and operations of `plan`.
     pub fn new(plan: &Plan, shape: &Shape) -> Self {
-        let or =
-            |shares: &Option<Shares>, only| shares.clone().map_or(vec![(only, 1.0)], |it| it.0);
+        let shares_or =
+            |shares: &Option<Shares>, default| shares.clone().map_or(vec![(default, 1.0)], |it| it.0);
+
+        // Sizes and TTLs are independent, so a combination's weight is the product of their shares.
         let mut kinds = Vec::new();
         let mut bounds = Vec::new();
         let mut sum = 0.0;
-        for (bytes, of_size) in or(&shape.value_sizes, plan.value_size as u64) {
-            for (ttl, of_ttl) in or(&shape.ttls, 0) {
-                sum += of_size * of_ttl;
+        for (bytes, size_share) in shares_or(&shape.value_sizes, plan.value_size as u64) {
+            for (ttl, ttl_share) in shares_or(&shape.ttls, 0) {
+                sum += size_share * ttl_share;
                 bounds.push(sum);
                 kinds.push(ValueKind { bytes: bytes as usize, ttl_s: (ttl > 0).then_some(ttl) });
             }

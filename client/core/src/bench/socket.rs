@@ -29,22 +29,24 @@ impl Socket {
     /// meantime.
     pub(super) fn get_in(
         stream: net::TcpStream,
-        at: net::SocketAddr,
+        address: net::SocketAddr,
         targets: &Targets,
     ) -> io::Result<Socket> {
         let access = targets.access();
-        Self::enter(stream, at, access, targets.redis.as_ref())
+        Self::enter(stream, address, access, targets.redis.as_ref())
             .map_err(|error| access.explain(error))
     }
 
     fn enter(
         stream: net::TcpStream,
-        at: net::SocketAddr,
+        address: net::SocketAddr,
         access: &Access,
         redis: Option<&RedisPlan>,
     ) -> io::Result<Socket> {
         let logins = access.logins();
-        let tls = access.tls(at)?;
+        let tls = access.tls(address)?;
+
+        // Any setup uses blocking I/O with a timeout.
         if !logins.is_empty() || tls.is_some() || redis.is_some() {
             stream.set_nonblocking(false)?;
             stream.set_read_timeout(Some(SETUP_TIMEOUT))?;
@@ -62,6 +64,9 @@ impl Socket {
         let mut secured = rustls::Stream::new(&mut tls, &mut socket);
         match redis {
             Some(plan) => prepare_redis(secured, plan, access)?,
+
+            // In TLS 1.3, a rejection of the client's certificate arrives in place of the first
+            // reply, so send a probe to find out now.
             None if logins.is_empty() && access.may_be_refused_late() => {
                 ask(&mut secured, ANYTHING)?;
             }
@@ -82,14 +87,14 @@ fn log_in(mut stream: impl Read + Write, logins: &[Vec<u8>]) -> io::Result<()> {
     if logins.is_empty() || ask(&mut stream, ANYTHING)?.starts_with(b"VERSION") {
         return Ok(());
     }
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     for login in logins {
-        answer = ask(&mut stream, login)?;
-        if answer == b"STORED\r\n" {
+        reply = ask(&mut stream, login)?;
+        if reply == b"STORED\r\n" {
             return Ok(());
         }
     }
-    let why = format!("it refuses the login: {}", answer.trim_ascii().escape_ascii());
+    let why = format!("it refuses the login: {}", reply.trim_ascii().escape_ascii());
     Err(io::Error::new(ErrorKind::PermissionDenied, why))
 }
 
@@ -99,10 +104,11 @@ fn prepare_redis(
     plan: &RedisPlan,
     access: &Access,
 ) -> io::Result<()> {
-    let mut run = |words: &[&str]| {
+    // Runs a command and returns its reply line or, for a bulk string, the line after the header.
+    let mut run = |args: &[&str]| {
         let mut request = Vec::new();
         put_redis_command(
-            &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
+            &args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
             &mut request,
         );
         let line = ask(&mut stream, &request)?;
@@ -121,15 +127,15 @@ fn prepare_redis(
             }
         }
     }
-    let mut demand = |words: &[&str], wanted: &str| match run(words)? {
-        answer if answer == wanted => Ok(()),
-        answer => Err(io::Error::other(format!("it refuses {}: {answer}", words[0]))),
+    let mut expect_reply = |args: &[&str], expected: &str| match run(args)? {
+        reply if reply == expected => Ok(()),
+        reply => Err(io::Error::other(format!("it refuses {}: {reply}", args[0]))),
     };
     if plan.db > 0 {
-        demand(&["SELECT", &plan.db.to_string()], "+OK")?;
+        expect_reply(&["SELECT", &plan.db.to_string()], "+OK")?;
     }
     if plan.workload == RedisWorkload::Script {
-        demand(&["SCRIPT", "LOAD", SCRIPT], SCRIPT_SHA)?;
+        expect_reply(&["SCRIPT", "LOAD", SCRIPT], SCRIPT_SHA)?;
     }
     Ok(())
 }
@@ -137,13 +143,13 @@ fn prepare_redis(
 /// Sends a request and reads one line of reply.
 fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let mut byte = [0];
-    while byte != *b"\n" && answer.len() < MAX_REPLY_LINE_BYTES {
+    while byte != *b"\n" && reply.len() < MAX_REPLY_LINE_BYTES {
         stream.read_exact(&mut byte)?;
-        answer.extend(byte);
+        reply.extend(byte);
     }
-    Ok(answer)
+    Ok(reply)
 }
 
 impl Read for Socket {

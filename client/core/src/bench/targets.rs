@@ -74,6 +74,7 @@ impl Targets {
         self.servers.get(index % self.servers.len().max(1)).copied()
     }
 
+    /// Returns the addresses of all target servers, separated by commas, for the report.
     pub(crate) fn first(&self) -> String {
         let texts: Vec<String> =
             self.servers.iter().copied().map(crate::connection::unix_socket::shown).collect();
@@ -93,6 +94,8 @@ impl Targets {
         }
     }
 
+    /// Replaces the targets with the result of a lookup. Only the first server is kept unless the
+    /// load is spread.
     fn take(&mut self, mut servers: Vec<SocketAddr>) {
         if self.discovery.as_ref().is_some_and(|discovery| !discovery.spread) {
             servers.truncate(1);

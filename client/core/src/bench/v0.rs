@@ -115,7 +115,7 @@ impl BenchArgs {
     /// Fails if an option is out of range.
     pub fn plan(&self) -> Result<Plan, String> {
         let max_bytes = 16 * DEFAULT_MAX_VALUE_BYTES;
-        for (option, value, least, most) in [
+        for (option, value, min, max) in [
             ("connections", self.connections as f64, 1.0, 1e4),
             ("pipeline", self.pipeline as f64, 1.0, 1e4),
             ("keys", self.keys as f64, 1.0, 1e8),
@@ -124,8 +124,8 @@ impl BenchArgs {
             ("rate", self.rate.unwrap_or(1.0), 0.1, 1e7),
             ("requests", self.requests.unwrap_or(1) as f64, 1.0, u64::MAX as f64),
         ] {
-            if !(least..=most).contains(&value) {
-                return Err(format!("--{option} must be between {least} and {most}, not {value}"));
+            if !(min..=max).contains(&value) {
+                return Err(format!("--{option} must be between {min} and {max}, not {value}"));
             }
         }
         let warmup = Duration::from_secs(self.requests.is_none().into());

@@ -95,7 +95,7 @@ fn forms(plan: &Plan, redis: Option<RedisPlan>, key_bytes: usize, kind: ValueKin
     let exptime = kind.ttl_s.unwrap_or(plan.exptime);
     let block = format!(" 0 {exptime} {}\r\n{value}\r\n", value.len());
     [("get ", "\r\n"), ("set ", &block), ("delete ", "\r\n")]
-        .map(|(before, behind)| vec![before.into(), behind.into()])
+        .map(|(before, after)| vec![before.into(), after.into()])
 }
 
 // Benchmark keys look like `bench:1:00000042`, with the seed in the middle. The benchmark records
@@ -152,13 +152,13 @@ impl Keys {
 
     /// Returns the first key at or after `number` that may exist.
     pub(crate) fn next_set(&self, number: u32) -> Option<u32> {
-        let mut place = (number / u64::BITS) as usize;
-        let mut word = self.set.get(place)? & (u64::MAX << (number % u64::BITS));
+        let mut index = (number / u64::BITS) as usize;
+        let mut word = self.set.get(index)? & (u64::MAX << (number % u64::BITS));
         while word == 0 {
-            place += 1;
-            word = *self.set.get(place)?;
+            index += 1;
+            word = *self.set.get(index)?;
         }
-        Some(place as u32 * u64::BITS + word.trailing_zeros())
+        Some(index as u32 * u64::BITS + word.trailing_zeros())
     }
 
     /// Returns the number of keys that may exist.

@@ -104,6 +104,8 @@ pub struct AccessArgs {
 #[derive(Clone, Default)]
 pub struct Access {
     user: Option<User>,
+    /// The TLS connector, and the name to expect in server certificates if it is not the server's
+    /// IP address.
     tls: Option<(TlsConnector, Option<ServerName<'static>>)>,
     /// The verifier for server certificates, if TLS is based on certificate authorities.
     authorities: Option<Arc<WebPkiServerVerifier>>,
@@ -188,6 +190,8 @@ impl Access {
         access
     }
 
+    /// Also accepts certificates for `hosts`. This has no effect unless TLS is based on certificate
+    /// authorities and no server name is set.
     fn accepting(mut self, hosts: Vec<ServerName<'static>>) -> Self {
         if let (Some((connector, None)), Some(authorities)) = (&mut self.tls, &self.authorities) {
             let verifier = AnyOfHosts { authorities: Arc::clone(authorities), hosts };
@@ -221,6 +225,7 @@ impl Access {
         Access { otherwise: self.otherwise.map(other), unix_socket: Some(path), ..self }
     }
 
+    /// Returns the fallback settings that were set with [`or`](Self::or).
     #[doc(hidden)]
     pub fn otherwise(&self) -> Option<&Access> {
         self.otherwise.as_deref()
@@ -266,8 +271,9 @@ impl Access {
         }
         // After the handshake, the alert is available only as part of the error message.
         let text = error.to_string();
-        let is_it = |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
-        let Some(alert) = REFUSALS.into_iter().find(is_it) else { return error };
+        let is_in_text =
+            |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
+        let Some(alert) = REFUSALS.into_iter().find(is_in_text) else { return error };
         let why = self
             .rejection_hint
             .as_deref()
@@ -480,13 +486,19 @@ impl User {
     /// Parses a line of the login file, keeping each plausible interpretation of the password.
     fn of_line(line: &str) -> Option<Self> {
         let (name, password) = line.split_once(':')?;
+
+        // In memcached's format, everything after the first colon is the password.
         let mut user = User::new(name, password);
         let fields = user_fields(line.as_bytes());
         let fields: Vec<_> =
             fields.iter().map(|it| String::from_utf8_lossy(it.trim_ascii())).collect();
+
+        // In a node's format, the password is only the second field. Try that first if the line
+        // ends with permissions or has an escaped colon. Otherwise try it second, but only if the
+        // line has at most three fields.
         if let [name, password, rest @ ..] = &fields[..] {
-            let has_rights = matches!(rest, [_, rights] if rights == "r" || rights == "rw");
-            let is_likely = has_rights || line.contains("\\:");
+            let has_permissions = matches!(rest, [_, mode] if mode == "r" || mode == "rw");
+            let is_likely = has_permissions || line.contains("\\:");
             if is_likely || rest.len() < 2 {
                 user.logins.insert(usize::from(!is_likely), format!("{name} {password}"));
             }

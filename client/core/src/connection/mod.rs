@@ -1,5 +1,8 @@
 //! A single connection, which sends requests and reads their replies under a deadline and with
 //! bounded memory.
+//!
+//! A connection speaks the memcached text protocol and never retries a request. Choosing a server
+//! and retrying are left to `routing/router.rs`.
 
 pub mod access;
 pub mod protocol;
@@ -99,6 +102,7 @@ impl Connection {
         if access.is_by_login() {
             connection.log_in(access, until).await.map_err(|error| access.explain(error))?;
         } else if access.otherwise().is_some() || access.may_be_refused_late() {
+            // Probe the port, so that a denial is detected before the first real request.
             let refusal = connection.refusal(until).await.map_err(|error| access.explain(error))?;
             if let Some(other) = access.otherwise()
                 && refusal.is_some_and(|why| is_about_access(&why))
@@ -110,6 +114,7 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Connects and performs the TLS handshake, if any, within `wait`. Does not log in.
     async fn dial(address: SocketAddr, wait: Duration, access: &Access) -> io::Result<Self> {
         let opened = timeout(wait, async {
             let stream = match &access.unix_socket {
@@ -143,6 +148,8 @@ impl Connection {
             Either::Left(plain) => plain,
             Either::Right(tls) => tls.get_ref().0,
         };
+
+        // No reply is outstanding, so a readable socket means a close, an error or stray input.
         let mut byte = [0u8; 1];
         let mut byte = ReadBuf::new(&mut byte);
         poll_fn(|cx| Poll::Ready(socket.poll_peek(cx, &mut byte).is_pending())).await
@@ -164,8 +171,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             Some(why) if is_text_of(&why, UNAUTHENTICATED) => {}
             Some(why) => return Err(io::Error::other(why)),
         }
-        for (refused, login) in (0..).zip(access.logins()) {
-            match self.call(&login, Expect::Store, until + LOGIN_WAIT * refused).await {
+
+        // Try each interpretation of the credentials. A rejection is slow, so each one extends the
+        // deadline.
+        for (rejections, login) in (0..).zip(access.logins()) {
+            match self.call(&login, Expect::Store, until + LOGIN_WAIT * rejections).await {
                 Ok(Answer::Stored) => {
                     access.note_accepted(&login);
                     return Ok(());
@@ -237,7 +247,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// cannot send its replies stops reading requests.
     pub async fn send(&mut self, request: &[u8], until: Instant) -> Result<(), NoReply> {
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
-        let taking_in = async {
+        let buffer_replies = async {
             loop {
                 self.input.reserve(READ_BYTES);
                 if !matches!(reader.read_buf(&mut self.input).await, Ok(1..)) {
@@ -254,7 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     // The TLS layer buffers whatever the socket did not accept immediately.
                     writer.flush().await
                 } => sent,
-                never = taking_in => never,
+                never = buffer_replies => never,
             }
         });
         let cause = match sent.await {
@@ -286,12 +296,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
+    /// Reads one complete reply. Fails if it is not one of the replies that `expect` allows. An
+    /// error reply from the server is valid for every request.
     async fn read_answer(&mut self, expect: Expect) -> Result<Answer, String> {
         let mut values = Vec::new();
         let mut stats = Vec::new();
         let mut page = ListedPage::default();
         loop {
             let text = self.read_line().await?;
+
+            // A page of keys has its own line format. Any other line, such as an error, falls
+            // through to the general parser.
             if let Expect::Page { at_most } = expect
                 && let Some(is_last) = page.read(&text)
             {

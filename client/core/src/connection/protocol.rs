@@ -15,7 +15,8 @@ use crate::error::Error;
 /// `STAT` lines and error messages.
 pub const MAX_REPLY_LINE_BYTES: usize = 4096;
 
-/// The maximum size of a write's ids in its request line, including the text that introduces them.
+/// The maximum size of the token that carries a write's session ids in its request line, including
+/// the text that introduces it. Servers use these ids to recognize retries.
 pub(crate) const TOKEN_BYTES: usize = 64;
 
 /// The prefix of the error message used for an `ERROR` reply.

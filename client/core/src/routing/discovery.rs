@@ -1,5 +1,6 @@
 //! Server discovery, shared by all connections of a client.
 //!
+//! A lookup sends `get-servers` to the load balancers and known servers until one of them replies.
 //! Only one lookup runs at a time, and all connections use its result. This module does the I/O,
 //! and `known_servers.rs` makes the decisions.
 
@@ -42,21 +43,25 @@ impl Discovery {
     /// lookup unless another connection has just done so. `wait` is the timeout for each node that
     /// is asked.
     pub(crate) async fn servers(&self, attempts: &mut Attempts, wait: Duration) -> Vec<SocketAddr> {
-        let seen = {
+        let lookups_before = {
             let known = self.known();
             if known.is_fixed() {
                 return known.targets(Instant::now());
             }
             known.lookups()
         };
-        let Ok(_turn) = timeout_at(attempts.deadline(), self.asking.lock()).await else {
+
+        // Wait for any lookup in flight. Its result may make another one unnecessary.
+        let Ok(_lookup_guard) = timeout_at(attempts.deadline(), self.asking.lock()).await else {
             attempts.note("the lookup of the servers got no answer in time".into());
             return Vec::new();
         };
-        if !self.known().stands(seen, Instant::now()) {
+        if !self.known().stands(lookups_before, Instant::now()) {
             self.ask(wait, Some(attempts.deadline())).await;
         }
         let known = self.known();
+
+        // Copy the lookup's results into the request's history, for use in its error message.
         attempts.heard(known.said(), known.only_refused());
         let servers = known.targets(Instant::now());
         if let (true, Some(last)) = (servers.is_empty(), known.said().last()) {
@@ -70,11 +75,11 @@ impl Discovery {
         if !self.known().is_due(server, Instant::now()) {
             return;
         }
-        let Ok(turn) = self.asking.clone().try_lock_owned() else { return };
+        let Ok(lookup_guard) = self.asking.clone().try_lock_owned() else { return };
         let discovery = self.clone();
         tokio::spawn(async move {
             discovery.ask(wait, None).await;
-            drop(turn);
+            drop(lookup_guard);
         });
     }
 
@@ -107,7 +112,7 @@ impl Discovery {
         kind: NodeKind,
         until: Instant,
     ) -> Result<Vec<SocketAddr>, ()> {
-        let says = |said: String| self.known().says(address, kind, said);
+        let record = |message: String| self.known().says(address, kind, message);
         self.known().asks(address, kind);
         let wait = until.saturating_duration_since(Instant::now());
         let found = match Connection::open(address, wait, &self.access).await {
@@ -129,16 +134,16 @@ impl Discovery {
         }
         match found {
             Ok(servers) if servers.is_empty() => {
-                says(NO_LEADER.into());
+                record(NO_LEADER.into());
                 if kind == NodeKind::Server { Ok(servers) } else { Err(()) }
             }
             Ok(servers) => {
                 let names: Vec<_> = servers.iter().map(SocketAddr::to_string).collect();
-                says(format!("named {}", names.join(", ")));
+                record(format!("named {}", names.join(", ")));
                 Ok(servers)
             }
             Err(why) => {
-                says(why);
+                record(why);
                 Err(())
             }
         }

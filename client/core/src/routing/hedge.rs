@@ -41,26 +41,29 @@ pub async fn first_good_after<T, E, F>(
 where
     F: Future<Output = Result<T, E>>,
 {
-    let mut asked: Vec<(usize, Pin<Box<F>>)> = Vec::new();
+    let mut in_flight: Vec<(usize, Pin<Box<F>>)> = Vec::new();
     let mut failed: Vec<(usize, E)> = Vec::new();
     let mut next = 0;
     let mut start_at = Instant::now();
     loop {
-        if next < addresses.len() && (asked.is_empty() || Instant::now() >= start_at) {
-            asked.push((next, Box::pin(ask(addresses[next]))));
+        // Start the next attempt if none is in flight or the previous one has had its head start.
+        if next < addresses.len() && (in_flight.is_empty() || Instant::now() >= start_at) {
+            in_flight.push((next, Box::pin(ask(addresses[next]))));
             next += 1;
             start_at = Instant::now() + head_start;
         }
-        if asked.is_empty() {
+
+        // Every address has been tried and has failed.
+        if in_flight.is_empty() {
             failed.sort_by_key(|(index, _)| *index);
-            return Err(failed.into_iter().map(|(index, why)| (addresses[index], why)).collect());
+            return Err(failed.into_iter().map(|(index, error)| (addresses[index], error)).collect());
         }
         tokio::select! {
             biased;
-            (index, answer) = any(&mut asked) => match answer {
-                Ok(answer) => return Ok((addresses[index], answer)),
-                Err(why) => {
-                    failed.push((index, why));
+            (index, result) = any(&mut in_flight) => match result {
+                Ok(result) => return Ok((addresses[index], result)),
+                Err(error) => {
+                    failed.push((index, error));
                     start_at = Instant::now();
                 }
             },
@@ -69,13 +72,13 @@ where
     }
 }
 
-/// Waits for any future in `asked` to complete, and removes it.
-async fn any<F: Future>(asked: &mut Vec<(usize, Pin<Box<F>>)>) -> (usize, F::Output) {
+/// Waits for any future in `in_flight` to complete, and removes it.
+async fn any<F: Future>(in_flight: &mut Vec<(usize, Pin<Box<F>>)>) -> (usize, F::Output) {
     poll_fn(|context| {
-        for at in 0..asked.len() {
-            if let Poll::Ready(answer) = asked[at].1.as_mut().poll(context) {
-                let (index, _) = asked.remove(at);
-                return Poll::Ready((index, answer));
+        for at in 0..in_flight.len() {
+            if let Poll::Ready(output) = in_flight[at].1.as_mut().poll(context) {
+                let (index, _) = in_flight.remove(at);
+                return Poll::Ready((index, output));
             }
         }
         Poll::Pending

@@ -4,6 +4,8 @@
 //! A client that already knows some servers therefore no longer needs a load balancer: any live
 //! server either names the leader or accepts the request and waits for the next leader itself.
 //!
+//! A lookup is one round of `get-servers` requests, which ends with the first usable reply.
+//!
 //! This module does no I/O and gets the current time from its callers. `discovery.rs` sends the
 //! requests.
 
@@ -52,6 +54,7 @@ pub(crate) struct KnownServers {
     failed: Vec<(SocketAddr, Instant)>,
     /// The number of completed lookups.
     lookups: u64,
+    /// The time at which the last lookup completed.
     ended: Option<Instant>,
     /// The result for each address in the last lookup.
     said: Vec<Tried>,
@@ -181,6 +184,7 @@ impl KnownServers {
         servers: Vec<SocketAddr>,
         now: Instant,
     ) {
+        // The addresses before the winner were asked earlier, but gave no usable reply in time.
         let winner = asked.iter().position(|(address, _)| *address == by).unwrap_or(0);
         self.record_failures(&asked[..winner], now);
         self.by_lb = asked.get(winner).is_some_and(|(_, kind)| *kind == NodeKind::LoadBalancer);

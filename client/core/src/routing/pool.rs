@@ -20,9 +20,10 @@ pub(crate) struct Pool {
     options: Options,
     /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<Router>>,
+    /// One permit for each connection that may be in use at the same time.
     places: Semaphore,
     /// Permits for callers that hold a connection while waiting for an event. There are half as
-    /// many as in `places`.
+    /// many as in `permits`.
     places_to_wait: Arc<Semaphore>,
 }
 
@@ -74,14 +75,14 @@ impl Pool {
     pub(crate) async fn take(&self) -> Result<Taken<'_>, Error> {
         let began = Instant::now();
         let busy = || Error::Busy { connections: self.options.connections };
-        let place = timeout(self.options.deadline / 2, self.places.acquire()).await;
-        let place = place.map_err(|_| busy())?.map_err(|_| busy())?;
+        let permit = timeout(self.options.deadline / 2, self.places.acquire()).await;
+        let permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
         let idle = locked(&self.idle).pop();
         let mut router = idle.unwrap_or_else(|| {
             Router::with_discovery(self.discovery.clone(), self.options.clone())
         });
         router.waited = began.elapsed();
-        Ok(Taken { router: Some(router), pool: self, _place: place })
+        Ok(Taken { router: Some(router), pool: self, _place: permit })
     }
 }
 
@@ -89,13 +90,13 @@ impl Deref for Taken<'_> {
     type Target = Router;
 
     fn deref(&self) -> &Router {
-        self.router.as_ref().expect("there until it is dropped")
+        self.router.as_ref().expect("the router is only taken out on drop")
     }
 }
 
 impl DerefMut for Taken<'_> {
     fn deref_mut(&mut self) -> &mut Router {
-        self.router.as_mut().expect("there until it is dropped")
+        self.router.as_mut().expect("the router is only taken out on drop")
     }
 }
 

@@ -1,4 +1,8 @@
 //! Tracks the attempts of a request and the backoff between them.
+//!
+//! The router (`router.rs`) creates one [`Attempts`] for each request or pipeline of requests. It
+//! holds the deadline, and the latest result for each address so that the final error can list
+//! them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,8 +32,11 @@ const REFUSED_FOR: Duration = Duration::from_secs(1);
 pub(crate) struct Attempts {
     started: Instant,
     deadline: Instant,
+    /// The latest result for each address, in order of first attempt.
     tried: Vec<Tried>,
+    /// The reason why the last attempt failed.
     cause: Option<String>,
+    /// Whether the client has never reached the cluster and every connect so far was refused.
     only_refused: bool,
     /// Whether a server replied but did not execute the request.
     was_answered: bool,
@@ -41,6 +48,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
+    /// Starts the clock for a request that may take up to `deadline`. `reached_before` says whether
+    /// any node has ever replied to this client.
     pub(crate) fn new(deadline: Duration, reached_before: bool) -> Self {
         let started = Instant::now();
         Attempts {
@@ -100,12 +109,14 @@ impl Attempts {
         }
     }
 
+    /// Records a failure to connect to `server`.
     pub(crate) fn note_connect(&mut self, server: SocketAddr, error: &io::Error) {
         self.only_refused &= error.kind() == io::ErrorKind::ConnectionRefused;
         self.says(server, &error.to_string());
         self.cause = Some(format!("{server}: {error}"));
     }
 
+    /// Records that the request got a connection, so refused connects no longer end it early.
     pub(crate) fn reached(&mut self) {
         self.only_refused = false;
     }

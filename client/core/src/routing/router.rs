@@ -75,9 +75,9 @@ impl Default for Options {
 struct Held {
     server: SocketAddr,
     connection: Connection,
-    /// The number of completed lookups when the connection was opened. `first` records whether the
-    /// server was the first choice at that time.
+    /// The number of completed lookups when the connection was opened.
     lookups: u64,
+    /// Whether the server was the first choice when the connection was opened.
     first: bool,
     /// Whether the server is known to support the `txn` command.
     has_transactions: bool,
@@ -111,6 +111,7 @@ impl Router {
         self.held.as_ref().map(|held| held.server)
     }
 
+    /// Starts tracking a request, deducting the time spent waiting for the pool from its deadline.
     fn attempts(&mut self) -> Attempts {
         let left = self.options.deadline.saturating_sub(std::mem::take(&mut self.waited));
         Attempts::new(left, self.discovery.known().was_reached())
@@ -186,13 +187,15 @@ impl Router {
 
     /// Makes one attempt at all requests that have no result yet.
     async fn send_all(&mut self, calls: &mut [Call], attempts: &mut Attempts) {
-        let mut left: Vec<_> = calls.iter_mut().filter(|call| !call.is_settled()).collect();
-        let mut answers = Vec::with_capacity(left.len());
-        let ended = self.attempt(&mut left, &mut answers, attempts).await;
-        let answers = answers.into_iter().map(Ok).chain(ended.err().map(Err).into_iter().cycle());
-        for (call, answer) in left.into_iter().zip(answers) {
+        let mut pending: Vec<_> = calls.iter_mut().filter(|call| !call.is_settled()).collect();
+        let mut replies = Vec::with_capacity(pending.len());
+        let outcome = self.attempt(&mut pending, &mut replies, attempts).await;
+
+        // If the attempt failed partway, every request without a reply gets that failure.
+        let replies = replies.into_iter().map(Ok).chain(outcome.err().map(Err).into_iter().cycle());
+        for (call, reply) in pending.into_iter().zip(replies) {
             if !call.is_settled() {
-                self.handle_result(call, answer, attempts);
+                self.handle_result(call, reply, attempts);
             }
         }
     }
@@ -205,6 +208,7 @@ impl Router {
         attempts: &mut Attempts,
     ) {
         let (ended, cause) = match answer {
+            // Some refusals allow a retry. Any other server error is the request's final result.
             Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
                 Some(ended) => {
                     let cause = attempts.answered(&text);
@@ -221,6 +225,8 @@ impl Router {
             Err(NoReply { sent: true, cause }) => (Ended::Unanswered, cause),
             Err(NoReply { sent: false, cause }) => (Ended::NotExecuted, cause),
         };
+
+        // The session decides whether a retry is safe. If so, the request stays pending.
         match self.session.ended(call, ended) {
             Next::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
             Next::Retry | Next::Park => attempts.note(cause),
@@ -263,6 +269,7 @@ impl Router {
                 attempts.answered(&text)
             }
             Ok(_) => {
+                // The server does not support sessions or has too many, so write without ids.
                 self.session.without(held.server);
                 return Ok(());
             }
@@ -325,12 +332,16 @@ impl Router {
     ) -> Result<(), NoReply> {
         let mut held = self.take_connection(attempts).await?;
         self.check_transactions(&mut held, calls, attempts).await?;
+
+        // Give each write its ids, opening a session first if there is none.
         for call in calls.iter_mut().filter(|call| call.takes_ids()) {
             if !self.session.assign_ids(call) {
                 self.open_session(&mut held, attempts).await?;
                 self.session.assign_ids(call);
             }
         }
+
+        // Send all requests in one write.
         let mut until = self.until(attempts);
         let sent = match &*calls {
             [call] => held.connection.send(call.bytes(), until).await,
@@ -342,7 +353,9 @@ impl Router {
             }
         };
         sent.map_err(|failure| self.failed(held.server, &failure, attempts))?;
-        let mut in_step = true;
+
+        // Read the replies in order. An early return drops the connection.
+        let mut is_reusable = true;
         for call in calls {
             let answer = held.connection.receive(call.expect(), until + call.wait()).await;
             attempts.timeouts +=
@@ -350,14 +363,16 @@ impl Router {
             let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
             // After replying `CLIENT_ERROR` or `ERROR` to a storage command, the server may parse
             // the data block as commands, so the connection cannot be reused.
-            in_step &= !matches!(answer, Answer::ClientError(_));
+            is_reusable &= !matches!(answer, Answer::ClientError(_));
+
+            // If each request has its own deadline, restart the clock for the next one.
             if !matches!(answer, Answer::ServerError(_)) && attempts.one_is_done() {
                 until = self.until(attempts);
             }
             answers.push(answer);
         }
         self.discovery.known().worked(held.server);
-        if in_step {
+        if is_reusable {
             self.held = Some(held);
         }
         Ok(())
@@ -375,16 +390,20 @@ impl Router {
     /// Takes the current connection, or connects to the first server that accepts.
     async fn take_connection(&mut self, attempts: &mut Attempts) -> Result<Held, NoReply> {
         let wait = self.options.connect_timeout;
+
+        // Keep the current connection unless it is broken or there is now a better server.
         if let Some(mut held) = self.held.take() {
             self.discovery.recheck(held.server, wait);
             let now = Instant::now();
-            let leave =
+            let should_switch =
                 self.discovery.known().is_better(held.server, held.first, held.lookups, now);
-            if !leave && held.connection.is_usable().await {
+            if !should_switch && held.connection.is_usable().await {
                 attempts.reached();
                 return Ok(held);
             }
         }
+
+        // There is no connection worth keeping, so open a new one.
         let servers = self.discovery.servers(attempts, wait).await;
         let access = &self.options.access;
         let open = |server| Connection::open(server, attempts.cap(wait), access);
@@ -392,6 +411,8 @@ impl Router {
             Ok((server, connection)) => {
                 attempts.reached();
                 let mut known = self.discovery.known();
+
+                // The servers ahead of the winner failed or were too slow.
                 for other in servers.iter().take_while(|other| **other != server) {
                     known.failed(*other, Instant::now());
                 }
@@ -399,8 +420,8 @@ impl Router {
                 let first = known.is_first(server);
                 Ok(Held { server, connection, lookups, first, has_transactions: false })
             }
-            Err(all) => {
-                for (server, error) in &all {
+            Err(failures) => {
+                for (server, error) in &failures {
                     self.discovery.known().failed(*server, Instant::now());
                     attempts.note_connect(*server, error);
                 }
@@ -409,6 +430,7 @@ impl Router {
         }
     }
 
+    /// Drops the current connection, if any, and records that its server failed.
     fn lose_server(&mut self, attempts: &mut Attempts, why: &str) {
         if let Some(held) = self.held.take() {
             self.discovery.known().failed(held.server, Instant::now());
@@ -416,6 +438,7 @@ impl Router {
         }
     }
 
+    /// Builds the error for a request that got no result, with the most relevant advice.
     fn unreachable(&self, attempts: &Attempts) -> Error {
         let known = self.discovery.known();
         let advice = match known.is_fixed() {

@@ -91,6 +91,7 @@ pub struct Call {
     /// The offset in `bytes` of the end of the command's arguments. The token that carries the
     /// write's ids is inserted here, starting with a space.
     token_at: usize,
+    /// The length of the token that is currently in `bytes`, or 0 if there is none.
     token_bytes: usize,
     is_write: bool,
     /// Whether the command can carry a token with write ids.
@@ -167,6 +168,7 @@ impl Call {
         self.attempt.is_exposed()
     }
 
+    /// Replaces the token in the request line with one for `ids`, or removes it if `ids` is `None`.
     fn put_token(&mut self, ids: Option<WriteIds>) {
         let mut token = Vec::with_capacity(TOKEN_BYTES);
         if let Some(ids) = &ids {

@@ -1,10 +1,10 @@
 //! The `client lock` command, which runs another command while holding a lock.
 //!
 //! ```text
-//! client lock        takes, renews and releases the lock; passes signals on
-//!  └ supervisor      ends all processes below it before the lock can pass on
+//! client lock        takes, renews and releases the lock; forwards signals
+//!  └ supervisor      terminates its descendants before another client can get the lock
 //!     └ command
-//!        └ ...       whatever the command starts, also in other sessions
+//!        └ ...       the command's descendants, even those in other sessions
 //! ```
 //!
 //! The client cannot be relied on to terminate the command, because it may itself be killed or
@@ -51,6 +51,7 @@ const TOKEN: &str = "STORE_LOCK_TOKEN";
 /// How much longer to wait for the lock's release after a signal arrives.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 
+/// Acquires the lock, runs the command while holding it, and returns the exit code.
 pub(super) async fn run(
     args: &LockArgs,
     database: &Database,
@@ -63,9 +64,11 @@ pub(super) async fn run(
     let host = nix::unistd::gethostname().unwrap_or_default();
     let holder = format!("{} (pid {})", host.to_string_lossy(), std::process::id());
     let options = LockOptions { ttl: args.ttl, wait: args.wait, holder };
-    let mut ended_by = None;
+
+    // Wait for the lock until a signal arrives. Tell the user if that takes a while.
+    let mut stop_signal = None;
     let lock = {
-        let stop = async { ended_by = Some(listener.next().await) };
+        let stop = async { stop_signal = Some(listener.next().await) };
         let mut waiting = pin!(Lock::acquire_until(cluster, &args.name, options, stop));
         tokio::select! {
             lock = &mut waiting => lock,
@@ -75,7 +78,7 @@ pub(super) async fn run(
             }
         }
     };
-    let (code, is_interrupted) = match (lock, ended_by) {
+    let (code, is_interrupted) = match (lock, stop_signal) {
         (Ok(lock), _) => {
             let mut holder = Holder { args, console, listener: &listener, is_interrupted: false };
             (holder.hold(lock, &tree).await, holder.is_interrupted)
@@ -118,11 +121,11 @@ struct Supervisor {
 
 impl Supervisor {
     fn start(args: &LockArgs, token: u64) -> io::Result<Self> {
-        let (its_orders, orders) = io::pipe()?;
-        let (reports, its_reports) = io::pipe()?;
+        let (child_orders, orders) = io::pipe()?;
+        let (reports, child_reports) = io::pipe()?;
         let reports = BufReader::new(Receiver::from_owned_fd(reports.into())?).lines();
         // Unlike the original descriptors, these duplicates stay open across `exec`.
-        let inherited = [dup(its_orders)?, dup(its_reports)?];
+        let inherited = [dup(child_orders)?, dup(child_reports)?];
         let mut command = this_program("supervise-locked");
         command.args(inherited.each_ref().map(|pipe| pipe.as_raw_fd().to_string()));
         command.arg(grace(args).as_millis().to_string());
@@ -173,8 +176,10 @@ impl Holder<'_, '_> {
             }
         };
         let status = self.follow(&mut lock, &mut supervisor).await;
+
+        // The pipe to the supervisor has been closed if, and only if, the lock was lost.
         let is_lost = supervisor.orders.is_none();
-        let is_clear = match status {
+        let all_exited = match status {
             Some(_) => supervisor.process.wait().await.is_ok(),
             None => self.kill_all(tree).await,
         };
@@ -185,7 +190,9 @@ impl Holder<'_, '_> {
             say(self.console, "Error: the command was killed, because its supervisor has ended");
             by_signal(Signal::SIGKILL as i32)
         });
-        if is_clear { self.release(lock, code).await } else { code }
+
+        // If a process may still be running, let the lock expire instead of releasing it.
+        if all_exited { self.release(lock, code).await } else { code }
     }
 
     /// Forwards renewals and signals to the supervisor until all processes have exited, and returns
@@ -226,6 +233,8 @@ impl Holder<'_, '_> {
                 },
                 () = sleep_until(held_until), if !is_held => return None,
             }
+
+            // Closing the pipe makes the supervisor terminate the processes.
             if is_lost && supervisor.orders.take().is_some() {
                 say(self.console, &format!("Error: the lock `{name}` is lost"));
             }
@@ -251,13 +260,13 @@ impl Holder<'_, '_> {
 
     /// Releases the lock and returns `code`, unless the lock turns out to have been lost.
     async fn release(&mut self, lock: Lock, code: u8) -> u8 {
-        let impatient = async {
+        let interrupted = async {
             self.is_interrupted |= self.listener.next().await.is_ctrl_c();
             sleep(RELEASE_WITHIN).await;
         };
         let released = tokio::select! {
             biased;
-            () = impatient => Err("the attempt was interrupted by a signal".to_owned()),
+            () = interrupted => Err("the attempt was interrupted by a signal".to_owned()),
             released = lock.release() => released.map_err(|error| error.to_string()),
         };
         match released {

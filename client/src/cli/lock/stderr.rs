@@ -17,8 +17,8 @@ const SAY_WITHIN_MS: u8 = 50;
 /// Prints a message unless doing so would block, which would prevent the lock from being renewed.
 pub(super) fn say(console: &mut Console<'_>, text: &str) {
     let stderr = io::stderr();
-    let mut asked = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
-    if !console.is_process || poll(&mut asked, SAY_WITHIN_MS) == Ok(1) {
+    let mut poll_fds = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
+    if !console.is_process || poll(&mut poll_fds, SAY_WITHIN_MS) == Ok(1) {
         let _ = console.stderr.write_all(format!("{text}\n").as_bytes());
     }
 }

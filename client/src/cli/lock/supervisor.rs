@@ -16,6 +16,9 @@
 //! reaches it. At a terminal, the command stays in the client's group so that it can read the
 //! keyboard and the shell controls it as part of the job. Without a terminal, the command gets its
 //! own group, as with `timeout`.
+//!
+//! "The client" is the `client lock` process (`mod.rs`), which renews the lock. The "deadline" is
+//! the time until which the lock is guaranteed to be held.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -65,12 +68,15 @@ struct Supervisor {
     signals: Signals,
     /// The pipe from the client, or `None` once the client has closed it.
     orders: Option<File>,
+    /// Bytes from the client's pipe that do not form a complete line yet.
     unread: Vec<u8>,
     reports: File,
     command: Child,
     /// The process group that the command started in.
     group: Pid,
+    /// The time between SIGTERM and SIGKILL.
     grace: Duration,
+    /// The latest deadline from the client, or `None` until the first one arrives.
     held_until: Option<Duration>,
     /// Whether the command has been allowed to start.
     is_started: bool,
@@ -128,6 +134,9 @@ impl Supervisor {
         let mut is_overdue = false;
         loop {
             self.listen()?;
+
+            // Begin termination if the lock was not renewed one grace period before the deadline,
+            // or if the client has closed its pipe.
             let renew_by = self.held_until.map(|until| until.saturating_sub(self.grace));
             if !is_overdue && renew_by.is_some_and(|by| now() >= by) {
                 is_overdue = true;
@@ -136,16 +145,21 @@ impl Supervisor {
             if (is_overdue || self.orders.is_none()) && self.kill_at.is_none() {
                 self.end_all();
             }
+
+            // Let the command start once the first deadline is known.
             if !self.is_started && self.held_until.is_some() && self.kill_at.is_none() {
                 // The command starts once it sees that the supervisor has its own session.
                 setsid()?;
                 self.is_started = true;
             }
-            let had_ended = self.status.is_some();
-            let is_empty = self.reap()?;
+
+            // Finish if no process is left. If the command has just exited, decide whether to
+            // terminate its descendants, abandon them or wait for them.
+            let had_exited = self.status.is_some();
+            let no_children = self.reap()?;
             match self.status {
-                Some(status) if is_empty => return Ok(status),
-                Some(status) if !had_ended => {
+                Some(status) if no_children => return Ok(status),
+                Some(status) if !had_exited => {
                     if self.kill_at.is_some() || self.is_asked_to_end || status.signal().is_some() {
                         self.end_all();
                     } else if leave_running {
@@ -156,9 +170,13 @@ impl Supervisor {
                 }
                 _ => {}
             }
+
+            // Tell the client which descendants are keeping the lock held.
             if self.report_at.take_if(|at| now() >= *at).is_some() && self.kill_at.is_none() {
                 self.report(&Report::Outlived(tree::names(&self.tree.living())));
             }
+
+            // Once SIGKILL is due, keep sending it until all processes are gone.
             let mut kill_at = self.kill_at;
             if kill_at.is_some_and(|at| now() >= at) {
                 self.tree.kill();
@@ -215,6 +233,8 @@ impl Supervisor {
                 self.end_all();
             }
         } else if is_typed {
+            // The terminal has signaled the whole group, so forward the signal only if the command
+            // has left that group.
             if getpgid(Some(command)) != Ok(self.group) {
                 let _ = kill(command, signal);
             }
@@ -249,6 +269,7 @@ impl Supervisor {
 
     /// Sends SIGTERM to every process that has not had it yet, and schedules SIGKILL.
     fn end_all(&mut self) {
+        // If the command has not started, the deadline is 0, so SIGKILL is due immediately.
         let deadline = self.held_until.filter(|_| self.is_started).unwrap_or_default();
         let kill_at = *self.kill_at.get_or_insert(deadline.min(now() + self.grace));
         if now() >= kill_at {
@@ -277,6 +298,9 @@ impl Supervisor {
                 Err(Errno::EINVAL) => None,
                 Err(error) => return Err(error.into()),
             };
+
+            // The child has not been reaped yet. If it is the command, reap it through its handle
+            // to get its status. Otherwise it is an adopted orphan.
             if self.status.is_none() {
                 self.status = self.command.try_wait()?;
                 if self.status.is_some() {
@@ -289,10 +313,10 @@ impl Supervisor {
 
     /// Sleeps until `time`, or until a signal or a message from the client arrives.
     fn sleep_until(&self, time: Option<Duration>) {
-        let left = time.map_or(MAX_SLEEP, |time| time.saturating_sub(now()).min(MAX_SLEEP));
+        let timeout = time.map_or(MAX_SLEEP, |time| time.saturating_sub(now()).min(MAX_SLEEP));
         let files = [Some(self.signals.as_fd()), self.orders.as_ref().map(AsFd::as_fd)];
-        let asked = files.into_iter().flatten().map(|file| PollFd::new(file, PollFlags::POLLIN));
-        let _ = poll(&mut asked.collect::<Vec<_>>(), left.as_micros().div_ceil(1000) as u16);
+        let poll_fds = files.into_iter().flatten().map(|file| PollFd::new(file, PollFlags::POLLIN));
+        let _ = poll(&mut poll_fds.collect::<Vec<_>>(), timeout.as_micros().div_ceil(1000) as u16);
     }
 
     /// Sends a report. Errors are ignored, because the client may be dead.
@@ -344,7 +368,7 @@ pub(super) enum Report {
 }
 
 pub(super) fn message_line(message: &impl Serialize) -> Vec<u8> {
-    let mut line = serde_json::to_vec(message).expect("a message has only numbers and text");
+    let mut line = serde_json::to_vec(message).expect("a message always serializes to JSON");
     line.push(b'\n');
     line
 }
@@ -352,7 +376,7 @@ pub(super) fn message_line(message: &impl Serialize) -> Vec<u8> {
 /// Returns the time on a clock that all processes share and that keeps running while the machine is
 /// suspended.
 pub(super) fn now() -> Duration {
-    ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock").into()
+    ClockId::CLOCK_BOOTTIME.now().expect("Linux supports CLOCK_BOOTTIME").into()
 }
 
 // To start the command, a copy of this program sets up the process and then replaces itself with
@@ -374,6 +398,8 @@ pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) ->
     // Die with the parent, in case the client and the supervisor are killed together.
     set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)?;
     let supervisor = getppid();
+
+    // The supervisor may have died before the death signal was set.
     if parent_id() != args.starter {
         return Ok(NOT_RUN);
     }

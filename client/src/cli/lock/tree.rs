@@ -99,15 +99,17 @@ impl Tree {
     /// Finds this process's descendants in `/proc`, with each parent before its children.
     fn search(&self) -> Vec<Process> {
         let mut children = BTreeMap::<Pid, Vec<Process>>::new();
-        let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
-        for folder in folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit()) {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        for entry in entries.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit()) {
             // An error means that the process has just exited.
-            let stat = fs::read(folder.path().join("stat")).unwrap_or_default();
+            let stat = fs::read(entry.path().join("stat")).unwrap_or_default();
             let process = Process::parse(&String::from_utf8_lossy(&stat));
             if let Some(process) = process.filter(|it| !self.strangers.contains(&it.pid)) {
                 children.entry(process.parent).or_default().push(process);
             }
         }
+
+        // Walk the tree breadth first, using `found` as the queue.
         let mut found = children.remove(&getpid()).unwrap_or_default();
         let mut next = 0;
         while let Some(parent) = found.get(next).map(|process| process.pid) {

@@ -110,6 +110,8 @@ pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
     let is_any = |word: &[u8], names: &str| {
         names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
     };
+
+    // Skip `set KEY VALUE`, then strip options from the end until none is left.
     let mut rest = words.get(3..).unwrap_or_default();
     loop {
         rest = match rest {
@@ -135,21 +137,25 @@ fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
     let mut options = Vec::new();
     let mut operands = Vec::new();
     let mut is_literal = false;
+
+    // Consume the leading options and operands, up to the start of the value.
     while !rest.is_empty() {
-        let (word, behind) = split_word(rest);
+        let (word, after) = split_word(rest);
         let is_option = is_value_option(word) || operands.is_empty() && word.starts_with(b"--");
         if is_option && !is_literal {
-            rest = behind;
+            rest = after;
             is_literal = word == b"--";
             options.extend(Some(word).filter(|_| !is_literal));
+
+            // The option's argument is the next word, unless it was attached with `=`.
             if !is_literal && !word.contains(&b'=') && !rest.is_empty() {
-                let (value, behind) = split_word(rest);
+                let (value, after) = split_word(rest);
                 options.push(value);
-                rest = behind;
+                rest = after;
             }
         } else if operands.len() < before_value {
             operands.push(word);
-            rest = behind;
+            rest = after;
         } else {
             break;
         }
@@ -185,10 +191,8 @@ fn is_value_option(word: &[u8]) -> bool {
 
 // Quoted arguments, as `redis-cli` parses and prints them.
 //
-// | written | means |
-// | --- | --- |
-// | `"a b"` | one word, with the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, `\"` and `\\` |
-// | `'a b'` | one word. Only `\'` is an escape |
+// Both `"a b"` and `'a b'` are a single argument. Double quotes support the escapes `\n`, `\r`,
+// `\t`, `\b`, `\a`, `\x41`, `\"` and `\\`. In single quotes, the only escape is `\'`.
 
 /// Splits a Redis command into arguments.
 pub(in crate::cli) fn quoted_words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {

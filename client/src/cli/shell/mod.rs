@@ -55,23 +55,25 @@ fn run_lines(
     executor: &mut Executor<'_, '_>,
     mut next_line: impl FnMut(&str) -> Result<Option<Vec<u8>>, Stop>,
 ) -> Result<u8, Stop> {
-    let mut worst = DONE;
-    let mut is_unread = false;
+    let mut max_code = DONE;
+    let mut is_stdout_closed = false;
     let mut session = Session::new();
     loop {
-        is_unread |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
+        is_stdout_closed |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
         let Some(line) = next_line(&prompt_text(&executor.database, &session))? else { break };
         let typed = line.trim_ascii();
         let line = &with_lower_case_command(typed)[..];
         match line {
             [] | [b'#', ..] => continue,
             b"quit" | b"exit" => break,
-            _ if is_unread => {
+            _ if is_stdout_closed => {
                 let why = "standard output is closed, so the rest of the input was not executed";
                 return Err(Stop::Usage(why.into()));
             }
             _ => {}
         }
+
+        // Run the line as a Redis command if it is one, and as a shell command otherwise.
         let result = if let Some(command) = session.command_in(typed, executor.console.interactive)
         {
             runtime.block_on(session.run(command, executor))
@@ -86,17 +88,17 @@ fn run_lines(
             }
         };
         let code = unless_closed(code_of_line(result, executor.console))?;
-        is_unread |= code.is_none();
-        worst = worst.max(code.unwrap_or(DONE));
+        is_stdout_closed |= code.is_none();
+        max_code = max_code.max(code.unwrap_or(DONE));
     }
     if session.is_in_multi() {
         writeln!(
             executor.console.stderr,
             "Error: no EXEC follows MULTI, so none of the queued commands were run"
         )?;
-        return Ok(worst.max(USAGE));
+        return Ok(max_code.max(USAGE));
     }
-    Ok(worst)
+    Ok(max_code)
 }
 
 fn prompt_text(database: &Database, session: &Session) -> String {

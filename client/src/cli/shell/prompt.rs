@@ -94,17 +94,17 @@ impl Completions {
             None => Vec::new(),
             Some((_, options)) => options.iter().filter(|_| word.starts_with('-')).collect(),
         };
-        let fitting = names.into_iter().filter(|name| name.starts_with(word));
-        let mut fitting: Vec<_> = fitting.map(|name| format!("{name} ")).collect();
+        let candidates = names.into_iter().filter(|name| name.starts_with(word));
+        let mut candidates: Vec<_> = candidates.map(|name| format!("{name} ")).collect();
         // Offer Redis commands only as a fallback. There are so many that they would make prefixes
         // of the shell's own commands ambiguous.
-        if fitting.is_empty() && matches!(before.trim(), "" | "redis") {
+        if candidates.is_empty() && matches!(before.trim(), "" | "redis") {
             let is_upper = word.starts_with(char::is_uppercase);
             let names = redis::names().filter(|name| name.starts_with(&word.to_ascii_lowercase()));
             let names = names.map(|name| format!("{name} "));
-            fitting.extend(names.map(|name| if is_upper { name.to_uppercase() } else { name }));
+            candidates.extend(names.map(|name| if is_upper { name.to_uppercase() } else { name }));
         }
-        (begin, fitting)
+        (begin, candidates)
     }
 }
 

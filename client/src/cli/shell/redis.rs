@@ -42,6 +42,8 @@ pub(in crate::cli) fn with_suggestion(mut error: clap::Error, own: clap::Command
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;
     };
+
+    // Let clap find the closest name, by parsing the word again with all Redis commands added.
     let others: BTreeSet<_> = names().filter(|name| own.find_subcommand(name).is_none()).collect();
     let all = own.no_binary_name(true).subcommands(others.into_iter().map(clap::Command::new));
     if let Err(again) = all.try_get_matches_from([typed.to_ascii_lowercase()])
@@ -130,6 +132,8 @@ impl Session {
             true => Err("`redis` needs a command after it"),
             false => Ok(words),
         });
+
+        // As in Redis, a line that cannot be queued makes the later `EXEC` fail.
         let words = words.map_err(|why| {
             self.queue.iter_mut().for_each(|queue| queue.transaction = None);
             Stop::Usage(why.into())
@@ -176,6 +180,8 @@ impl Session {
         Ok(DONE)
     }
 
+    /// Executes a command and returns its reply. `MULTI`, `EXEC`, `DISCARD` and `SELECT` are
+    /// emulated here, because the client has no fixed connection that could hold their state.
     async fn reply(
         &mut self,
         words: &[Vec<u8>],
@@ -207,6 +213,9 @@ impl Session {
                 });
                 Ok(Reply::Array(replies.collect()))
             }
+
+            // Inside `MULTI`, queue the command. If the transaction becomes invalid, drop it so
+            // that `EXEC` fails.
             (_, _, Some(Queue { transaction, db })) => {
                 let transaction = transaction.map(|all| all.then([Op::command(words)]));
                 let checked = transaction.as_ref().map_or(Ok(()), Transaction::check);

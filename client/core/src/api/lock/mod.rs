@@ -149,24 +149,24 @@ impl Lock {
             is_early: false,
         };
         let may_wait = wait != Some(Duration::ZERO);
-        let over = async {
+        let timed_out = async {
             match wait.filter(|_| may_wait) {
                 Some(wait) => sleep(wait).await,
                 None => std::future::pending().await,
             }
         };
-        let won = tokio::select! {
-            won = contender.win(may_wait) => won,
-            () = over => match timeout(LEAVE_WITHIN, contender.check_lock_once_more()).await {
+        let result = tokio::select! {
+            result = contender.win(may_wait) => result,
+            () = timed_out => match timeout(LEAVE_WITHIN, contender.check_lock_once_more()).await {
                 Ok(Ok(Some(lock))) => Ok(lock),
                 _ => Err(contender.locked_error()),
             },
             () = stop => Err(contender.locked_error()),
         };
-        if won.is_err() {
+        if result.is_err() {
             let _ = timeout(LEAVE_WITHIN, contender.give_up()).await;
         }
-        won
+        result
     }
 
     /// Returns the fencing token, which is larger than the token of every earlier holder.
@@ -244,15 +244,15 @@ impl Item {
             sleep_until(since + self.ttl / 3).await;
             let renewed = async {
                 loop {
-                    let asked = Instant::now();
+                    let sent_at = Instant::now();
                     match self.put(self.exptime()).await {
-                        Ok(is_held) => return is_held.then_some(asked),
+                        Ok(is_held) => return is_held.then_some(sent_at),
                         Err(_) => sleep(RENEW_RETRY_DELAY).await,
                     }
                 }
             };
             match timeout_at(since + self.ttl * 2 / 3, renewed).await {
-                Ok(Some(asked)) => since = asked,
+                Ok(Some(sent_at)) => since = sent_at,
                 Ok(None) | Err(_) => return,
             }
             held_until.send_replace(since + self.ttl);
@@ -277,13 +277,14 @@ struct Contender {
 impl Contender {
     /// Checks the lock repeatedly until this client holds it.
     async fn win(&mut self, may_wait: bool) -> Result<Lock, Error> {
-        let mut was_reached = false;
+        // An outage is an error until one check has succeeded.
+        let mut has_reached_store = false;
         loop {
             match self.check_lock(may_wait).await {
                 Ok(Some(lock)) => return Ok(lock),
-                Ok(None) => was_reached = true,
+                Ok(None) => has_reached_store = true,
                 // The outage may be temporary, so keep waiting.
-                Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. }) if was_reached => {}
+                Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. }) if has_reached_store => {}
                 Err(error) => return Err(error),
             }
             self.lookout.wait(&mut self.queue).await;
@@ -299,30 +300,40 @@ impl Contender {
     /// Checks the lock and its queue once, and takes the lock if it is this client's turn.
     async fn check_lock(&mut self, may_wait: bool) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
+
+        // Read the lock and its queue from one snapshot.
         let keys = [item.key.as_str(), self.queue.key()];
         self.lookout.seen = None;
         let found = item.cluster.gets(&keys).await?;
-        let at = |key: &str| found.iter().find(|found| found.key == key.as_bytes());
-        let held = at(&item.key);
-        let queue = at(self.queue.key());
+        let find_item = |key: &str| found.iter().find(|found| found.key == key.as_bytes());
+        let held = find_item(&item.key);
+        let queue = find_item(self.queue.key());
+
+        // The item may already belong to this client, if the reply to an earlier `add` was lost.
         if let Some(token) = item.token(held) {
             return self.hold(token).await;
         }
         if let Some(held) = held {
             self.holder = holder_of(held);
         }
+        
         // A client that will not wait any longer may take a free lock out of turn, because the
         // clients ahead of it may be dead.
         self.is_early = !self.queue.is_my_turn(held.is_none(), queue);
         if !self.is_early || (!may_wait && held.is_none()) {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             let key = item.key.as_bytes();
             let exptime = item.exptime();
-            self.added_at.get_or_insert(asked);
+
+            // Record the time before sending, because the `add` may succeed even if no reply
+            // arrives.
+            self.added_at.get_or_insert(sent_at);
             if let Outcome::Stored =
                 item.cluster.store(StoreVerb::Add, key, 0, exptime, &item.value).await?
             {
-                self.added_at = Some(asked);
+                self.added_at = Some(sent_at);
+
+                // The reply to `add` has no cas token, so read the item to get the fencing token.
                 let found = item.cluster.gets(&[&item.key]).await?;
                 if let Some(token) = item.token(found.first()) {
                     return self.hold(token).await;
@@ -332,6 +343,8 @@ impl Contender {
         if !may_wait {
             return Err(self.locked_error());
         }
+
+        // Queue up, and give the watcher the state to which it applies later events.
         self.queue.join(queue).await?;
         self.lookout.seen = Some(QueueSnapshot { held: held.cloned(), queue: queue.cloned() });
         Ok(None)
@@ -368,6 +381,7 @@ impl Contender {
         }
     }
 
+    /// Returns the error for a failed acquisition, naming the most recently seen holder.
     fn locked_error(&self) -> Error {
         let watched = self.lookout.seen.as_ref().and_then(|seen| seen.held.as_ref());
         let holder = watched.map_or_else(|| self.holder.clone(), holder_of);

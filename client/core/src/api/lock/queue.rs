@@ -44,6 +44,7 @@ pub(super) struct Queue {
     key: String,
     /// The line that represents this client in the queue's item.
     line: String,
+    /// Whether this client has tried to join the queue and has not left it since.
     is_in: bool,
     /// The number of clients ahead of this one at the last check.
     place: usize,
@@ -100,6 +101,8 @@ impl Queue {
         self.is_in = true;
         let key = self.key.as_bytes();
         let line = self.line.as_bytes();
+
+        // `append` fails if the queue's item does not exist yet, in which case `add` creates it.
         for verb in [StoreVerb::APPEND, StoreVerb::Add] {
             if self.cluster.store(verb, key, 0, TTL_S, line).await? == Outcome::Stored {
                 break;
@@ -109,9 +112,9 @@ impl Queue {
         Ok(())
     }
 
-    /// Leaves the queue. If `with_those_in_front` is set because this client has taken the lock,
+    /// Leaves the queue. If `remove_ahead` is set because this client has taken the lock,
     /// the clients ahead of it are removed as well.
-    pub(super) async fn leave(&mut self, with_those_in_front: bool) -> Result<(), Error> {
+    pub(super) async fn leave(&mut self, remove_ahead: bool) -> Result<(), Error> {
         if !self.is_in {
             return Ok(());
         }
@@ -121,14 +124,17 @@ impl Queue {
             else {
                 break;
             };
-            let mut left = lines(queue);
-            let place = left.iter().position(|line| *line == self.line);
-            left.drain(..place.filter(|_| with_those_in_front).unwrap_or(0));
-            left.retain(|line| *line != self.line);
-            let exptime = if left.is_empty() { -1 } else { TTL_S };
+            let mut remaining = lines(queue);
+            let place = remaining.iter().position(|line| *line == self.line);
+            remaining.drain(..place.filter(|_| remove_ahead).unwrap_or(0));
+            remaining.retain(|line| *line != self.line);
+
+            // An expiry of -1 deletes the empty queue. If another client has changed the queue in
+            // the meantime, the `cas` returns `Exists` and the loop starts over.
+            let exptime = if remaining.is_empty() { -1 } else { TTL_S };
             let verb = StoreVerb::Cas(token);
             let key = self.key.as_bytes();
-            let text = left.concat();
+            let text = remaining.concat();
             if self.cluster.store(verb, key, 0, exptime, text.as_bytes()).await? != Outcome::Exists
             {
                 break;
@@ -155,13 +161,14 @@ const WAIT: Duration = Duration::from_secs(1);
 /// The state of the lock and its queue at one point in time.
 #[derive(Debug)]
 pub(super) struct QueueSnapshot {
+    /// The lock's item, or `None` if the lock is free.
     pub(super) held: Option<Value>,
     pub(super) queue: Option<Value>,
 }
 
 /// Lets a client that is waiting for a lock sleep until it has something to do.
 ///
-/// The lookout watches the lock and its queue, and applies the events to its copy of both. While
+/// The watcher follows the lock and its queue, and applies the events to its copy of both. While
 /// another client holds the lock and this client is queued, it sends no other requests. In every
 /// other case, the client checks at intervals, as it does without a watch.
 ///
@@ -205,6 +212,7 @@ impl Lookout {
 
     /// Waits until the next check is due.
     pub(super) async fn wait(&mut self, queue: &mut Queue) {
+        // Start the watch on first use, provided that the pool can spare a connection for it.
         if let LookoutState::Unused = self.state
             && let Some(place) = self.cluster.place_to_wait()
         {
@@ -217,6 +225,8 @@ impl Lookout {
             let LookoutState::Watching { watch, is_live, .. } = &mut self.state else {
                 return sleep_until(check_at).await;
             };
+
+            // Skip the periodic check if only an event can change anything and the watch works.
             let may_sleep = is_settled && *is_live;
             let update = tokio::select! {
                 () = sleep_until(check_at), if !may_sleep => return,
@@ -227,6 +237,9 @@ impl Lookout {
             }
             match update {
                 Some(Ok(Update::Stalled(_))) => *is_live = false,
+
+                // The watch has just started or recovered. Check the lock now, so that no change
+                // from before this point is missed.
                 Some(Ok(_)) if !*is_live => {
                     *is_live = true;
                     return;

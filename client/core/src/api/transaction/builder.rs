@@ -26,6 +26,7 @@ pub struct Transaction {
     /// The result type of each command in the `then` branch, or `None` if the command's reply is
     /// discarded.
     then: Vec<Option<Form>>,
+    /// Like `then`, but for the `otherwise` branch.
     otherwise: Vec<Option<Form>>,
     /// The number of arguments in all commands, plus one for each condition.
     words: usize,
@@ -66,8 +67,12 @@ impl Transaction {
         operations.into_iter().fold(self, |all, operation| all.with(false, &operation))
     }
 
+    /// Appends an operation to the `then` branch if `if_met` is set, or else to the `otherwise`
+    /// branch.
     fn with(mut self, if_met: bool, operation: &Op) -> Self {
         self.flaw = self.flaw.or_else(|| operation.flaw());
+
+        // An operation may consist of several commands, but only the first one yields its result.
         let mut form = Some(operation.form);
         for words in &operation.commands {
             self.words += words.len();
@@ -88,15 +93,16 @@ impl Transaction {
         self.check_within(MAX_TRANSACTION_BYTES)
     }
 
+    /// Like [`check`](Self::check), but with `max_bytes` as the size limit.
     pub(super) fn check_within(&self, max_bytes: usize) -> Result<(), TransactionError> {
         let sizes = [
             (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
             (self.words, MAX_WORDS, "conditions and arguments"),
             (self.body.bytes(), max_bytes, "bytes"),
         ];
-        let excess = sizes.into_iter().find(|(count, most, _)| count > most);
+        let excess = sizes.into_iter().find(|(count, max, _)| count > max);
         let excess =
-            excess.map(|(_, most, what)| format!("it has more than {most} {what}; split it"));
+            excess.map(|(_, max, unit)| format!("it has more than {max} {unit}; split it"));
         self.flaw.clone().or(excess).map_or(Ok(()), |why| Err(TransactionError::Invalid(why)))
     }
 
@@ -127,6 +133,8 @@ impl Transaction {
         }
     }
 
+    /// Decodes a reply of the form `[met, [reply, ...]]`, where `met` is 1 if the `then` branch
+    /// ran. Returns `None` if the reply does not match this transaction.
     fn results(&self, reply: Reply) -> Option<Done> {
         let Reply::Array(parts) = reply else { return None };
         let [Reply::Integer(met), Reply::Array(replies)] = <[_; 2]>::try_from(parts).ok()? else {

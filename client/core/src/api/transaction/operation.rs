@@ -27,6 +27,7 @@ pub enum Expiry {
 pub struct Op {
     /// The commands that implement the operation. The reply to the first command is the result.
     pub(super) commands: Vec<Vec<Vec<u8>>>,
+    /// How to decode the reply to the first command.
     pub(super) form: Form,
 }
 
@@ -150,6 +151,7 @@ pub fn flaw_of_key(key: &[u8]) -> Option<String> {
         .then(|| format!("a key has {bytes} bytes, and the limit is {MAX_LONG_KEY_BYTES}"))
 }
 
+/// Formats a duration in milliseconds, rounded up.
 fn ms(time: Duration) -> String {
     i64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX).to_string()
 }

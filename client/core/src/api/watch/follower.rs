@@ -1,4 +1,7 @@
 //! The state machine behind a watch. Each step sends requests and turns the replies into updates.
+//! `stream.rs` runs the steps. Despite its name, [`Follower`] has nothing to do with Raft.
+//!
+//! Events are ordered by revision, and all events of a transaction share one revision.
 //!
 //! **A failed step always leaves a state from which the next step can continue**, so an outage
 //! neither skips nor repeats events.
@@ -108,6 +111,8 @@ impl Follower {
             }
             self.begun.push(event);
         }
+
+        // The last revision is complete only if the poll has reached its end.
         if let Some(last) = self.begun.last() {
             if self.place < EventId::end_of(last.id.revision()) {
                 return Ok(updates);
@@ -123,21 +128,28 @@ impl Follower {
     async fn list(&mut self, listing: &mut Listing) -> Result<Instant, WatchError> {
         loop {
             match listing.newest {
+                // Catch up to the latest page's revision, and never stop in the middle of a
+                // revision. These polls must not wait for new events.
                 Some((end, _)) if self.place < end || !self.place.is_end() => {
                     self.is_current = false;
                     let (polled, _) = self.poll().await?;
                     self.source.events(&polled).for_each(|event| apply(event, &mut listing.items));
                 }
+
+                // The items have caught up, and no page is left.
                 Some((_, asked)) if listing.after.is_none() => return Ok(asked),
                 _ => self.add_page(listing).await?,
             }
         }
     }
 
+    /// Fetches the next page and adds its items to `listing`.
     async fn add_page(&mut self, listing: &mut Listing) -> Result<(), WatchError> {
         let asked = Instant::now();
         let page = self.source.page(listing.after.clone()).await?;
         let end = EventId::end_of(page.revision);
+
+        // Events must be replayed from the oldest revision that any listed item reflects.
         self.place = if listing.newest.is_none() { end } else { self.place.min(end) };
         listing.newest = Some((end, asked));
         let last = page.items().last().filter(|_| page.has_more);
@@ -175,10 +187,11 @@ impl Follower {
     }
 }
 
-fn bookmark(polled: &EventsAnswer, asked: Instant) -> Bookmark {
+/// Builds the bookmark for the reply to a poll that was sent at `requested_at`.
+fn bookmark(polled: &EventsAnswer, requested_at: Instant) -> Bookmark {
     Bookmark {
         id: EventId(polled.through),
-        current_at: polled.is_current.then_some(asked),
+        current_at: polled.is_current.then_some(requested_at),
         at_risk_before: EventId(polled.at_risk_before),
     }
 }
@@ -223,6 +236,9 @@ impl Source {
             format: EventFormat::V5,
         };
         let polled = self.ask(poll.transaction(), wait, EventsAnswer::of).await?;
+
+        // Reject a reply unless its event ids increase strictly from `after` and do not pass the
+        // position that the reply claims to have reached.
         let mut ids = polled.events().map(|event| event.id);
         let last = ids.try_fold(after, |before, id| (id > before).then_some(id));
         match last.is_some_and(|last| last <= polled.through) {
@@ -236,10 +252,13 @@ impl Source {
         self.list(ListItems { after, ..ListItems::default() }).await
     }
 
-    /// Fetches a page of this source's first prefix, taking the other options from `like`.
-    pub(super) async fn list(&self, like: ListItems) -> Result<Page, WatchError> {
-        let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), ..like };
+    /// Fetches a page of this source's first prefix, taking the other options from `template`.
+    pub(super) async fn list(&self, template: ListItems) -> Result<Page, WatchError> {
+        let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), ..template };
         let page = self.ask(list.transaction(), LIST_DEADLINE, Page::of).await?;
+
+        // Reject a page that announces more items without advancing, as the listing would never
+        // end.
         let last = page.items().last().map(|item| item.key);
         match !page.has_more || last > list.after.as_deref() {
             true => Ok(page),

@@ -99,7 +99,7 @@ impl Mirror {
     pub async fn changed(&mut self) -> Snapshot {
         let seen = self.seen;
         let state = self.state.wait_for(|state| state.changes != seen).await;
-        let state = state.expect("the mirror has a sender");
+        let state = state.expect("the mirror keeps the sender alive");
         self.seen = state.changes;
         state.snapshot.clone()
     }
@@ -111,27 +111,30 @@ impl Mirror {
     /// # Errors
     /// Fails if the cluster cannot be queried or the copy cannot currently be brought up to date.
     pub async fn sync(&self) -> Result<Snapshot, WatchError> {
-        let asked = Instant::now();
+        let called_at = Instant::now();
         let mut states = self.state.clone();
-        let mut may_list = true;
+        let mut may_relist = true;
         loop {
-            let (place, cluster_id) = {
+            let (position, cluster_id) = {
                 let state = states.borrow_and_update();
-                if state.snapshot.current_at >= asked {
+                if state.snapshot.current_at >= called_at {
                     return Ok(state.snapshot.clone());
                 }
                 (state.snapshot.end(), state.cluster_id.clone())
             };
             // If there are no events, the background task's poll returns only after several
             // seconds, so ask the cluster directly.
-            if self.is_quiet_after(place, &cluster_id).await? {
-                self.shared.state.send_modify(|state| state.note_current(Some(asked)));
+            if self.is_quiet_after(position, &cluster_id).await? {
+                self.shared.state.send_modify(|state| state.note_current(Some(called_at)));
                 continue;
             }
-            states.changed().await.expect("the mirror has a sender");
+
+            // The copy is out of date, so wait for the background task. Tolerate one error from
+            // which the task recovers by listing the items again.
+            states.changed().await.expect("the mirror keeps the sender alive");
             let error = states.borrow().error.clone();
             match error {
-                Some(error) if may_list && needs_new_listing(&error) => may_list = false,
+                Some(error) if may_relist && needs_new_listing(&error) => may_relist = false,
                 Some(error) => return Err(error),
                 None => {}
             }
@@ -160,11 +163,13 @@ impl Mirror {
 }
 
 impl MirrorState {
+    /// Advances the time at which the copy was known to be current, if `at` is later.
     fn note_current(&mut self, at: Option<Instant>) {
         self.snapshot.current_at =
             self.snapshot.current_at.max(at.unwrap_or(self.snapshot.current_at));
     }
 
+    /// Applies one update from the watch to the copy.
     fn take(&mut self, update: Update) {
         self.error = None;
         match update {

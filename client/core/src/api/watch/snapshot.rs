@@ -65,9 +65,10 @@ pub(super) fn apply(Event { kind, key, item, expires, .. }: Event, items: &mut I
         }
         EventKind::Delete | EventKind::Expire | EventKind::Evict => drop(items.remove(&key)),
         EventKind::Flush | EventKind::DeletePrefix => {
+            // For these events, `key` is a prefix.
             let later = items.range::<[u8], _>((Included(&key[..]), Unbounded)).map(|it| it.0);
-            let gone: Vec<_> = later.take_while(|it| it.starts_with(&key)).cloned().collect();
-            for key in gone {
+            let deleted: Vec<_> = later.take_while(|it| it.starts_with(&key)).cloned().collect();
+            for key in deleted {
                 items.remove(&key);
             }
         }

@@ -1,4 +1,7 @@
 //! The `Watch` stream.
+//!
+//! The stream drives a [`Follower`], the state machine that tracks the watch's position. It does so
+//! in steps, each of which sends requests and yields a batch of updates.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -121,6 +124,8 @@ fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step 
     })
 }
 
+/// Returns the step that waits for `pause` and then fetches the next updates. A temporary outage is
+/// reported as [`Update::Stalled`] instead of ending the stream.
 fn next_step(mut follower: Follower, pause: Duration) -> Step {
     in_task(async move {
         if !pause.is_zero() {
