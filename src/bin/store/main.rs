@@ -43,8 +43,8 @@ fn main() -> ExitCode {
     if !process::reexec::has_served() {
         process::signals::let_through();
     }
-    let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
-    if matches!(sources::of_redis_server(&words), Some([only]) if only == "-v" || only == "--version")
+    let args = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
+    if matches!(sources::of_redis_server(&args), Some([only]) if only == "-v" || only == "--version")
     {
         // Print Redis's version first, because test fixtures parse the first number in the output.
         emit!(
@@ -54,14 +54,14 @@ fn main() -> ExitCode {
         emit!("store {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    let makes_nodes = sources::starts_host(&words)
-        || words.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
-    if let Err(error) = process::image_user::drop_privileges(makes_nodes) {
+    let creates_nodes = sources::starts_host(&args)
+        || args.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
+    if let Err(error) = process::image_user::drop_privileges(creates_nodes) {
         complain!("store: cannot drop root privileges: {error}; give the container a user");
         return ExitCode::FAILURE;
     }
     let variables = sources::Variables::new(std::env::vars_os());
-    let parsed = command_line::parse(aliases::reword(&words), &variables);
+    let parsed = command_line::parse(aliases::reword(&args), &variables);
     match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -71,23 +71,28 @@ fn main() -> ExitCode {
     }
 }
 
+/// Sets up the process-wide state for a parsed command, and runs the command.
 fn run(mut invocation: Invocation) -> CommandResult {
     if !host::run::is_daemon() {
         invocation.notes.iter().for_each(|note| complain!("store: {note}"));
     }
     invocation.find_host()?;
     output::suggestions::init(Cli::command, invocation.repeated_options());
+
+    // If root runs a command that leaves files, act as the user who must own them.
     if let Some((dir, intent)) = invocation.written_directory() {
         acting_user::become_owner(&dir, intent)?;
     }
     let dir = invocation.dir().unwrap_or_else(|| DEFAULT_DIR.into());
     operator::access::init(dir, client::lbs::typed_names(&invocation.lbs()));
+
+    // Let a closed pipe, as with `| head`, end a command that changes nothing.
     if invocation.command.only_looks() {
         client::output::end_with_reader();
     }
-    let elsewhere = invocation.hosts_elsewhere();
+    let other_hosts_hint = invocation.hosts_elsewhere();
     commands::dispatch(invocation.command, invocation.config).map_err(|mut failure| {
-        failure.message.extend(elsewhere.map(|hosts| format!("\nstore: {hosts}")));
+        failure.message.extend(other_hosts_hint.map(|hosts| format!("\nstore: {hosts}")));
         failure
     })
 }

@@ -1,4 +1,8 @@
 //! Writes the clients' items and functions as an RDB file, which Redis and Valkey load.
+//!
+//! The header of an RDB file depends on its contents, so the items are read twice: once to build an
+//! [`Outline`], and once to write them. `store backup`, a server that sends a backup, and the code
+//! that saves Redis's files all use this module.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -15,6 +19,7 @@ use transport::backups::link::AboutRdb;
 
 use crate::inspect::print::with_own_deadline;
 
+/// One element of an RDB file: a key with its value, or the source code of a function library.
 enum Part<'a> {
     Key(&'a Record<'a>),
     Library(&'a [u8]),
@@ -95,6 +100,8 @@ pub fn about(outline: &Outline) -> AboutRdb {
 fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
     for item in frozen.items() {
+        // An item outside the clients' databases is internal. Only its function libraries, if any,
+        // are exported.
         let Ok(db) = u8::try_from(item.db) else {
             libraries_in(&item).iter().try_for_each(|code| visit(Part::Library(code)))?;
             continue;

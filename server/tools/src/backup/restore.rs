@@ -80,6 +80,8 @@ pub fn found(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Re
         .with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
+/// Writes the checkpoint, the log and the identity of the founder, and returns the new cluster's
+/// id.
 fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     let cluster = ClusterId(rand::random());
     let id = NodeId(1);
@@ -92,11 +94,15 @@ fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<
     let keystore_file = dir.join("keystore-file");
     keystore_file::write_first(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
     keystore_file::write_members(&keystore_file, &meta.membership)?;
+
+    // Start an empty log that continues after the checkpoint.
     let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0)?;
     if index > 0 {
         log.append(Some(HardState { term, vote: None }), &[], 0)?;
         log.reset(Position { index, term })?;
     }
+
+    // Make the new cluster's revisions begin beyond those of the old one.
     if !founder.keeps_revisions {
         let entry = first_entry(&state.keystore, None, term + 1, unix_ms());
         log.append(Some(HardState { term: entry.term, vote: Some(id) }), &[entry], index)?;
@@ -138,6 +144,8 @@ pub fn replay_archive(
              between are missing; use a later backup, or a log that was kept with --keep-log",
         log_file.display()
     );
+
+    // If the log also has the backup's last entry, their terms must agree.
     let mut shared = archive.entries(begin..=begin);
     if first <= begin
         && let Some(entry) = shared.next().transpose()?
@@ -269,6 +277,9 @@ impl Survivor {
             "{} never joined a cluster: it holds nothing to recover",
             identity.name
         );
+
+        // Read the checkpoint and the log, and decide how to repair them, as a starting server
+        // would.
         let (state, mut checkpoint) = checkpoint(&dir.join("keystore-file"))?;
         let items = state.as_ref().map_or(0, |state| state.keystore.len());
         let mut state = state.map(|state| Replaying::new(state, newest_bytes));
@@ -299,6 +310,8 @@ impl Survivor {
                  another server, or create a new cluster from a backup with `store restore`",
             damage.join("; ")
         );
+
+        // Find the time of the last command, among both the applied and the remaining entries.
         let clock = recovery.restored.entries.iter().rev().find_map(|entry| match &entry.body {
             Body::Command(payload) => Command::stamp_of(&payload.0).ok(),
             _ => None,
@@ -317,8 +330,8 @@ impl Survivor {
     /// Returns the position of the last entry in the server's log.
     pub fn last(&self) -> Position {
         let Restored { snapshot, entries, .. } = &self.recovery.restored;
-        let behind = Position { index: snapshot.index, term: snapshot.term };
-        entries.last().map_or(behind, |entry| Position { index: entry.index, term: entry.term })
+        let snapshot_position = Position { index: snapshot.index, term: snapshot.term };
+        entries.last().map_or(snapshot_position, |entry| Position { index: entry.index, term: entry.term })
     }
 
     /// Returns the highest index that the server knows to be committed.
@@ -393,6 +406,7 @@ impl Survivor {
     /// # Errors
     /// Fails if the disk fails. The recovery can then be retried.
     pub fn recover(self, lost: ClusterId, cluster: ClusterId) -> anyhow::Result<()> {
+        // The new membership has this server as its only voter, under its existing id.
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
         let last = self.last();
@@ -412,6 +426,9 @@ impl Survivor {
         // which the log ended before it lost entries).
         let Restored { hard_state, floor, .. } = &recovery.restored;
         let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
+
+        // Replay the entire log in memory, to build the entry that records where the new cluster
+        // diverges from the lost one.
         let empty = ReplayedState::empty();
         if let Some(state) = &mut state {
             state.prepare(&keystore_file, &mut recovery)?;
@@ -420,6 +437,9 @@ impl Survivor {
         let writes = (keystore.stamp().version >= RIVALS).then(|| keystore.position().writes);
         let fork = Fork { from: lost, to: cluster, index: last.index, writes, peers };
         let first = first_entry(&keystore, Some(fork), term, unix_ms());
+
+        // Repair the files. A lost checkpoint is replaced by an empty one, because `open` has
+        // checked that the log alone can rebuild the data.
         let Recovery { mut restored, checkpoint_lost, repair, .. } = *recovery;
         if checkpoint_lost {
             let meta = CheckpointMeta { membership: membership.clone(), ..empty.meta };
@@ -427,6 +447,8 @@ impl Survivor {
         }
         keystore_file::write_members(&keystore_file, &membership)?;
         let mut log = opener.repair(LogOptions::default(), repair, &mut restored)?;
+
+        // Append the new cluster's first entry and its membership.
         let entry = Entry { index: first.index + 1, term, body: Body::Membership(membership) };
         log.append(Some(HardState { term, vote: Some(id) }), &[first, entry], commit)?;
         log.sync()?;
@@ -501,13 +523,13 @@ pub fn first_entry(
         // Keep only the forks of clusters that share an ancestor with the new one. A restore
         // creates an unrelated cluster id, so forks from before a restore no longer matter.
         forks.retain(|it| it.from.is_rival_of(cluster));
-        let json = serde_json::to_string(&forks).expect("they are plain data");
+        let json = serde_json::to_string(&forks).expect("forks should serialize to JSON");
         change.values.insert(FORKS.to_owned(), Some(json));
         // Raise the format to one that counts client writes. If this cluster meets the one that it
         // replaced, those counts decide which of them keeps running.
         stamp.version = stamp.version.max(RIVALS);
     }
-    let change = &serde_json::to_vec(&change).expect("a change is plain data");
+    let change = &serde_json::to_vec(&change).expect("a settings change should serialize to JSON");
     // Older releases do not know the revision offset, so they must not read this log.
     let stamp = Stamp { version: stamp.version.max(LONG_WORK), ..stamp };
     let mut payload = BytesMut::new();

@@ -1,4 +1,7 @@
 //! The server's side of a backup: sends a frozen keystore to an operator.
+//!
+//! The operator is a command such as `store backup`. It controls the flow by granting *credit*, the
+//! number of further bytes that the server may send.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -36,26 +39,27 @@ const CHUNKS_AHEAD: usize = 4;
 pub struct BackupRequest {
     link: Link,
     wanted: Wanted,
+    /// The flow control credit, with one permit per byte that may still be sent.
     room: Arc<Semaphore>,
     /// Set after the first request. Each link gets one backup, unless it was refused.
     began: Arc<AtomicBool>,
 }
 
-/// Starts handling the link of the operator `who`, calling `asked` when it requests a backup.
-/// `other` sees each frame first, and returns whether it has handled the frame.
+/// Starts handling the link of the operator `who`, calling `on_request` when it requests a backup.
+/// `frame_handler` sees each frame first, and returns whether it has handled the frame.
 pub fn listen(
     link: &Link,
     who: &str,
-    asked: impl Fn(BackupRequest) + Send + Sync + 'static,
-    other: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
+    on_request: impl Fn(BackupRequest) + Send + Sync + 'static,
+    frame_handler: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
 ) {
     let room = Arc::new(Semaphore::new(0));
     let began = Arc::new(AtomicBool::new(false));
     let receiver = OperatorReceiver {
         asked: BackupRequest { link: link.clone(), wanted: Wanted::Backup, room, began },
         who: who.to_owned(),
-        on_request: Box::new(asked),
-        other: Box::new(other),
+        on_request: Box::new(on_request),
+        other: Box::new(frame_handler),
     };
     link.start(Arc::new(receiver));
 }
@@ -70,6 +74,8 @@ struct OperatorReceiver {
 type Other = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl OperatorReceiver {
+    /// Handles a frame from the operator. Each backup message grants credit, and all but `More`
+    /// also request a backup. An error closes the link.
     fn take(&self, lane: Lane, frame: &[u8]) -> Result<(), String> {
         if lane != Lane::Control {
             return Err(format!("a frame on lane {lane:?}"));
@@ -143,6 +149,8 @@ impl BackupRequest {
     /// reads it, while the store keeps serving requests.
     pub async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
         let wanted = self.wanted;
+
+        // An RDB file needs a first pass over the items before anything can be sent.
         let (frozen, outline) = match wanted {
             Wanted::Backup => (frozen, None),
             Wanted::Rdb(_) | Wanted::Functions => match self.measure(frozen).await {
@@ -168,6 +176,9 @@ impl BackupRequest {
             }
             Ok::<_, WriteError>(())
         });
+
+        // Forward the chunks as credit arrives. The final message carries their total size and
+        // checksum.
         let mut bytes = 0u64;
         let mut crc32c = 0;
         while let Some(chunk) = chunks.recv().await {

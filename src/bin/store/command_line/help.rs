@@ -3,6 +3,7 @@
 
 use clap::{Arg, Command};
 
+/// The headings of the command list in `store --help`, each with the commands listed under it.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Start and stop", &["redis-server", "up", "start", "restart", "stop", "down"]),
     ("Inspect and configure", &["status", "doctor", "config", "user"]),
@@ -74,10 +75,11 @@ pub(crate) fn with_pages(program: Command) -> Command {
     program.help_template(template)
 }
 
+/// Builds the help page of `store redis-server` from a few of the options of `store up`.
 fn redis_server(program: &Command) -> Command {
-    let of_up = || program.find_subcommand("up").into_iter().flat_map(Command::get_arguments);
+    let up_options = || program.find_subcommand("up").into_iter().flat_map(Command::get_arguments);
     let shown = OPTIONS_OF_REDIS_SERVER.into_iter().filter_map(|(id, help)| {
-        let option: &Arg = of_up().find(|it| it.get_id() == id)?;
+        let option: &Arg = up_options().find(|it| it.get_id() == id)?;
         Some(
             option.clone().requires(clap::builder::Resettable::Reset).help(help).help_heading(None),
         )

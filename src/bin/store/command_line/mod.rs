@@ -143,12 +143,15 @@ pub(crate) struct Invocation {
 /// # Errors
 /// Fails if an environment variable, a file, or a memcached or Redis flag is invalid.
 pub(crate) fn parse(
-    words: Vec<OsString>,
+    argv: Vec<OsString>,
     variables: &Variables,
 ) -> CommandResult<Result<Invocation, clap::Error>> {
     let definition = || help::with_pages(Cli::command());
     let Parsed { starter, matches, host: config, notes } =
-        sources::parse(definition(), words, variables)?;
+        sources::parse(definition(), argv, variables)?;
+
+    // `redis-server` is parsed with the definition of `up`, so clap has produced the help of `up`.
+    // Replace it with the page for `redis-server`.
     let matches = match matches {
         Err(help) if starter == Some(Starter::RedisServer) && !help.use_stderr() => {
             definition().try_get_matches_from(["store", "redis-server", "--help"])
@@ -160,6 +163,8 @@ pub(crate) fn parse(
             (Some(Starter::RedisServer), Command::Up(args)) => Command::RedisServer(args),
             (_, command) => command,
         };
+
+        // Without `--dir`, take the data directory from the environment.
         if let Some((args, (_, dir))) = command.data_dir().zip(variables.find("dir")) {
             args.dir.get_or_insert_with(|| data_folder(dir.into()));
         }

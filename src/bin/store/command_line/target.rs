@@ -1,4 +1,7 @@
 //! Determines which data directory and cluster a command operates on.
+//!
+//! `main` calls these methods around running a command. A *host* is a `store` process that runs a
+//! machine's server and load balancer, as `store redis-server` does.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +17,7 @@ use host::output::{CommandResult, Failure, complain};
 use super::{ClusterArgs, Command, ConfigAction, DataDirArgs, Invocation, UserAction};
 
 impl Command {
+    /// Returns the options that identify the cluster, if the command talks to a running one.
     fn cluster(&mut self) -> Option<&mut ClusterArgs> {
         match self {
             Command::Status(args) => Some(&mut args.cluster),
@@ -128,11 +132,11 @@ impl Invocation {
     /// # Errors
     /// Fails if several hosts are running on this machine.
     pub(crate) fn find_host(&mut self) -> CommandResult {
-        let is_named =
+        let has_lb_option =
             self.command.cluster().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
-        let is_closed = std::fs::read_dir(DEFAULT_DIR)
+        let is_default_dir_unreadable = std::fs::read_dir(DEFAULT_DIR)
             .is_err_and(|it| it.kind() == std::io::ErrorKind::PermissionDenied);
-        if is_named || is_closed || self.dir().is_some() || has_nodes(Path::new(DEFAULT_DIR)) {
+        if has_lb_option || is_default_dir_unreadable || self.dir().is_some() || has_nodes(Path::new(DEFAULT_DIR)) {
             return Ok(());
         }
         let may_guess = self.command.may_guess();

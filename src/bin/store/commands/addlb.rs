@@ -26,9 +26,11 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         failure
     })?;
     let plan = load_balancer::plan(options, &data_dir, &node)?;
-    let mut others = load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
-    if others.is_empty() && plan.is_new {
-        others.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
+
+    // Find the cluster's existing load balancers, through which its servers will learn of this one.
+    let mut other_lbs = load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
+    if other_lbs.is_empty() && plan.is_new {
+        other_lbs.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
     }
     say!("Distributed Key Value Store.");
     say!(
@@ -36,11 +38,11 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         sockets::shown(plan.place.client),
         sockets::shown(plan.place.peer)
     );
-    let mut own = options.for_node(NodeKind::LoadBalancer, true);
+    let mut node_options = options.for_node(NodeKind::LoadBalancer, true);
     // This command introduces the load balancer to the cluster below, so the new process does not
     // need `--join`.
-    own.unset(JOIN);
-    let mut process = supervisor.start(NodeKind::LoadBalancer, &node.name, &own)?;
+    node_options.unset(JOIN);
+    let mut process = supervisor.start(NodeKind::LoadBalancer, &node.name, &node_options)?;
     say!("Starting Load Balancer with pid[{}]", process.pid());
     let LbAddresses { client, server, http } = process.wait_for_lb()?;
     say!("{} serves clients at {client} and servers at {server}.", node.name);
@@ -48,10 +50,12 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         say!("Its dashboard is at http://{http}");
     }
     Reporter::Text.warn_of_access(&plan.options, client);
-    others.retain(|other| *other != server);
-    match others.is_empty() {
+
+    // Servers register only with load balancers that they know, so introduce the new one to them.
+    other_lbs.retain(|other| *other != server);
+    match other_lbs.is_empty() {
         true => advise(&data_dir, server, &plan)?,
-        false => match orders::introduce(&data_dir, server, &others) {
+        false => match orders::introduce(&data_dir, server, &other_lbs) {
             Ok(names) if !names.is_empty() => {
                 say!("It was introduced to the cluster's servers: {names}.");
             }
@@ -70,10 +74,10 @@ pub(crate) fn run(options: &Config) -> CommandResult {
 /// Prints the next steps for the case that the load balancer at `lb` has not been introduced to any
 /// server.
 fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
-    let knows = |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
+    let knows_lb = |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
     let unaware = data_dir.servers()?.into_iter();
     let mut unaware =
-        unaware.filter(|(node, settings)| !knows(settings) && node.running().is_some()).peekable();
+        unaware.filter(|(node, settings)| !knows_lb(settings) && node.running().is_some()).peekable();
     if unaware.peek().is_some() {
         say!(
             "The running servers do not know this load balancer yet. Restart them one at a \

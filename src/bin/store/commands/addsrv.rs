@@ -25,6 +25,8 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     }
     let data_dir = DataDir::create(&options.dir())?;
     if options.get(FOREGROUND) {
+        // `--announce` means that another `store` command started this process. That command
+        // already holds the data directory's command lock.
         let lock = match () {
             () if options.get(ANNOUNCE) => CommandLock::inherit(&data_dir),
             // This process replaces one that was already serving, so it must not wait for another
@@ -39,6 +41,9 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     let name = &node.name;
     lifecycle::expect_stopped(&node)?;
     let plan = server::plan(options, &data_dir, &node)?;
+
+    // A server that has never registered with a load balancer is new. Catch common mistakes before
+    // starting it.
     if !plan.registered {
         expect_route(&plan)?;
         expect_key(&data_dir, &plan.lbs)?;
@@ -48,6 +53,8 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
     if options.has(NAME) && !args.json {
         confirm_new(name, &stopped)?;
     }
+
+    // Start the background process, and wait until it serves.
     let reporter = if args.json { Reporter::Json } else { Reporter::Text };
     let client = sockets::shown(plan.place.client);
     let peer = sockets::shown(plan.place.peer);
@@ -67,6 +74,8 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
             stopped.join(", ")
         );
     }
+
+    // Release the command lock before the long wait for the server to become a voter.
     drop(supervisor);
     reporter.warn_of_access(&plan.options, client);
     startup.follow(args.wait, true)
@@ -103,22 +112,22 @@ fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String
 /// probably meant for that host. If `--cip` or `--sip` is given, the server is taken to be a
 /// replacement, and only a warning is printed. Also warns about a second voter on this host.
 fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
-    let own = plan.place.peer.0;
+    let own_ip = plan.place.peer.0;
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let Some(status) = hosts::status_at(data_dir, &lbs) else { return Ok(()) };
-    if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own) {
-        let fact = format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
+    if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own_ip) {
+        let conflict = format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
         if [CIP, SIP].into_iter().all(|it| options.origin(it) != Some(Origin::Typed)) {
             return Err(Failure::refused(format!(
-                "{fact}, so nothing was changed: `store start {name}` starts it there. For a new \
-                 server here, choose another --name, or add --sip {own}"
+                "{conflict}, so nothing was changed: `store start {name}` starts it there. For a new \
+                 server here, choose another --name, or add --sip {own_ip}"
             )));
         }
-        complain!("store: warning: {fact}; this is a different server with the same name");
+        complain!("store: warning: {conflict}; this is a different server with the same name");
     }
     let mut live = status.servers.iter().filter(|(_, server)| server.state.is_live());
-    if let Some((other, _)) = live.find(|(_, server)| server.peer.ip() == own)
-        && status.servers.values().any(|server| server.peer.ip() != own)
+    if let Some((other, _)) = live.find(|(_, server)| server.peer.ip() == own_ip)
+        && status.servers.values().any(|server| server.peer.ip() != own_ip)
     {
         complain!(
             "store: warning: {other} is on this host, too: if the host fails, two votes are \
@@ -132,15 +141,15 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
 /// send to IPv6 addresses, and an IPv6 socket can send to IPv4 addresses only if it is bound to
 /// `::`.
 fn expect_route(plan: &Plan) -> CommandResult {
-    let own = plan.options.given(LISTEN).unwrap_or(plan.place.peer.0);
+    let own_ip = plan.options.given(LISTEN).unwrap_or(plan.place.peer.0);
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
-    let is_alike = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own.is_ipv4();
-    if own == Ipv6Addr::UNSPECIFIED || lbs.iter().any(is_alike) {
+    let is_same_family = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own_ip.is_ipv4();
+    if own_ip == Ipv6Addr::UNSPECIFIED || lbs.iter().any(is_same_family) {
         return Ok(());
     }
     let lbs: Vec<_> = lbs.iter().map(SocketAddr::to_string).collect();
     Err(Failure::usage(format!(
-        "a server at {own} cannot reach a load balancer at {}, because one is IPv4 and the other IPv6: \
+        "a server at {own_ip} cannot reach a load balancer at {}, because one is IPv4 and the other IPv6: \
          choose another address with --sip",
         lbs.join(" or ")
     )))
@@ -149,8 +158,8 @@ fn expect_route(plan: &Plan) -> CommandResult {
 /// Checks that a new server has the cluster key if its load balancers are on other hosts. Without a
 /// key, the server would generate its own and then be unable to join them.
 fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
-    let is_here = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
-    if data_dir.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_here) {
+    let is_local = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
+    if data_dir.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_local) {
         return Ok(());
     }
     let lbs: Vec<_> = lbs.iter().map(Remote::to_string).collect();

@@ -3,7 +3,7 @@
 //!
 //! | old form | current form |
 //! | --- | --- |
-//! | `--heartbeat 50`, `--dead-after 30000`, `--wait 500`, `--election-timeout 200..400` | with `ms` |
+//! | `--heartbeat 50`, `--dead-after 30000`, `--wait 500`, `--election-timeout 200..400` | the same numbers with the unit `ms` |
 //! | `addsrv --lb` | `addsrv --join` |
 //! | `run --dir` | `run --folder` |
 //! | `backup --server`, `backup --dir SERVERFOLDER` | `backup --from` |
@@ -40,8 +40,8 @@ const WITH_VALUES: [&str; 11] = [
 const LONGEST_MS: u64 = 366 * 24 * 3600 * 1000;
 
 /// Returns the command line with old forms replaced by current ones.
-pub(crate) fn reword(words: &[OsString]) -> Vec<OsString> {
-    let mut line = CommandLine::new(words, |name| WITH_VALUES.contains(&name));
+pub(crate) fn reword(args: &[OsString]) -> Vec<OsString> {
+    let mut line = CommandLine::new(args, |name| WITH_VALUES.contains(&name));
     match line.command() {
         Some("addsrv") => {
             line.rename("lb", "join");
@@ -53,8 +53,8 @@ pub(crate) fn reword(words: &[OsString]) -> Vec<OsString> {
         }
         Some("backup") => {
             let dir = line.value("dir").map(Path::new);
-            let is_named = line.value("server").is_some() || line.value("from").is_some();
-            if !is_named && dir.is_some_and(is_only_a_servers_folder) {
+            let names_server = line.value("server").is_some() || line.value("from").is_some();
+            if !names_server && dir.is_some_and(is_only_a_servers_folder) {
                 line.rename("dir", "from");
                 line.remove("name");
             } else if line.value("key").is_some() {
@@ -68,6 +68,7 @@ pub(crate) fn reword(words: &[OsString]) -> Vec<OsString> {
     line.into_words()
 }
 
+/// Rewrites the values of all options that take a duration or a range of durations.
 fn times(line: &mut CommandLine) {
     for option in ["heartbeat", "dead-after", "wait"] {
         line.reword(option, time);
@@ -107,8 +108,8 @@ fn is_only_a_servers_folder(dir: &Path) -> bool {
 /// b67f1a9 ignored `--dir` in that case.
 fn without_missing_folder(line: &mut CommandLine) {
     let is_missing = |dir: &OsStr| matches!(Path::new(dir).try_exists(), Ok(false));
-    let is_named = line.value("lbip").or(line.value("lbport")).is_some();
-    if is_named && line.value("dir").is_some_and(is_missing) {
+    let names_lb = line.value("lbip").or(line.value("lbport")).is_some();
+    if names_lb && line.value("dir").is_some_and(is_missing) {
         line.remove("dir");
     }
 }

@@ -86,15 +86,19 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     Ok(())
 }
 
+/// Determines the source of the backup from `--from`, or else from the cluster's status.
 fn source(args: &BackupArgs) -> CommandResult<Source> {
     let key = |dir: &Path| match &args.key {
         Some(key) => CommandResult::Ok(key.clone()),
         None => Ok(DataDir::at(dir)?.key_file()),
     };
     if let Some(from) = &args.from {
+        // With `--rdb`, `--from` may name an existing backup file to convert.
         if let Some(format) = args.rdb.filter(|_| Path::new(from).is_file()) {
             return Ok(Source::Backup(from.into(), format));
         }
+
+        // Otherwise it names a server's directory or, failing that, a server's address.
         let dir = &super::server_files::named(Path::new(from), &args.cluster.data_dir);
         let Some(files) = Files::of(dir)? else {
             let address = Address::parse(from).ok().filter(|address| address.port.is_some());
@@ -108,6 +112,8 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
             let key = key(args.cluster.data_dir.dir())?;
             return Ok(Source::Running { peers, key });
         };
+
+        // Read a stopped server's files directly, but fetch from a running server over the network.
         return match (files.node.running(), files.node.settings()?) {
             (None, _) => Ok(Source::Stopped { last: files.last_entry(args.uncommitted), files }),
             (Some(_), Some(settings)) => {
@@ -120,6 +126,8 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
             ))),
         };
     }
+
+    // Without `--from`, choose among the servers in the cluster's status.
     let cluster = Cluster::find(&args.cluster)?;
     let status = match cluster.status() {
         Ok(status) => status,
@@ -154,10 +162,10 @@ fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResul
     signals::remove_at_end(files::unfinished(path))?;
     let written = Disk::replace_with(path, |file| -> Result<_, WriteError> {
         let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
-        let about = write(source, format, &mut out).map_err(WriteError::Source)?;
-        Ok((about, out.bytes))
+        let metadata = write(source, format, &mut out).map_err(WriteError::Source)?;
+        Ok((metadata, out.bytes))
     });
-    written.map_err(|trouble| match trouble {
+    written.map_err(|write_error| match write_error {
         WriteError::Source(failure) => failure,
         WriteError::Disk(error) => {
             Failure::usage(format!("cannot write the backup {}: {error}", path.display()))
@@ -165,18 +173,19 @@ fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResul
     })
 }
 
+/// Writes the data of `source` to `out`: as an RDB file if `format` is given, or else as a backup.
 fn write<W: Write>(
     source: &Source,
     format: Option<Format>,
     out: &mut Counted<W>,
 ) -> CommandResult<Written> {
     let bar = bar();
-    let about = match source {
+    let metadata = match source {
         Source::Stopped { files, last } => of_files(files, *last, format, out)?,
         Source::Backup(path, format) => {
-            let about = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
-            let rdb = write_rdb(Items::Backup(path), &about, *format, out)?;
-            (about, Some(rdb))
+            let metadata = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
+            let rdb = write_rdb(Items::Backup(path), &metadata, *format, out)?;
+            (metadata, Some(rdb))
         }
         Source::Running { peers, key } => {
             let key = ClusterKey::load(key).map_err(|error| Failure::usage(error.to_string()))?;
@@ -186,9 +195,10 @@ fn write<W: Write>(
     };
     bar.finish_and_clear();
     out.flush().map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
-    Ok(about)
+    Ok(metadata)
 }
 
+/// Streams a backup to `out` from the first of `peers` that delivers one.
 fn fetch<W: Write>(
     peers: &[SocketAddr],
     key: &ClusterKey,

@@ -1,4 +1,8 @@
 //! `store config`: shows and changes the settings of a cluster.
+//!
+//! Settings are replicated, so they apply to all nodes, whereas *options* belong to a single node.
+//! A *conflict* is a node's option that differs from the cluster's setting of the same name. Other
+//! commands read and change settings through `settings` and `change`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -44,18 +48,20 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
             // A client may have given the user `default` ACL rules without a password. Remove that
             // entry when an auth file is set, or it would still admit clients without a login.
             let default = format!("{USER}{DEFAULT_USER}");
-            let is_open = |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
-            let closes =
-                name == AUTH_FILE && !value.is_empty() && is_open(settings(&args.cluster)?);
+            let admits_without_login = |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
+            let removes_default_user =
+                name == AUTH_FILE && !value.is_empty() && admits_without_login(settings(&args.cluster)?);
             let values = [(name.to_owned(), Some(value))]
                 .into_iter()
-                .chain(closes.then_some((default, None)));
+                .chain(removes_default_user.then_some((default, None)));
             let status = change(&args.cluster, values.collect())?;
             print_setting(&status, name, args.json)
         }
         (ConfigAction::Unset, Some(name), None) => {
             let names = match name {
                 USERS => {
+                    // Remove the auth file, and every user that does not come from the nodes'
+                    // options.
                     let settings = settings(&args.cluster)?;
                     let added =
                         settings.user_entries().filter(|(_, it)| it.source != Source::Options);
@@ -148,10 +154,12 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
     }
 }
 
+/// Fetches the cluster's status from a load balancer, or else from the servers.
 fn status(cluster: &Cluster) -> CommandResult<Status> {
     cluster.status().or_else(|why| cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why)))
 }
 
+/// Runs `store config get`: prints the setting `name`, or all settings.
 fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     let cluster = Cluster::find(&args.cluster)?;
     let status = status(&cluster)?;
@@ -208,13 +216,15 @@ fn shown<'a>(status: &'a Status, name: Option<&'a str>) -> impl Iterator<Item = 
     status.settings.iter().filter(move |setting| name.is_none_or(|name| setting.name == name))
 }
 
+/// Returns a JSON object that maps each selected setting to its value, its source, and the
+/// conflicting option values by node.
 fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
     let conflicts: BTreeMap<_, _> = nodes(status).map(|(node, all, _)| (node, all)).collect();
     let settings = shown(status, name).map(|Shown { name, value, source }| {
-        let of_node = |(node, all): (&&str, &&[Conflict])| {
-            Some((node.to_string(), json!(all.iter().find(|it| it.setting == *name)?.node)))
+        let conflicting_value = |(node, node_options): (&&str, &&[Conflict])| {
+            Some((node.to_string(), json!(node_options.iter().find(|it| it.setting == *name)?.node)))
         };
-        let conflicts: serde_json::Map<_, _> = conflicts.iter().filter_map(of_node).collect();
+        let conflicts: serde_json::Map<_, _> = conflicts.iter().filter_map(conflicting_value).collect();
         (name.clone(), json!({ "value": value, "source": source, "conflicts": conflicts }))
     });
     settings.collect::<serde_json::Map<_, _>>().into()
@@ -268,15 +278,15 @@ pub(super) fn settings(cluster: &ClusterArgs) -> CommandResult<ClusterSettings> 
         .map_err(|error| Failure::refused(format!("the settings cannot be read: {error}")))
 }
 
-/// Fails unless the cluster's format version is at least `least`. A leader with format 3 does not
-/// report its version, and would accept a change that it does not understand.
-fn expect_format(cluster: &ClusterArgs, least: u32) -> CommandResult {
+/// Fails unless the cluster's format version is at least `min_format`. A leader with format 3 does
+/// not report its version, and would accept a change that it does not understand.
+fn expect_format(cluster: &ClusterArgs, min_format: u32) -> CommandResult {
     let json = orders::order(cluster, &Order::ReadSettings)?;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
-    match json["format"].as_u64() >= Some(least.into()) {
+    match json["format"].as_u64() >= Some(min_format.into()) {
         true => Ok(()),
         false => Err(Failure::refused(format!(
-            "this needs format {least}, but a server runs an older program, or has not \
+            "this needs format {min_format}, but a server runs an older program, or has not \
                  been heard from since its upgrade: start all servers with the new one \
                  first"
         ))),
@@ -301,19 +311,21 @@ pub(super) fn change(
         // of the unset values. Wait for one such round.
         std::thread::sleep(Duration::from_millis(1200));
     }
+
+    // Poll until every live node reports at least the leader's version of the settings.
     let version = settings(args)?.version();
     let cluster = Cluster::find(args)?;
     let lbs = cluster.clients().unwrap_or_default();
-    let until = Instant::now() + PROPAGATION_TIMEOUT;
+    let deadline = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
-        let late = status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
-        match late {
-            Ok((late, status)) if late.is_empty() => return Ok(status),
-            _ if Instant::now() < until => std::thread::sleep(POLL),
-            late => {
-                let why = late.map_or_else(
+        let lagging = status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
+        match lagging {
+            Ok((lagging, status)) if lagging.is_empty() => return Ok(status),
+            _ if Instant::now() < deadline => std::thread::sleep(POLL),
+            lagging => {
+                let why = lagging.map_or_else(
                     |failure| failure.message,
-                    |(late, _)| format!("{} did not confirm it yet", late.join(", ")),
+                    |(lagging, _)| format!("{} did not confirm it yet", lagging.join(", ")),
                 );
                 return Err(Failure::unreachable(format!(
                     "the change is committed, and each node applies it as soon as it \

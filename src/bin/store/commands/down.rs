@@ -24,19 +24,21 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
             data_dir.dir().display()
         )));
     }
+
+    // Tell a foreground supervisor to shut down first, because it would restart the stopped nodes.
     let had_foreground = lifeline::tell(data_dir.dir(), &Greeting::Down);
     let began = Instant::now();
     let mut lock = None;
-    let mut ended = had_foreground;
+    let mut stopped_any = had_foreground;
     let mut has_reported_wait = false;
     loop {
         // Make the last pass while holding the command lock, so that no other command can start a
         // node afterwards.
-        let is_last = lock.is_some() || !data_dir.lock_file().exists();
+        let is_last_pass = lock.is_some() || !data_dir.lock_file().exists();
         // A daemon that was still starting may have begun to listen since the first attempt.
-        ended |= is_last && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
-        ended |= end_all(&data_dir)?;
-        if is_last {
+        stopped_any |= is_last_pass && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
+        stopped_any |= end_all(&data_dir)?;
+        if is_last_pass {
             break;
         }
         lock = CommandLock::try_take(&data_dir)?;
@@ -47,10 +49,10 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
             std::thread::sleep(POLL);
         }
     }
-    match ended {
+    match stopped_any {
         true => say!("Everything is stopped; the data stays in {}.", data_dir.dir().display()),
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
-    host::launch::redis_files::save_final(&data_dir, ended)
+    host::launch::redis_files::save_final(&data_dir, stopped_any)
 }

@@ -33,12 +33,15 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// only 0 and 1.
 pub(crate) fn run() -> CommandResult {
     let lines = command_lines()?;
-    let Some((up, _)) = lines.iter().find(|(_, words)| sources::starts_host(words)) else {
+    let Some((host_process, _)) = lines.iter().find(|(_, args)| sources::starts_host(args)) else {
         return Ok(());
     };
-    let lbs = lines.values().filter(|words| words.get(1).is_some_and(|word| word == "addlb"));
-    let dir = lbs.flatten().find_map(|word| word.as_bytes().strip_prefix(b"--dir="));
-    let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(up));
+
+    // Take the data directory from the command line of a load balancer process. If the nodes run
+    // inside the host's own process, take it from that process's open files.
+    let lbs = lines.values().filter(|args| args.get(1).is_some_and(|arg| arg == "addlb"));
+    let dir = lbs.flatten().find_map(|arg| arg.as_bytes().strip_prefix(b"--dir="));
+    let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(host_process));
     let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
     // With --memory-only there is no data directory. Any reply suffices, because such a process
     // exits if it can no longer serve.
@@ -91,6 +94,7 @@ fn answers(port: SocketAddr) -> bool {
     TcpStream::connect_timeout(&port, TIMEOUT).and_then(ask).is_ok_and(|bytes| bytes > 0)
 }
 
+/// Checks that the data directory's first load balancer is ready for clients.
 fn serves(data_dir: &DataDir) -> CommandResult {
     let lbs = data_dir.load_balancers()?;
     let (_, lb) = lbs.first().context("the load balancer does not serve yet")?;

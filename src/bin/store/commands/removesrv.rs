@@ -31,13 +31,15 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
             |server: String, only_look| Order::Remove { server, force: args.force, only_look };
         // The first request only looks up the server's id. If the reply to a removal were lost, a
         // retry by name could remove a different server that has the same name.
-        let mut wanted = removal(ordered(&args.server), true);
+        let mut order = removal(ordered(&args.server), true);
         let mut removed: Option<(String, Option<FolderId>)> = None;
         loop {
-            match channel.ask(&wanted).await? {
+            match channel.ask(&order).await? {
                 OrderOutcome::Done(text) => return Ok(text),
+                // The server was found, or its removal is not committed yet. Use its id from now
+                // on.
                 OrderOutcome::Removes { id, name, folder } => {
-                    wanted = removal(format!("#{id}"), false);
+                    order = removal(format!("#{id}"), false);
                     if removed.is_some() {
                         channel.wait(&format!("the removal of {name} is being committed")).await?;
                     }
@@ -46,11 +48,13 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                 OrderOutcome::Pending(why) | OrderOutcome::HandsOver(why) => {
                     channel.wait(&why).await?;
                 }
+
+                // The server is removed, but its process is still running.
                 OrderOutcome::Stops(_) => {
                     let (name, folder) = removed.unwrap_or((args.server.clone(), None));
                     return Ok(wait_for_exit(
                         &mut channel,
-                        &wanted,
+                        &order,
                         &data_dir,
                         &name,
                         folder,
@@ -65,7 +69,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                     Some((name, folder)) => {
                         return Ok(wait_for_exit(
                             &mut channel,
-                            &wanted,
+                            &order,
                             &data_dir,
                             &name,
                             folder,
@@ -96,28 +100,28 @@ fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
 /// a message for the user.
 async fn wait_for_exit(
     channel: &mut OrderChannel,
-    wanted: &Order,
+    order: &Order,
     data_dir: &DataDir,
     name: &str,
     folder: Option<FolderId>,
     host: Option<IpAddr>,
 ) -> String {
-    let by = Instant::now() + EXIT_TIMEOUT;
-    channel.until = by;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    channel.until = deadline;
     let node = folder.and_then(|folder| node_of(data_dir, folder));
     loop {
-        let here = node.as_ref().and_then(Node::running);
+        let local_pid = node.as_ref().and_then(Node::running);
         // If there is no reply, rely on the local directory alone.
-        let there = matches!(channel.ask(wanted).await, Ok(OrderOutcome::Stops(_)));
-        let is_last = Instant::now() + RETRY_AFTER >= by;
+        let lb_sees_it = matches!(channel.ask(order).await, Ok(OrderOutcome::Stops(_)));
+        let is_last_attempt = Instant::now() + RETRY_AFTER >= deadline;
         // The process normally records its removal as it exits, but not if it hangs or had already
         // exited.
-        if (here.is_none() || is_last)
+        if (local_pid.is_none() || is_last_attempt)
             && let Some(Err(error)) = node.as_ref().map(Node::record_removed)
         {
             complain!("store: `store up` will start {name} again: {error}");
         }
-        if here.is_none() && !there {
+        if local_pid.is_none() && !lb_sees_it {
             let host = host.map(|host| format!(", {host}")).unwrap_or_default();
             return match node {
                 Some(_) => format!(
@@ -129,8 +133,8 @@ async fn wait_for_exit(
                 ),
             };
         }
-        if is_last {
-            let who = here.map_or(String::new(), |pid| format!(" {pid}"));
+        if is_last_attempt {
+            let who = local_pid.map_or(String::new(), |pid| format!(" {pid}"));
             return format!(
                 "{name} is removed. Its process{who} has not exited yet: it stops as soon \
                      as it responds again."

@@ -52,25 +52,30 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
         )));
     }
     let supervisor = Supervisor::lock(&data_dir)?;
+
+    // Validate all nodes before stopping any. Each keeps its current log format.
     let nodes = if args.all { running(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
-    let mut left = CheckedNode::all(&data_dir, nodes, changed)?;
+    let mut remaining = CheckedNode::all(&data_dir, nodes, changed)?;
     let mut claimed = Claimed::default();
-    for (checked, format) in left.iter_mut().zip(formats) {
+    for (checked, format) in remaining.iter_mut().zip(formats) {
         checked.check_restart(&data_dir, &mut claimed)?;
         format.inspect(|it| checked.changed.set(LOG_FORMAT, *it));
     }
     let restart = Restart { supervisor, args };
     let mut done = Vec::new();
-    while !left.is_empty() {
-        let mut next = vec![left.remove(restart.next(&left))];
+    while !remaining.is_empty() {
+        let mut next = vec![remaining.remove(restart.next(&remaining))];
+
+        // If the process runs a different binary, restart all of its nodes together, so that it can
+        // re-execute.
         if let Some(pid) = next[0].node.running().filter(|pid| !program::is_run_by(*pid)) {
-            next.extend(left.extract_if(.., |it| it.node.running() == Some(pid)));
+            next.extend(remaining.extract_if(.., |it| it.node.running() == Some(pid)));
             // Stop the load balancer first, because it needs the server for its last requests.
             next.sort_by_key(|it| !it.is_lb());
         }
         restart.together(&next).map_err(|failure| {
-            let names: Vec<_> = left.iter().map(|checked| &*checked.node.name).collect();
+            let names: Vec<_> = remaining.iter().map(|checked| &*checked.node.name).collect();
             let rest = match names.is_empty() {
                 true => String::new(),
                 false => format!("\nNot restarted: {}.", names.join(", ")),
@@ -95,9 +100,9 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
         )));
     }
     for node in down {
-        let is_out = matches!(node.readable_settings(), Some(Settings::Server(server))
+        let is_not_member = matches!(node.readable_settings(), Some(Settings::Server(server))
             if server.removed || !server.registered);
-        if !is_out {
+        if !is_not_member {
             say!("{0} is not running, so it is skipped: `store start {0}` starts it.", node.name);
         }
     }
@@ -120,12 +125,14 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     }
     // Without /proc there is no evidence of a supervisor, so allow the restart.
     let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else { return Ok(None) };
-    let has = |wanted: &[u8]| line.split(|byte| *byte == 0).any(|word| word == wanted);
-    if has(b"--announce") {
-        return Ok(Some(if has(b"--log-format=json") { LogFormat::Json } else { LogFormat::Text }));
+    let has_arg = |wanted: &[u8]| line.split(|byte| *byte == 0).any(|arg| arg == wanted);
+
+    // Only a process that another `store` command started has `--announce`.
+    if has_arg(b"--announce") {
+        return Ok(Some(if has_arg(b"--log-format=json") { LogFormat::Json } else { LogFormat::Text }));
     }
     let name = &node.name;
-    let unit = if has(b"addlb") { "store-lb" } else { "store-server" };
+    let unit = if has_arg(b"addlb") { "store-lb" } else { "store-server" };
     Err(Failure::refused(format!(
         "{name} runs in the foreground (pid {pid}), so whatever started it must restart \
              it, e.g. systemctl restart {unit}@{name}. Nothing was changed."
@@ -152,16 +159,19 @@ impl Restart<'_> {
         cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
     }
 
-    /// Returns the index in `left` of the node to restart next. Stopped nodes come first, because
-    /// starting them strengthens the majority.
-    fn next(&self, left: &[CheckedNode]) -> usize {
+    /// Returns the index in `remaining` of the node to restart next. Stopped nodes come first,
+    /// because starting them strengthens the majority.
+    fn next(&self, remaining: &[CheckedNode]) -> usize {
         let status = self.status().ok();
         let leader = status.as_ref().and_then(Status::leader).map(|leader| leader.peer);
+
+        // The lowest rank goes first: stopped load balancers, stopped servers, followers, the
+        // leader, and finally running load balancers.
         let rank = |checked: &CheckedNode| match checked.node.running() {
             None => (false, !checked.is_lb(), false),
             Some(_) => (true, checked.is_lb(), Some(checked.settings.peer()) == leader),
         };
-        (0..left.len()).min_by_key(|place| rank(&left[*place])).unwrap_or(0)
+        (0..remaining.len()).min_by_key(|index| rank(&remaining[*index])).unwrap_or(0)
     }
 
     /// Restarts one node, or both nodes of a shared process.
@@ -180,6 +190,9 @@ impl Restart<'_> {
                 ))
             })?;
         }
+
+        // The keeper holds the sockets open while no process serves them, so that new connections
+        // wait instead of being refused.
         let Node { name, dir } = &nodes[0].node;
         let keeper = Keeper::start(dir).inspect_err(|error| {
             complain!("store: warning: {name} refuses clients while it restarts: {error}");

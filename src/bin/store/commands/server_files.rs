@@ -66,10 +66,10 @@ impl Files {
             let keystore = server.keystore_file;
             return Ok(Some(Files { node, log, keystore }));
         }
-        let is_one = ["log-file", "identity"].iter().any(|name| dir.join(name).exists());
+        let is_server_dir = ["log-file", "identity"].iter().any(|name| dir.join(name).exists());
         let log = dir.join("log-file");
         let keystore = dir.join("keystore-file");
-        Ok(is_one.then_some(Files { node, log, keystore }))
+        Ok(is_server_dir.then_some(Files { node, log, keystore }))
     }
 
     /// Finds the server of a fixed cluster whose log-file or keystore-file is `path`. Users know
@@ -97,6 +97,8 @@ impl Files {
         if self.node.running().is_some() {
             return self.reported_commit();
         }
+
+        // The server is stopped, so determine from its files which entries are committed.
         let identity = Folder::look(&self.node.dir).ok().flatten();
         let own = identity.and_then(|it| it.server);
         let Ok(tail) = LogTail::of(&self.keystore, &self.log, own) else { return 0 };

@@ -1,4 +1,6 @@
 //! `store start`: starts stopped nodes with their previous options.
+//!
+//! `store restart` also uses [`CheckedNode`] to validate and start nodes.
 
 use std::time::Duration;
 
@@ -111,6 +113,8 @@ impl CheckedNode {
         matches!(self.settings, Settings::LoadBalancer(_))
     }
 
+    /// Checks the owner of the node's directory, the presence of the cluster key, and the user
+    /// file, TLS files and Unix socket of the node's client port.
     fn check(&self, data_dir: &DataDir) -> CommandResult {
         owner::expect_own(&self.node.dir)?;
         if !data_dir.key_file().exists() {
@@ -147,17 +151,17 @@ impl CheckedNode {
     pub(super) fn start(&self, supervisor: &Supervisor<'_>, wait: Duration) -> CommandResult {
         let name = &self.node.name;
         let data_dir = supervisor.data_dir;
-        let serves = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
+        let report_serving = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
         if self.is_lb() {
             let mut process = supervisor.start(NodeKind::LoadBalancer, name, &self.changed)?;
-            serves(process.pid(), process.wait_for_lb()?.client);
+            report_serving(process.pid(), process.wait_for_lb()?.client);
             return Ok(());
         }
         let plan = server::plan(&self.changed, data_dir, &self.node)?;
         let process = supervisor.start(NodeKind::Server, name, &self.changed)?;
         let pid = process.pid();
         let startup = Startup::wait_serving(process, data_dir, &plan, Reporter::Text)?;
-        serves(pid, startup.client);
+        report_serving(pid, startup.client);
         startup.follow(wait, false)
     }
 }

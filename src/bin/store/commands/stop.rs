@@ -19,11 +19,15 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
         found = find();
     }
     let found = found?;
+
+    // Tell a foreground supervisor first, so that it does not restart the node.
     lifeline::tell(data_dir.dir(), &Greeting::Stop(args.name.clone()));
     if found.is_none() {
         say!("{} is not running.", args.name);
     }
     stop::end(found)?;
+
+    // A stopping node saves the acknowledgements of blocking pops that it could not deliver.
     if let pops @ 1.. = frontend::unsent_acks(&data_dir.find(&args.name)?.dir).len() {
         let name = &args.name;
         complain!(

@@ -15,6 +15,9 @@ pub(crate) fn run(args: &TransferArgs) -> CommandResult {
                 OrderOutcome::Done(text) => return Ok(format!("{text}.")),
                 OrderOutcome::HandsOver(name) => {
                     channel.wait(&format!("leadership goes to {name}")).await?;
+
+                    // Name the chosen server in the retries, so that they do not start a transfer
+                    // to yet another one.
                     to = Some(name);
                 }
                 OrderOutcome::Pending(why) | OrderOutcome::Stops(why) => channel.wait(&why).await?,

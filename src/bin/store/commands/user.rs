@@ -1,5 +1,9 @@
 //! `store user`: manages the users of a cluster. Passwords are hashed here, and never leave this
 //! process in plain text.
+//!
+//! Users come from the auth file, from Redis ACL rules, or from this command, which stores them as
+//! cluster settings. Such a setting overrides a user of the same name from a file. A *login* is one
+//! password of a user, together with the user's permissions.
 
 use std::io::{IsTerminal, Read, stdin};
 
@@ -22,8 +26,8 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     let settings = config::settings(&args.cluster)?;
     let name = args.name.as_deref().unwrap_or_default();
     // A user has one entry per password, with the old password last.
-    let known: Vec<_> = settings.users().filter(|user| user.name == name.as_bytes()).collect();
-    let (logins, done) = match args.action {
+    let existing_logins: Vec<_> = settings.users().filter(|user| user.name == name.as_bytes()).collect();
+    let (logins, outcome) = match args.action {
         UserAction::List => {
             list(&settings, args.json);
             return Ok(());
@@ -31,13 +35,13 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         _ if settings.acl_users(settings.redis_conf()).any(|it| it.0 == name) => {
             return change_acl_user(args, name, &settings);
         }
-        UserAction::Add if known.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
+        UserAction::Add if existing_logins.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
         UserAction::Add => {
             let why =
                 format!("{name} already exists: `store user passwd {name}` changes the password");
             return Err(Failure::refused(why));
         }
-        _ if known.is_empty() => {
+        _ if existing_logins.is_empty() => {
             let why = format!("there is no user {name:?}: `store user list` shows all users");
             return Err(Failure::refused(why));
         }
@@ -50,17 +54,22 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
                      the permissions, and a second line adds a second password"
             )));
         }
-        UserAction::Set => with_permissions(args, known),
-        UserAction::Passwd => with_password(args, name, known)?,
+        UserAction::Set => with_permissions(args, existing_logins),
+        UserAction::Passwd => with_password(args, name, existing_logins)?,
     };
+
+    // Store the current login, and the old one if there are two. An empty value marks the user as
+    // removed.
     let mut values = logins.iter().map(ToString::to_string);
     let current = (format!("{USER}{name}"), Some(values.next().unwrap_or_default()));
     let old = values.next().map(|old| (format!("{USER}{name}{OLD_PASSWORD}"), Some(old)));
     config::change(&args.cluster, [current].into_iter().chain(old).collect())?;
-    say!("{name} {done}.");
+    say!("{name} {outcome}.");
     if let Some(warning) = args.prefix.as_ref().and_then(|it| prefix_warning(it.as_bytes())) {
         complain!("store: warning: {warning}. `store user set {name} --prefix PREFIX` changes it");
     }
+
+    // Explain how the change affects clients. `settings` is the state from before the change.
     if !settings.needs_login() && settings.user_names().contains(DEFAULT_USER.as_bytes()) {
         complain!(
             "store: warning: clients can still connect as `default`, which has no \
@@ -107,16 +116,16 @@ fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> C
 
 /// Rejects options that the action would ignore.
 fn check_options(args: &UserArgs) -> CommandResult {
-    let has_rights = args.prefix.is_some() || args.read_only || args.read_write;
+    let sets_permissions = args.prefix.is_some() || args.read_only || args.read_write;
     let why = match args.action {
         action if action != UserAction::Passwd && (args.keep_old || args.drop_old) => {
             "only the action passwd takes --keep-old and --drop-old"
         }
         UserAction::Set if args.password_file.is_some() => "the action passwd changes a password",
-        UserAction::Set if !has_rights => {
+        UserAction::Set if !sets_permissions => {
             "name the new permissions: --prefix, --read-only or --read-write"
         }
-        UserAction::List | UserAction::Passwd | UserAction::Remove if has_rights => {
+        UserAction::List | UserAction::Passwd | UserAction::Remove if sets_permissions => {
             "only the actions add and set take --prefix, --read-only and --read-write"
         }
         _ => return Ok(()),
@@ -150,17 +159,17 @@ fn with_password(
     name: &str,
     mut logins: Vec<StoredUser>,
 ) -> CommandResult<(Vec<StoredUser>, String)> {
-    let ending = format!("`store user passwd {name} --drop-old` removes the old one");
+    let drop_hint = format!("`store user passwd {name} --drop-old` removes the old one");
     if args.keep_old && logins.len() > 1 {
-        return Err(Failure::refused(format!("{name} has two passwords already: {ending}")));
+        return Err(Failure::refused(format!("{name} has two passwords already: {drop_hint}")));
     }
-    let present = logins.swap_remove(0);
+    let current = logins.swap_remove(0);
     if args.drop_old {
-        return Ok((vec![present], "has only its newest password".to_owned()));
+        return Ok((vec![current], "has only its newest password".to_owned()));
     }
-    let new = StoredUser { password: password(args, name)?, ..present.clone() };
+    let new = StoredUser { password: password(args, name)?, ..current.clone() };
     Ok(match args.keep_old {
-        true => (vec![new, present], format!("has two passwords: {ending}")),
+        true => (vec![new, current], format!("has two passwords: {drop_hint}")),
         false => (vec![new], "has a new password".to_owned()),
     })
 }
@@ -211,6 +220,8 @@ fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
 fn list(settings: &ClusterSettings, json: bool) {
     let mut users: Vec<_> = settings.users().collect();
     users.sort_by(|one, other| one.name.cmp(&other.name));
+
+    // Merge the logins of one user into a row, and count them as the user's passwords.
     let is_same = |one: &StoredUser, other: &StoredUser| {
         one.name == other.name && one.prefix == other.prefix && one.writes == other.writes
     };
@@ -221,34 +232,34 @@ fn list(settings: &ClusterSettings, json: bool) {
             .entry(&format!("{USER}{name}"))
             .filter(|_| settings.overrides_user(&user.name));
         let source = added.map_or_else(|| AUTH_FILE.to_owned(), |entry| entry.source.in_words());
-        let rights = if user.writes { "rw" } else { "r" };
+        let permissions = if user.writes { "rw" } else { "r" };
         let prefix = String::from_utf8_lossy(&user.prefix);
-        ([name.into(), prefix.into(), rights.to_owned(), source], logins.len())
+        ([name.into(), prefix.into(), permissions.to_owned(), source], logins.len())
     });
-    let with_rules =
+    let acl_rows =
         defined_users(settings, settings.redis_conf()).into_iter().map(|(name, user)| {
             let source =
                 if settings.overrides_user(name.as_bytes()) { "ACL" } else { "redis.conf" };
             let rules = Vec::from_iter(user.rules().into_iter().filter(|it| !it.starts_with('#')));
             ([name, String::new(), rules.join(" "), source.to_owned()], user.passwords.len())
         });
-    let mut rows = rows.chain(with_rules).peekable();
+    let mut rows = rows.chain(acl_rows).peekable();
     if json {
-        let each = rows.map(|([name, prefix, rights, source], passwords)| {
+        let each = rows.map(|([name, prefix, permissions, source], passwords)| {
             json!({
-                "name": name, "prefix": prefix, "rights": rights, "source": source,
+                "name": name, "prefix": prefix, "rights": permissions, "source": source,
                 "passwords": passwords,
             })
         });
         say!("{}", json!(each.collect::<Vec<_>>()));
     } else if settings.needs_login() || rows.peek().is_some() {
-        let plain = |text: String| text.replace(char::is_control, "?");
+        let printable = |text: String| text.replace(char::is_control, "?");
         let rows: Vec<_> = rows
             .map(|(mut row, passwords)| {
                 if passwords > 1 {
                     row[3] += &format!(", {passwords} passwords");
                 }
-                row.map(plain).to_vec()
+                row.map(printable).to_vec()
             })
             .collect();
         let table = table::render(&["USER", "PREFIX", "RIGHTS", "SOURCE"], &[false; 4], &rows);

@@ -93,6 +93,8 @@ fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
         reports.push(of_server(&files));
         return Ok(());
     }
+
+    // The directory may be a data directory, a directory of scheduled backups, or both.
     let before = reports.len();
     for node in DataDir::at(path)?.nodes()? {
         if let Some(files) = Files::of(&path.join(&node.name))? {
@@ -101,6 +103,7 @@ fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     }
     reports.extend(of_backups(&Location::Folder(path.to_owned()))?);
     if reports.len() == before {
+        // Nothing was found, but the directory may contain a data directory, as Redis's `dir` does.
         let inner = data_folder(path.clone());
         if inner != *path {
             return verify_path(&inner, reports);
@@ -120,6 +123,7 @@ fn of_backups(location: &Location) -> CommandResult<Option<Report>> {
     Ok((!report.findings.is_empty()).then_some(report))
 }
 
+/// Verifies a server's data files and its settings files.
 fn of_server(files: &Files) -> Report {
     let node = &files.node;
     let running = node.running();

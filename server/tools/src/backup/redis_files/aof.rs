@@ -1,9 +1,13 @@
-//! Parses and writes the manifest and the commands of a Redis append-only file (AOF).
+//! Parses and writes a Redis append-only file (AOF). Its manifest has one line for each file:
 //!
 //! ```text
-//! manifest  a line for each file: file NAME seq NUMBER type (b: base | i: increment | h: outdated)
-//! file      [snapshot] (command in RESP | # annotation)*
+//! file appendonly.aof.1.base.rdb seq 1 type b
+//! file appendonly.aof.1.incr.aof seq 1 type i
 //! ```
+//!
+//! The type is `b` for the base file, `i` for an incremental file, and `h` for an outdated file
+//! that is not loaded. Each file may begin with an RDB snapshot, which is followed by commands in
+//! RESP and by annotation lines that start with `#`.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead, Read as _};
@@ -17,6 +21,8 @@ use model::commands::replication::Words;
 use model::limits::MAX_STRING_BYTES;
 use protocol::resp::split_words;
 
+/// The name of the missing file or the unknown command in a guard (see [`guard_contents`]). It is
+/// worded as advice, because Redis prints it in its error message.
 const REMEDY: &str = "the-data-are-in-store-data--run-store-down-to-write-this-AOF";
 
 /// The maximum length of a line that holds a count or an annotation.
@@ -39,11 +45,14 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
             continue;
         }
         let malformed = || format!("line {number} of {} is malformed", manifest.display());
-        let mut places = Vec::new();
-        split_words(&mut line, &mut places).with_context(malformed)?;
-        let words = Vec::from_iter(places.into_iter().map(|place| &line[place]));
+
+        // A line consists of pairs of a field name and a value. If a name is repeated, the last
+        // value counts.
+        let mut ranges = Vec::new();
+        split_words(&mut line, &mut ranges).with_context(malformed)?;
+        let tokens = Vec::from_iter(ranges.into_iter().map(|range| &line[range]));
         let value = |name: &[u8]| {
-            words
+            tokens
                 .as_chunks::<2>()
                 .0
                 .iter()
@@ -53,7 +62,9 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
         let name = value(b"file").filter(|name| !name.contains(&b'/')).with_context(malformed)?;
         let path = folder_of(manifest).join(OsStr::from_bytes(name));
         let number = value(b"seq").and_then(|it| str::from_utf8(it).ok()?.parse::<u64>().ok());
-        match (value(b"type"), number.filter(|it| *it > 0 && words.len().is_multiple_of(2))) {
+
+        // There may be only one base file, and the incremental files must be in ascending order.
+        match (value(b"type"), number.filter(|it| *it > 0 && tokens.len().is_multiple_of(2))) {
             (Some([b'b', ..]), Some(_)) if base.is_none() => base = Some(path),
             (Some([b'i', ..]), Some(number)) if number > last_number => {
                 last_number = number;
@@ -72,7 +83,7 @@ pub(super) fn new_manifest(folder: &Path, name: &str) -> (String, [PathBuf; 2]) 
     let names =
         |number: u64| ["base.rdb", "incr.aof"].map(|kind| format!("{name}.{number}.{kind}"));
     let is_free = |number: &u64| names(*number).iter().all(|it| !folder.join(it).exists());
-    let number = (1..).find(is_free).expect("numbers do not end");
+    let number = (1..).find(is_free).expect("some sequence number is unused");
     let is_plain = name.bytes().all(|it| it.is_ascii_graphic() && !b"\"'\\".contains(&it));
     let quote = if is_plain { "" } else { "\"" };
     let line = |(file, kind): (String, char)| {
@@ -94,7 +105,7 @@ pub(super) fn guard(is_manifest: bool) -> String {
     }
 }
 
-/// Returns whether this part of an AOF belongs to a [`guard`].
+/// Returns whether this part of an AOF belongs to a guard (see [`guard_contents`]).
 pub(super) fn is_guard(part: &Path) -> bool {
     let text = guard(false);
     let has_length = part.metadata().is_ok_and(|it| it.len() == text.len() as u64);
@@ -116,29 +127,31 @@ pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>
             Some(_) => break,
         }
     }
-    let mut words = Words::new();
+    let mut args = Words::new();
     for _ in 0..read_count(input, b'*', &mut line)? {
         let length = read_count(input, b'$', &mut line)?;
-        let mut word = Vec::with_capacity(length.min(RESERVED_BYTES) + 2);
-        if input.by_ref().take(length as u64 + 2).read_to_end(&mut word)? < length + 2 {
+        let mut arg = Vec::with_capacity(length.min(RESERVED_BYTES) + 2);
+        if input.by_ref().take(length as u64 + 2).read_to_end(&mut arg)? < length + 2 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        word.truncate(length);
-        words.push(word);
+        arg.truncate(length);
+        args.push(arg);
     }
-    if words.is_empty() { Err(damage()) } else { Ok(Some(words)) }
+    if args.is_empty() { Err(damage()) } else { Ok(Some(args)) }
 }
 
-fn read_count(input: &mut impl BufRead, code: u8, line: &mut Vec<u8>) -> io::Result<usize> {
-    read_line(input, code, line)?;
+/// Reads a line that consists of the byte `marker` and a number, such as `*3` or `$5`.
+fn read_count(input: &mut impl BufRead, marker: u8, line: &mut Vec<u8>) -> io::Result<usize> {
+    read_line(input, marker, line)?;
     let count = str::from_utf8(line[1..].trim_ascii_end()).ok().and_then(|it| it.parse().ok());
     count.filter(|count| *count <= MAX_STRING_BYTES).ok_or_else(damage)
 }
 
-fn read_line(input: &mut impl BufRead, code: u8, line: &mut Vec<u8>) -> io::Result<()> {
+/// Reads a complete line into `line`, and checks that it begins with the byte `marker`.
+fn read_line(input: &mut impl BufRead, marker: u8, line: &mut Vec<u8>) -> io::Result<()> {
     line.clear();
     let length = input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', line)?;
-    if line.first().is_some_and(|first| *first != code) || length as u64 == MAX_LINE_BYTES {
+    if line.first().is_some_and(|first| *first != marker) || length as u64 == MAX_LINE_BYTES {
         return Err(damage());
     }
     if line.ends_with(b"\n") { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }

@@ -3,6 +3,9 @@
 //!
 //! Invariant: the file is chosen only if the store has had no write since its last clean shutdown.
 //! File times and inodes are ignored, because volumes may be copied.
+//!
+//! The decision rests on the [`Ledger`], the store's record of which of Redis's files it has loaded
+//! or written, and of its last clean shutdown.
 
 use super::ledger::Progress;
 use super::{Ledger, Source};
@@ -41,25 +44,31 @@ pub fn choose<E>(
     progress: impl FnOnce() -> Result<Progress, E>,
 ) -> Result<Choice, E> {
     let fingerprint = source.fingerprint();
-    let is_among = |all: &[u64]| fingerprint.is_some_and(|it| all.contains(&it));
+    let is_listed_in = |fingerprints: &[u64]| fingerprint.is_some_and(|it| fingerprints.contains(&it));
     let is_ahead = log_end.is_some_and(|it| source.is_ahead_of(it));
-    if is_among(&ledger.written) && !is_ahead {
+
+    // The normal case: the store wrote this file itself, and its log still reaches that state.
+    if is_listed_in(&ledger.written) && !is_ahead {
         return Ok(if ledger.is_final_file(source) { Choice::Same } else { Choice::Older });
     }
+
+    // The file is a restore if it has changed since the last clean shutdown, while the store's data
+    // has not. A ledger of format 6 records only whether that shutdown was clean.
     let store = progress()?;
     let is_restore = ledger.stop.as_ref().map_or(ledger.is_final, |stop| {
         let at_stop = stop.files.get(ledger.layout.name_of(source));
         store.has_same_data(stop.progress) && at_stop.is_some_and(|it| *it != fingerprint)
     });
-    let is_loaded = is_among(&ledger.loaded);
-    let is_own =
+    let is_loaded = is_listed_in(&ledger.loaded);
+    let is_from_own_history =
         source.origin().is_some_and(|it| it.cluster == store.cluster && it.index <= store.index);
     // With `appendonly`, Redis would ignore a snapshot and start empty.
     let is_ignored = ledger.layout.appendonly && matches!(source, Source::Snapshot(_));
     Ok(match () {
+        // A `cas` of 0 means that the store has never been written to, so nothing can be lost.
         () if is_restore || store.cas == 0 && !is_loaded => Choice::File,
-        () if is_loaded || is_own => Choice::Older,
-        () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_among) => Choice::Beside,
+        () if is_loaded || is_from_own_history => Choice::Older,
+        () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_listed_in) => Choice::Beside,
         () if is_ahead => Choice::Ahead,
         () => Choice::Conflict,
     })

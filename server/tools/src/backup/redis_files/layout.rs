@@ -85,6 +85,7 @@ impl Layout {
         self.appendonly == other.appendonly && self.places() == other.places()
     }
 
+    /// Returns the path of `source` relative to `dir`, or its full path if it is outside `dir`.
     pub(super) fn name_of<'a>(&self, source: &'a Source) -> &'a Path {
         source.path().strip_prefix(&self.dir).unwrap_or(source.path())
     }

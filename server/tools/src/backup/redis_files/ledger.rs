@@ -39,7 +39,9 @@ pub struct Ledger {
     pub is_single: bool,
     /// Set if the store began with Redis's files.
     pub(super) predecessor: Option<Predecessor>,
+    /// The fingerprints of the files that the store last loaded.
     pub(super) loaded: Vec<u64>,
+    /// The fingerprints of the files that the store has written, as long as they are in place.
     pub(super) written: Vec<u64>,
     /// The fingerprints of foreign files that do not prevent a start: the store has already run
     /// beside them, or an operator has chosen other data. A ledger of format 6 lacks this field.
@@ -49,6 +51,7 @@ pub struct Ledger {
     /// Whether the store has stopped cleanly, and no server has started since. A server that starts
     /// on a full disk cannot clear this flag, so check it with [`Ledger::check_final`].
     pub is_final: bool,
+    /// The state at the last clean shutdown, if it was recorded.
     pub(super) stop: Option<Stop>,
     /// The server whose directory is being replaced by a complete new one.
     pub replacing: Option<String>,
@@ -72,6 +75,7 @@ pub struct Progress {
     pub(super) index: u64,
     /// The number of client writes. Loading a function does not count here; it raises only `cas`.
     pub(super) writes: u64,
+    /// The keystore's CAS counter, which is 0 until the first change of any kind.
     pub(super) cas: u64,
 }
 
@@ -82,6 +86,7 @@ impl Progress {
         Progress { cluster, index: at.applied, writes: at.writes, cas: at.cas_counter }
     }
 
+    /// Returns whether both positions are in the same cluster, with no change of data between them.
     pub(super) fn has_same_data(self, other: Progress) -> bool {
         Progress { index: other.index, ..self } == other
     }
@@ -118,28 +123,33 @@ impl Ledger {
         has_store: bool,
     ) -> anyhow::Result<Ledger> {
         layout.dir = layout.dir.canonicalize().unwrap_or(layout.dir);
-        let before = Ledger::read(data_dir)?.unwrap_or_default();
+        let previous = Ledger::read(data_dir)?.unwrap_or_default();
         let mut ledger =
-            Ledger { data_dir: data_dir.to_owned(), layout, is_single, ..before.clone() };
+            Ledger { data_dir: data_dir.to_owned(), layout, is_single, ..previous.clone() };
+
+        // The ledger is new or has format 6. If the store already has data and has never used
+        // Redis's files, it has been running beside them, so they must not prevent a start.
         if ledger.tolerated.is_none() {
             let was_served = has_store && !ledger.is_in_use();
             ledger.tolerated = Some(if was_served { ledger.fingerprints() } else { Vec::new() });
         }
-        if ledger.layout.dir != before.layout.dir {
+
+        // The record of the last shutdown describes the files in another directory.
+        if ledger.layout.dir != previous.layout.dir {
             ledger.is_final = false;
             ledger.stop = None;
         }
         // A ledger of format 6 does not record which files existed at the stop.
         ledger.is_final &=
-            ledger.stop.is_some() || ledger.layout.source() == before.layout.source();
-        if ledger != before
+            ledger.stop.is_some() || ledger.layout.source() == previous.layout.source();
+        if ledger != previous
             && let Err(error) = ledger.record()
         {
             // Saves read the layout from the ledger on disk. If that layout is outdated, a save
             // would report success without writing the file that Redis now loads, so refuse to
             // start. In all other cases, only warn, because a full disk must not keep nodes from
             // starting.
-            if is_single && !ledger.layout.names_same_files(&before.layout) {
+            if is_single && !ledger.layout.names_same_files(&previous.layout) {
                 bail!(
                     "{error:#}. That file records where Redis's files are saved: make space on the \
                      disk, and start again"
@@ -155,10 +165,12 @@ impl Ledger {
     /// # Errors
     /// The ledger cannot be written.
     pub fn record(&self) -> anyhow::Result<()> {
+        // Store `dir` as a relative path if possible, so that it stays valid if the volume is
+        // moved.
         let mut stored = self.clone();
-        let leads_there =
+        let is_redis_dir =
             |it: &&str| self.data_dir.join(it).canonicalize().is_ok_and(|it| it == self.layout.dir);
-        if let Some(relative) = [".", ".."].into_iter().find(leads_there) {
+        if let Some(relative) = [".", ".."].into_iter().find(is_redis_dir) {
             stored.layout.dir = relative.into();
         }
         let path = self.data_dir.join(FILE_NAME);
@@ -217,6 +229,7 @@ impl Ledger {
         given.unwrap_or_else(|| SavePoint::all_of(default))
     }
 
+    /// Returns the fingerprints of Redis's files that currently exist and may contain data.
     pub(super) fn fingerprints(&self) -> Vec<u64> {
         self.layout.present().iter().filter_map(Source::fingerprint).collect()
     }

@@ -126,8 +126,8 @@ fn read_ahead<P: Send>(
     let (sender, parts) = mpsc::sync_channel(WAITING_PARTS);
     let read_all = move || loop {
         let part = read();
-        let goes_on = part.as_ref().is_ok_and(|part| !part.is_last);
-        if sender.send(part).is_err() || !goes_on {
+        let has_more = part.as_ref().is_ok_and(|part| !part.is_last);
+        if sender.send(part).is_err() || !has_more {
             return;
         }
     };
@@ -144,12 +144,13 @@ fn read_ahead<P: Send>(
     })
 }
 
-fn transaction_of(db: u8, words: &[impl AsRef<[u8]>]) -> anyhow::Result<Transaction> {
-    let mut body = BytesMut::with_capacity(words.iter().map(|word| word.as_ref().len() + 8).sum());
-    put_single(db, words.iter().map(AsRef::as_ref), &mut body);
+fn transaction_of(db: u8, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Transaction> {
+    let mut body = BytesMut::with_capacity(args.iter().map(|arg| arg.as_ref().len() + 8).sum());
+    put_single(db, args.iter().map(AsRef::as_ref), &mut body);
     Ok(Transaction::new(body.freeze(), ReplyForm::Resp2, MAX_STRING_BYTES)?)
 }
 
+/// A piece of a file that the reading thread has parsed, and passes to the storing thread.
 struct Part<P> {
     content: P,
     /// The file offset at which the part ends.
@@ -157,6 +158,7 @@ struct Part<P> {
     is_last: bool,
 }
 
+/// Builds the keystore by applying the contents of the files as if they were log entries.
 struct Loader {
     loaded: Loaded,
     now: Stamp,
@@ -187,6 +189,8 @@ impl Loader {
 
     fn read_file(&mut self, path: &Path, progress: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+
+        // An AOF may begin with a snapshot, whose magic string is `REDIS` or `VALKEY`.
         if !self.is_aof || matches!(input.fill_buf()?, [b'R' | b'V', ..]) {
             let omissions = self.read_snapshot(Snapshot::open_preamble(&mut input)?, progress)?;
             let describe = |line| format!("left out of {}: {line}", path.display());
@@ -204,6 +208,7 @@ impl Loader {
         Ok(())
     }
 
+    /// Loads an RDB snapshot, and returns what it had to leave out.
     fn read_snapshot(
         &mut self,
         mut snapshot: Snapshot<&mut BufReader<File>>,
@@ -212,6 +217,9 @@ impl Loader {
         snapshot.skips_checksum = self.skips_checksum;
         let mut keys = self.keys();
         let Loader { now, is_aof, .. } = *self;
+
+        // The reading thread cannot see the real keystore, so it prepares each part against an
+        // empty one. A repeated key is detected afterwards, by comparing the key counts.
         let keystore = ReplayedState::empty().keystore;
         let reading = &mut snapshot;
         let read = move || {
@@ -238,6 +246,7 @@ impl Loader {
         (0..DATABASES).map(|db| self.loaded.state.keystore.size(db).items).sum()
     }
 
+    /// Loads a function library or a Lua script from a snapshot, and ignores other sections.
     fn take_section(&mut self, section: &Section, failed_scripts: &mut u64) -> anyhow::Result<()> {
         match section {
             Section::Library(None) => bail!("a library of functions is too large"),
@@ -254,6 +263,8 @@ impl Loader {
         Ok(())
     }
 
+    /// Replays the commands of an AOF. An incomplete command or transaction at its end is dropped,
+    /// and recorded in `is_truncated`.
     fn read_commands(
         &mut self,
         input: &mut BufReader<File>,
@@ -267,23 +278,25 @@ impl Loader {
         let mut is_truncated = false;
         let read = || {
             let mut content = Vec::new();
-            let mut whole = 0;
+            let mut complete_len = 0;
             let mut bytes = 0;
             let mut is_last = false;
+
+            // Fill one part, which must not end inside a `MULTI` block.
             while !is_last && (bytes < PART_BYTES || translator.is_in_multi) {
                 match aof::next_command(input) {
-                    Ok(Some(mut words)) => {
-                        renames.restore(&mut words[0]);
+                    Ok(Some(mut args)) => {
+                        renames.restore(&mut args[0]);
                         // Scripts from clients call commands by the names that `rename-command` has
                         // given them, so they need a scope that knows those names. Scripts that the
                         // translator generates use the original names.
                         let is_script = [&b"eval"[..], b"evalsha"]
                             .iter()
-                            .any(|name| words[0].eq_ignore_ascii_case(name));
-                        for (db, words) in
-                            translator.translate(words, clock_ms).map_err(|why| anyhow!(why))?
+                            .any(|name| args[0].eq_ignore_ascii_case(name));
+                        for (db, args) in
+                            translator.translate(args, clock_ms).map_err(|why| anyhow!(why))?
                         {
-                            let mut transaction = transaction_of(db, &words)?;
+                            let mut transaction = transaction_of(db, &args)?;
                             if is_script {
                                 transaction.set_scope(&script_scope);
                             }
@@ -294,16 +307,20 @@ impl Loader {
                     Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
                         return Err(error.into());
                     }
+
+                    // The file has ended, either cleanly or within a command.
                     end => {
                         is_truncated = end.is_err() || translator.is_in_multi;
                         is_last = true;
                     }
                 }
                 if !translator.is_in_multi {
-                    whole = content.len();
+                    complete_len = content.len();
                 }
             }
-            content.truncate(whole);
+
+            // Drop the commands of a `MULTI` block that has no `EXEC`.
+            content.truncate(complete_len);
             Ok(Part { content, end: input.stream_position()?, is_last })
         };
         read_ahead(read, progress, |part| part.iter().try_for_each(|it| self.execute(it)))?;
@@ -311,6 +328,8 @@ impl Loader {
         Ok(())
     }
 
+    /// Resumes expiry after the last command of an AOF, for each key that has an expiry time or is
+    /// a hash whose fields may have one.
     fn release_expiries(&mut self) -> anyhow::Result<()> {
         let frozen = self.loaded.state.keystore.freeze();
         let items = frozen.items().filter(|it| it.db < DATABASES);

@@ -11,12 +11,15 @@ use super::{Layout, Source};
 /// The auxiliary RDB field in which the store's files record the predecessor's RDB version.
 pub(super) const FIELD: &str = "store-predecessor";
 
+/// The file format that the predecessor reads, and the owner and permissions of its files. It is
+/// stored in the ledger, the store's record of Redis's files.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Predecessor {
     format: String,
     /// The newest RDB version that the predecessor reads, if any file has revealed it.
     #[serde(default)]
     pub(super) version: Option<u16>,
+    /// Whether the predecessor expects a single-file AOF instead of a manifest.
     pub(super) has_single_aof: bool,
     mode: u32,
     uid: u32,
@@ -40,6 +43,9 @@ impl Predecessor {
             Some(known) if version.is_none_or(|it| it < known.min(REDIS_7_4)) => Some(known),
             _ => version,
         };
+
+        // Choose the format to write. Without a version, a single-file AOF indicates Redis 6, and a
+        // manifest without a snapshot indicates Redis 7.
         let format = match (version, source) {
             (Some(VALKEY_9..), _) => Format::Valkey,
             (Some(REDIS_8_8..), _) => Format::Redis88,
@@ -84,7 +90,7 @@ impl Predecessor {
 ///
 /// If Redis or Valkey wrote the file, this is the file's own version, because they write the newest
 /// version that they can read. A store writes the oldest version possible, so its files record the
-/// predecessor's version separately, in `FIELD`.
+/// predecessor's version separately, in `VERSION_FIELD`.
 fn version_of(source: &Source) -> Option<u16> {
     let (version, fields) = source.header()?;
     fields.iter().find_map(|[name, value]| match &**name {

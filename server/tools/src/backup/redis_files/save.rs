@@ -1,5 +1,9 @@
 //! Writes Redis's files. At any moment, Redis would find the old data, the new data, or a guard: an
 //! AOF that keeps it from starting.
+//!
+//! Each file is written under a temporary name, recorded in the [`Ledger`] (the store's record of
+//! the files that it has loaded or written), and only then renamed into place. The *predecessor* is
+//! the Redis that this store replaced.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -48,9 +52,9 @@ impl Saver<'_> {
     /// Fails if the snapshot does not fit or the disk fails. The old snapshot is then kept.
     pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
         let path = self.ledger.layout.snapshot();
-        let room = self.max_snapshot_bytes(&path);
-        self.replace(Source::Snapshot, &path, |this, side| {
-            this.write(side, room, |out| Items::Frozen(this.state).write(&this.outline(true)?, out))
+        let max_bytes = self.max_snapshot_bytes(&path);
+        self.replace(Source::Snapshot, &path, |this, temp_path| {
+            this.write(temp_path, max_bytes, |out| Items::Frozen(this.state).write(&this.outline(true)?, out))
         })?;
         let _ = files::remove_file(&beside(&path, OUTDATED));
         Ok(path)
@@ -68,28 +72,33 @@ impl Saver<'_> {
         let names = renames.current_name("SELECT").zip(renames.current_name("HPEXPIREAT"));
         let base = self.outline(names.is_none())?;
         let write_base = |out: &mut dyn io::Write| Items::Frozen(self.state).write(&base, out);
-        let write_rest = |out: &mut dyn io::Write| {
+        let write_expiries = |out: &mut dyn io::Write| {
             names.map_or(Ok(()), |names| write_field_expiries(self.state, names, out))
         };
-        let place = aof_place(self.ledger);
-        let path = place.path();
-        if let Source::Aof(_) = place {
-            self.replace(Source::Aof, path, |this, side| {
-                this.write(side, u64::MAX, |out| write_base(out).and_then(|()| write_rest(out)))
+        let target = aof_place(self.ledger);
+        let path = target.path();
+
+        // A single-file AOF holds the snapshot, followed by the commands.
+        if let Source::Aof(_) = target {
+            self.replace(Source::Aof, path, |this, temp_path| {
+                this.write(temp_path, u64::MAX, |out| write_base(out).and_then(|()| write_expiries(out)))
             })?;
             return Ok(path.to_owned());
         }
-        let folder = folder_of(path);
+
+        // A multi-part AOF gets new base and incremental files. Redis ignores them until the
+        // manifest is replaced, which happens last.
+        let aof_dir = folder_of(path);
         let (manifest, [base, increment]) =
-            aof::new_manifest(folder, &self.ledger.layout.appendfilename);
-        self.replace(Source::Manifest, path, |this, side| {
-            make_folder(this.ledger, folder)?;
+            aof::new_manifest(aof_dir, &self.ledger.layout.appendfilename);
+        self.replace(Source::Manifest, path, |this, temp_path| {
+            make_folder(this.ledger, aof_dir)?;
             // If the process is killed here, the next stop overwrites the leftovers.
-            this.write(side, u64::MAX, write_base)?;
-            Disk::place(side, &base)?;
-            this.write(side, u64::MAX, write_rest)?;
-            Disk::place(side, &increment)?;
-            this.write(side, u64::MAX, |out| out.write_all(manifest.as_bytes()))
+            this.write(temp_path, u64::MAX, write_base)?;
+            Disk::place(temp_path, &base)?;
+            this.write(temp_path, u64::MAX, write_expiries)?;
+            Disk::place(temp_path, &increment)?;
+            this.write(temp_path, u64::MAX, |out| out.write_all(manifest.as_bytes()))
         })?;
         Ok(path.to_owned())
     }
@@ -111,17 +120,22 @@ impl Saver<'_> {
     /// Returns the size of the largest snapshot that leaves enough disk space for client writes,
     /// both while the snapshot is written and afterwards.
     fn max_snapshot_bytes(&self, path: &Path) -> u64 {
-        let own = self.ledger.data_dir.join(self.server);
-        let Some(free) = free_bytes(&own).filter(|_| files::is_same_disk(folder_of(path), &own))
+        let server_dir = self.ledger.data_dir.join(self.server);
+        let Some(free) = free_bytes(&server_dir).filter(|_| files::is_same_disk(folder_of(path), &server_dir))
         else {
             return u64::MAX;
         };
-        let lasting = free
-            .saturating_add(disk_bytes(&own) + files::unshared_bytes(path))
+
+        // Afterwards, the old snapshot's space is free again, and the server must still have
+        // `needed_bytes` in total. During the write, a quarter of the free space must remain.
+        let max_afterwards = free
+            .saturating_add(disk_bytes(&server_dir) + files::unshared_bytes(path))
             .saturating_sub(self.needed_bytes);
-        lasting.min(free - free / 4)
+        max_afterwards.min(free - free / 4)
     }
 
+    /// Measures the state for an RDB file. The format is the one that the cluster's settings name,
+    /// or else the predecessor's.
     fn outline(&self, has_field_expiry: bool) -> io::Result<Outline> {
         let predecessor = self.ledger.predecessor.as_ref();
         let of_format = |format: Format| {
@@ -172,15 +186,17 @@ impl Saver<'_> {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
+    /// Creates and syncs the file `path`, whose contents `fill` writes. Fails if they exceed
+    /// `max_bytes`.
     fn write(
         &self,
         path: &Path,
-        room: u64,
+        max_bytes: u64,
         fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(
             BUFFER_BYTES,
-            Limited { file: Disk::create(path)?, room, stops: self.stops },
+            Limited { file: Disk::create(path)?, room: max_bytes, stops: self.stops },
         );
         fill(&mut out)?;
         out.flush()?;
@@ -198,21 +214,21 @@ impl Saver<'_> {
 /// # Errors
 /// Fails if a file cannot be written or renamed.
 pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
-    let place = aof_place(ledger);
-    let is_foreign = ledger.foreign(Some(cluster)).contains(&place);
-    if place.is_guard() || is_foreign && ledger.layout.appendonly {
+    let target = aof_place(ledger);
+    let is_foreign = ledger.foreign(Some(cluster)).contains(&target);
+    if target.is_guard() || is_foreign && ledger.layout.appendonly {
         return Ok(());
     }
     if is_foreign {
-        place.keep(FOREIGN)?;
+        target.keep(FOREIGN)?;
     }
-    let side = beside(place.path(), ".tmp");
-    make_folder(ledger, folder_of(&side))?;
-    let mut file = Disk::create(&side)?;
-    file.write_all(aof::guard(matches!(place, Source::Manifest(_))).as_bytes())?;
-    copy_ownership(ledger, &side);
+    let temp_path = beside(target.path(), ".tmp");
+    make_folder(ledger, folder_of(&temp_path))?;
+    let mut file = Disk::create(&temp_path)?;
+    file.write_all(aof::guard(matches!(target, Source::Manifest(_))).as_bytes())?;
+    copy_ownership(ledger, &temp_path);
     Disk::sync(&file)?;
-    take_place(ledger, &place, &side)
+    take_place(ledger, &target, &temp_path)
 }
 
 /// Renames the snapshot that `server` wrote to mark it as outdated, because another server now
@@ -231,6 +247,8 @@ pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the existing AOF, or else the location of a new one in the form that the predecessor
+/// reads.
 fn aof_place(ledger: &Ledger) -> Source {
     let [manifest, single, _] = ledger.layout.places();
     let is_single = ledger.predecessor.as_ref().is_some_and(|it| it.has_single_aof);
@@ -251,10 +269,10 @@ fn take_place(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<(
     ledger.record()
 }
 
-fn make_folder(ledger: &Ledger, folder: &Path) -> io::Result<()> {
-    if !folder.exists() {
-        files::create_dir_all(folder)?;
-        copy_ownership(ledger, folder);
+fn make_folder(ledger: &Ledger, dir: &Path) -> io::Result<()> {
+    if !dir.exists() {
+        files::create_dir_all(dir)?;
+        copy_ownership(ledger, dir);
     }
     Ok(())
 }
@@ -267,7 +285,7 @@ fn copy_ownership(ledger: &Ledger, path: &Path) {
     }
 }
 
-/// A writer that fails after `room` bytes, or once the server is stopping.
+/// A writer that fails after `remaining_bytes`, or once the server is stopping.
 struct Limited<'a> {
     file: File,
     room: u64,

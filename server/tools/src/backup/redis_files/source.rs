@@ -58,6 +58,8 @@ impl Source {
         if has_extension("manifest") {
             return Ok(Source::Manifest(path.to_owned()));
         }
+
+        // The file is an AOF if its name says so, or if it begins with a RESP command.
         let mut first = [0];
         let read = File::open(path).and_then(|mut file| file.read(&mut first));
         read.with_context(|| format!("cannot read {name}"))?;
@@ -133,9 +135,9 @@ impl Source {
     /// store wrote it, or if Redis may have appended to it.
     pub fn origin(&self) -> Option<Origin> {
         let is_empty = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() == 0);
-        let is_whole =
+        let is_snapshot_only =
             !matches!(self, Source::Aof(_)) && self.parts().ok()?.iter().skip(1).all(is_empty);
-        Origin::among(&self.header().filter(|_| is_whole)?.1)
+        Origin::among(&self.header().filter(|_| is_snapshot_only)?.1)
     }
 
     /// Returns whether this source was written from entries after `log_end`, which the server's log
@@ -155,19 +157,19 @@ impl Source {
         }
     }
 
-    /// Durably copies the files to [`Source::copy`], replacing an earlier copy. Uses hard links if
-    /// it can.
+    /// Durably copies the files to [`Source::copy_location`], replacing an earlier copy. Uses hard
+    /// links if it can.
     ///
     /// # Errors
     /// The copy cannot be written.
     pub fn keep(&self, suffix: &str) -> anyhow::Result<Source> {
         let copy = self.copy(suffix);
-        let folder = folder_of(copy.path());
+        let dir = folder_of(copy.path());
         let make = || -> io::Result<()> {
             copy.files().iter().rev().try_for_each(|it| files::remove_all(it))?;
-            files::create_dir_all(folder)?;
+            files::create_dir_all(dir)?;
             for part in self.files().iter().filter(|it| *it != self.path()) {
-                files::link_or_copy(part, &folder.join(part.file_name().unwrap_or_default()))?;
+                files::link_or_copy(part, &dir.join(part.file_name().unwrap_or_default()))?;
             }
             files::link_or_copy(self.path(), copy.path())
         };

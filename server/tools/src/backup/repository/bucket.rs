@@ -134,13 +134,14 @@ impl Bucket {
         }
     }
 
-    fn upload(&self, store: &AmazonS3, side: &Path, key: &Key) -> io::Result<()> {
-        let mut file = File::open(side)?;
+    /// Uploads the local file `temp_path`, in several parts if it is large.
+    fn upload(&self, store: &AmazonS3, temp_path: &Path, key: &Key) -> io::Result<()> {
+        let mut file = File::open(temp_path)?;
         let bytes = file.len()?;
         self.runtime.block_on(async {
             if bytes <= PART_BYTES {
-                let whole = part(&mut file, bytes)?;
-                return store.put(key, whole.into()).await.map(drop).map_err(to_io_error);
+                let contents = part(&mut file, bytes)?;
+                return store.put(key, contents.into()).await.map(drop).map_err(to_io_error);
             }
             let mut upload = store.put_multipart(key).await.map_err(to_io_error)?;
             let sent = send(&mut file, bytes, upload.as_mut()).await;
@@ -180,23 +181,25 @@ fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
 
 /// Converts an error of the library to a short `io::Error` with a meaningful kind. An error without
 /// a response from the service says nothing about the file. It counts as an outage unless
-/// `EXPLAINED` lists it, as for missing credentials.
+/// `KNOWN_ERRORS` lists it, as for missing credentials.
 fn to_io_error(error: object_store::Error) -> io::Error {
     let text = error.to_string();
-    let known = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
-    let answer = text.split_once(STATUS).map(|(_, answer)| answer);
-    let kind = match (&error, answer.and_then(|answer| answer.get(..3)?.parse().ok())) {
+
+    // The library exposes the HTTP status only in the text of its errors.
+    let explanation = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
+    let response = text.split_once(STATUS).map(|(_, response)| response);
+    let kind = match (&error, response.and_then(|response| response.get(..3)?.parse().ok())) {
         (object_store::Error::NotFound { .. }, _) => io::ErrorKind::NotFound,
         (_, Some(400 | 501)) => io::ErrorKind::Unsupported,
         (_, Some(416)) => NO_RANGE,
         (_, None) if text.contains("non-partial response") => NO_RANGE,
-        (_, Some(408 | 429 | 500..) | None) if known.is_none() => AWAY,
+        (_, Some(408 | 429 | 500..) | None) if explanation.is_none() => AWAY,
         _ => io::ErrorKind::Other,
     };
-    let why = match (known, answer) {
+    let why = match (explanation, response) {
         (Some(why), _) => why.to_owned(),
-        (None, Some(answer)) => {
-            let (status, body) = answer.split_once(':').unwrap_or((answer, ""));
+        (None, Some(response)) => {
+            let (status, body) = response.split_once(':').unwrap_or((response, ""));
             let detail =
                 error_in_listing(body).map_or(String::new(), |detail| format!(" ({detail})"));
             format!("the service answers {status}{detail}")
@@ -243,18 +246,18 @@ impl Files for Bucket {
         scratch.join(format!("outgoing.{kind}"))
     }
 
-    fn take(&self, side: &Path, name: &str) -> anyhow::Result<()> {
+    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
         let key = self.key(name);
-        match self.upload(&self.store, side, &key) {
+        match self.upload(&self.store, temp_path, &key) {
             // Retry without a checksum, which some services do not support. The request signature
             // also covers the contents.
             Err(first) if first.kind() == io::ErrorKind::Unsupported => {
-                let again = self.upload(&self.settings.clone().build()?, side, &key);
+                let again = self.upload(&self.settings.clone().build()?, temp_path, &key);
                 again.map_err(|error| anyhow::anyhow!("{first}; without a checksum: {error}"))?;
             }
             uploaded => uploaded?,
         }
-        files::remove_all(side).context("cannot remove the file that was uploaded")
+        files::remove_all(temp_path).context("cannot remove the file that was uploaded")
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -364,10 +367,12 @@ fn sanitize_listing(page: &str) -> Result<String, &'static str> {
     if !page.contains("<ListBucketResult") {
         return Err("the reply is not a bucket listing: check AWS_ENDPOINT_URL");
     }
-    let is_cut = text_of(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
-    if is_cut && text_of(page, "NextContinuationToken").is_none_or(str::is_empty) {
+    let is_truncated = text_of(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
+    if is_truncated && text_of(page, "NextContinuationToken").is_none_or(str::is_empty) {
         return Err("the service lists only a part of the files: it lacks ListObjectsV2");
     }
+
+    // The name of every file in a repository begins with a timestamp.
     let is_ours = |object: &str| {
         let name =
             text_of(object, "Key").and_then(|key| key.rsplit('/').next()).unwrap_or_default();

@@ -49,14 +49,14 @@ impl Repository {
 
     /// Drops the findings for files that a server has removed since they were listed.
     fn without_removed(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
-        let is_unread = |finding: &Finding| finding.health == Health::Unreadable;
-        if findings.iter().any(is_unread)
+        let is_unreadable = |finding: &Finding| finding.health == Health::Unreadable;
+        if findings.iter().any(is_unreadable)
             && let Ok(names) = self.names()
             && !backups_in(&names).is_empty()
         {
-            let there = names.iter().map(|(name, _)| self.location.path(name));
-            let there: std::collections::BTreeSet<_> = there.collect();
-            findings.retain(|finding| !is_unread(finding) || there.contains(&finding.file));
+            let existing_paths = names.iter().map(|(name, _)| self.location.path(name));
+            let existing_paths: std::collections::BTreeSet<_> = existing_paths.collect();
+            findings.retain(|finding| !is_unreadable(finding) || existing_paths.contains(&finding.file));
         }
         findings
     }
@@ -68,10 +68,10 @@ impl Repository {
         generation: &Generation,
         findings: &mut Vec<Finding>,
     ) -> Result<(), KeystoreFileError> {
-        let mut well = Vec::new();
+        let mut intact = Vec::new();
         for excerpt in &generation.excerpts {
             match self.read_excerpt(excerpt) {
-                Ok(_) => well.push(excerpt),
+                Ok(_) => intact.push(excerpt),
                 Err(error) if is_away(&error) => return Err(error),
                 Err(error) => {
                     let path = self.location.path(&excerpt.name());
@@ -90,9 +90,9 @@ impl Repository {
             }
         }
         let cluster = generation.cluster;
-        if !well.is_empty() {
+        if !intact.is_empty() {
             let path = self.location.path(&format!("*-{cluster}-*{SUFFIX}"));
-            findings.push(Finding::new(&path, Health::Well, ranges(&well)));
+            findings.push(Finding::new(&path, Health::Well, ranges(&intact)));
         }
         if generation.backups.is_empty() {
             let path = self.location.path(&format!("*-{cluster}{}", super::SUFFIX));

@@ -14,6 +14,8 @@
 //! A backup's date alone proves nothing, because the clock of the server that wrote it may have
 //! been wrong. The first backup of a generation is the evidence of the new start, so a new cluster
 //! writes one immediately. In every generation but the first, that backup is never removed.
+//!
+//! An *excerpt* is a file that holds a contiguous range of a cluster's log.
 
 use std::collections::BTreeSet;
 
@@ -122,25 +124,29 @@ fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
 /// Splits the files of a cluster into generations, oldest first. The result is never empty.
 fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Vec<Generation> {
     let empty = || Generation { cluster, number: None, backups: Vec::new(), excerpts: Vec::new() };
-    let mut all = Vec::new();
+    let mut generations = Vec::new();
     let mut current = empty();
+
+    // A backup that contradicts any earlier one of the current generation begins the next one.
     for listed in backups {
         let mut earlier = current.backups.iter().filter_map(|one| one.about.as_ref().ok());
         if listed.about.as_ref().is_ok_and(|later| earlier.any(|one| contradicts(later, one))) {
-            all.push(std::mem::replace(&mut current, empty()));
+            generations.push(std::mem::replace(&mut current, empty()));
         }
         current.backups.push(listed);
     }
-    all.push(current);
-    if all.len() > 1 {
-        (1..).zip(&mut all).for_each(|(number, generation)| generation.number = Some(number));
+    generations.push(current);
+    if generations.len() > 1 {
+        (1..).zip(&mut generations).for_each(|(number, generation)| generation.number = Some(number));
     }
+
+    // An excerpt belongs to the latest generation that had begun when it was written.
     for excerpt in excerpts {
-        if let Some(generation) = all.iter_mut().rfind(|one| one.had_begun(excerpt.written_ms)) {
+        if let Some(generation) = generations.iter_mut().rfind(|one| one.had_begun(excerpt.written_ms)) {
             generation.excerpts.push(excerpt);
         }
     }
-    all
+    generations
 }
 
 /// Returns the clusters that have files among `names`.

@@ -1,4 +1,6 @@
 //! The location of a repository: a directory, or a bucket of an S3-compatible service.
+//!
+//! A repository stores a cluster's scheduled backups and its log.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -90,17 +92,18 @@ pub(super) trait Files {
     /// Opens a file for reading, and returns it with its size.
     fn open(&self, name: &str) -> io::Result<(Box<dyn Read>, u64)>;
 
-    /// Returns the temporary path at which to write `name` before calling [`Files::take`].
+    /// Returns the temporary path at which to write `name` before calling [`Backend::publish`].
     /// `scratch` is a local directory.
     fn side(&self, name: &str, scratch: &Path) -> PathBuf;
 
-    /// Moves the complete and synced file `side` into the repository as `name`.
-    fn take(&self, side: &Path, name: &str) -> anyhow::Result<()>;
+    /// Moves the complete and synced file `temp_path` into the repository as `name`.
+    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()>;
 
     /// Removes a file if it exists.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
+/// The backend for a repository in a local directory.
 struct Folder(PathBuf);
 
 impl Files for Folder {
@@ -136,8 +139,8 @@ impl Files for Folder {
         unfinished(&self.0.join(name))
     }
 
-    fn take(&self, side: &Path, name: &str) -> anyhow::Result<()> {
-        Ok(Disk::place(side, &self.0.join(name))?)
+    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
+        Ok(Disk::place(temp_path, &self.0.join(name))?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -188,6 +191,9 @@ fn scheme_of(text: &str) -> Option<(&str, &str)> {
 fn bucket(rest: &str) -> Result<Location, String> {
     let name = rest.strip_prefix("//").unwrap_or_default();
     let (bucket, prefix) = name.split_once('/').unwrap_or((name, ""));
+
+    // Reject what looks like credentials: `user:password@` before the bucket (the password may
+    // contain a slash), or a suspicious query string.
     let query = name.split_once('?').map_or(String::new(), |(_, query)| query.to_lowercase());
     if bucket.contains('@')
         || (bucket.contains(':') && prefix.contains('@'))

@@ -3,6 +3,8 @@
 //!
 //! The leader adds new entries, and so does every server when it stops. The servers need not
 //! coordinate, because committed entries are identical on all of them and excerpts may overlap.
+//!
+//! A [`Generation`] is the set of files that one cluster wrote between its start and being wiped.
 
 use std::io::{Read as _, Write as _};
 use std::ops::RangeInclusive;
@@ -35,7 +37,7 @@ pub(super) struct Excerpt {
     pub(super) first: Index,
     pub(super) last: Index,
     /// The time at which the excerpt was written, in Unix milliseconds. See also
-    /// [`Repository::ship_rest`].
+    /// [`Repository::ship_at_shutdown`].
     pub(super) written_ms: u64,
     pub(super) cluster: ClusterId,
 }
@@ -79,6 +81,8 @@ impl Repository {
         commit: Index,
         now_ms: u64,
     ) -> anyhow::Result<Shipped> {
+        // If the caller does not know where the stored log ends, look it up in the current
+        // generation.
         let shipped = match shipped {
             Some(last) => Some(last),
             None => {
@@ -93,6 +97,9 @@ impl Repository {
             "the log at the backup location is longer than this cluster's, so it belongs \
                  to an earlier cluster: choose another location with --backup-to"
         );
+
+        // If this server has already discarded the next entries, continue with its oldest one and
+        // report the gap.
         let mut next = shipped.map_or(1, |last| last + 1);
         let has_gap = next < begin;
         next = next.max(begin);
@@ -124,6 +131,9 @@ impl Repository {
         let generations = self.generations_of(cluster, &self.names()?)?;
         // A clock of 0 means that the cluster has had no write.
         let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
+
+        // The date must not precede the generation's start, or the excerpts would be assigned to
+        // the previous generation.
         let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
         let (begin, end) = log.range();
         ensure!(
@@ -153,15 +163,16 @@ impl Repository {
         let last = first + entries.len() as u64 - 1;
         let name = Excerpt { first, last, written_ms, cluster }.name();
         // Use a unique temporary name, because servers that stop together write the same excerpt.
-        let own_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
-        self.put(&name, &self.files.side(&own_name, scratch), |side| {
-            let mut file = File::create(side)?;
+        let unique_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
+        self.put(&name, &self.files.side(&unique_name, scratch), |temp_path| {
+            let mut file = File::create(temp_path)?;
             file.write_all(&write_excerpt(&entries))?;
             Ok(file.sync_all()?)
         })?;
         Ok(last)
     }
 
+    /// Reads an excerpt, and checks that it holds exactly the entries that its name promises.
     pub(super) fn read_excerpt(&self, excerpt: &Excerpt) -> Result<Entries, KeystoreFileError> {
         let name = excerpt.name();
         let file = self.location.path(&name);
@@ -171,13 +182,13 @@ impl Repository {
         {
             return Err(KeystoreFileError::Io { file, source });
         }
-        let is_named = |entries: &Entries| {
+        let matches_name = |entries: &Entries| {
             let index = |entry: Option<&Entry<Payload>>| entry.map(|entry| entry.index);
             (index(entries.first()), index(entries.last()))
                 == (Some(excerpt.first), Some(excerpt.last))
         };
         let what = match read_excerpt(&bytes.into()) {
-            Ok(entries) if is_named(&entries) => return Ok(entries),
+            Ok(entries) if matches_name(&entries) => return Ok(entries),
             Ok(_) => "it has been renamed",
             Err(NEWER) => {
                 let source = std::io::Error::other(format!("{NEWER}: use that program"));
@@ -213,6 +224,7 @@ impl Repository {
 pub struct KeptLog<'a> {
     repository: &'a Repository,
     excerpts: Vec<&'a Excerpt>,
+    /// The index of the entry that precedes this range.
     behind: Index,
     last: Index,
     resumes: Option<Index>,
@@ -236,18 +248,21 @@ impl KeptLog<'_> {
         let mut next = self.behind + 1;
         let to = to.min(self.last);
         let mut excerpts = self.excerpts.iter();
-        let mut read = Entries::new().into_iter();
+        let mut buffered = Entries::new().into_iter();
         std::iter::from_fn(move || {
             let mut failed = None;
             while next <= to {
-                if let Some(entry) = read.find(|entry| entry.index == next) {
+                if let Some(entry) = buffered.find(|entry| entry.index == next) {
                     next += 1;
                     return Some(Ok(entry));
                 }
+
+                // The current excerpt is used up or damaged, so read the next one that has the
+                // entry.
                 let has_next = |excerpt: &&&Excerpt| (excerpt.first..=excerpt.last).contains(&next);
                 let Some(excerpt) = excerpts.find(has_next) else { break };
                 match self.repository.read_excerpt(excerpt) {
-                    Ok(entries) => read = entries.into_iter(),
+                    Ok(entries) => buffered = entries.into_iter(),
                     Err(error) if is_damage(&error) => failed = Some(error),
                     Err(error) => {
                         failed = Some(error);

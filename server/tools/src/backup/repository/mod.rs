@@ -1,9 +1,10 @@
 //! The *repository* in which servers store their scheduled backups: a directory or a bucket.
+//! Each file name begins with a timestamp and the cluster's id:
 //!
 //! ```text
-//! 20260301T120000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup          when it was taken, and its cluster
-//! 20260301T120100Z-b4b51ef417a7ff8c845d2a629ce7f3d1-731-902.entries entries 731 to 902 of its log
-//! 20260301T130000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup.tmp      unfinished
+//! 20260301T120000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup           a backup
+//! 20260301T120100Z-b4b51ef417a7ff8c845d2a629ce7f3d1-731-902.entries  log entries 731 to 902
+//! 20260301T130000Z-b4b51ef417a7ff8c845d2a629ce7f3d1.backup.tmp       an unfinished backup
 //! ```
 //!
 //! File names sort by time. A backup gets its final name only after it has been synced and read
@@ -112,7 +113,7 @@ fn name_of(unix_ms: u64, cluster: ClusterId, rest: &str) -> String {
     format!("{}-{cluster}{rest}", time.strftime("%Y%m%dT%H%M%SZ"))
 }
 
-/// Splits a name produced by [`name_of`] into its time, cluster id and suffix.
+/// Splits a name produced by [`format_file_name`] into its time, cluster id and suffix.
 fn begin_of(name: &str) -> Option<(u64, ClusterId, &str)> {
     let (time, rest) = name.split_once('-')?;
     let (cluster, rest) = rest.split_at(rest.find(['-', '.'])?);
@@ -218,8 +219,8 @@ impl Repository {
     ) -> anyhow::Result<Kept> {
         let cluster = about.cluster.context("this server belongs to no cluster")?;
         let mut kept = Kept { taken_ms: about.taken_ms, cluster, bytes: 0 };
-        self.put(&kept.name(), &self.files.side(&kept.name(), scratch), |side| {
-            kept.bytes = fill(side, frozen, meta, about)?;
+        self.put(&kept.name(), &self.files.side(&kept.name(), scratch), |temp_path| {
+            kept.bytes = fill(temp_path, frozen, meta, about)?;
             Ok(())
         })?;
         if let Err(error) = self.prune(&kept, keep) {
@@ -229,20 +230,20 @@ impl Repository {
         Ok(kept)
     }
 
-    /// Adds the file `name`, which `fill` must write and sync at the temporary path `side`.
+    /// Adds the file `name`, which `fill` must write and sync at `temp_path`.
     fn put(
         &self,
         name: &str,
-        side: &Path,
+        temp_path: &Path,
         fill: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let written = make_dirs(folder_of(side))
+        let written = make_dirs(folder_of(temp_path))
             .map_err(anyhow::Error::from)
-            .and_then(|()| fill(side))
-            .and_then(|()| self.files.take(side, name));
+            .and_then(|()| fill(temp_path))
+            .and_then(|()| self.files.take(temp_path, name));
         if written.is_err() {
             // Remove the partial file, so that it does not occupy a disk that may be full.
-            let _ = files::remove_all(side);
+            let _ = files::remove_all(temp_path);
         }
         written.with_context(|| format!("cannot write {}", self.location.path(name).display()))
     }
@@ -293,33 +294,41 @@ impl Repository {
         }
     }
 
-    fn prune_generation(&self, own: &Generation, newest: &Kept, keep: usize) -> anyhow::Result<()> {
+    /// Removes all but `keep` backups of `generation`, and the log that precedes the remaining
+    /// ones.
+    fn prune_generation(&self, generation: &Generation, newest: &Kept, keep: usize) -> anyhow::Result<()> {
         let newest_second = newest.taken_ms / 1000;
-        let mut old = own.by_index();
+        let mut obsolete = generation.by_index();
         // If several backups end at the same entry, one whose date is later than that of `newest`
         // was written with a wrong clock. Rank it as older than the others.
-        old.sort_by_key(|(kept, about)| (about.index, kept.taken_ms / 1000 <= newest_second));
-        let rest = old.split_off(old.len().saturating_sub(keep));
-        let mut old: Vec<_> = old.into_iter().map(|(kept, _)| kept).collect();
-        let mut unread = None;
-        for listed in &own.backups {
-            let is_older = rest.iter().all(|(kept, _)| listed.kept.taken_ms < kept.taken_ms);
+        obsolete.sort_by_key(|(kept, about)| (about.index, kept.taken_ms / 1000 <= newest_second));
+        let retained = obsolete.split_off(obsolete.len().saturating_sub(keep));
+        let mut obsolete: Vec<_> = obsolete.into_iter().map(|(kept, _)| kept).collect();
+
+        // Handle the backups without a readable header. A damaged one is removed if it is older
+        // than a full set of retained backups. One that merely cannot be read may be intact, and
+        // may need the log.
+        let mut read_error = None;
+        for listed in &generation.backups {
+            let is_older = retained.iter().all(|(kept, _)| listed.kept.taken_ms < kept.taken_ms);
             match &listed.about {
                 Ok(_) => {}
-                Err(error) if !is_damage(error) => unread = unread.or(Some(error)),
-                Err(_) if is_older && rest.len() >= keep => old.push(&listed.kept),
+                Err(error) if !is_damage(error) => read_error = read_error.or(Some(error)),
+                Err(_) if is_older && retained.len() >= keep => obsolete.push(&listed.kept),
                 Err(_) => {}
             }
         }
-        old.retain(|kept| Some(*kept) != own.proof() && kept.taken_ms / 1000 != newest_second);
-        self.remove_all(old.iter().map(|kept| kept.name()))?;
-        if let Some(error) = unread {
+
+        // Never remove the backup that marks the start of the generation, or the one just written.
+        obsolete.retain(|kept| Some(*kept) != generation.proof() && kept.taken_ms / 1000 != newest_second);
+        self.remove_all(obsolete.iter().map(|kept| kept.name()))?;
+        if let Some(error) = read_error {
             anyhow::bail!("{error}; this backup and the log are kept until you remove the backup");
         }
         // If no backup was removed, all of the log is still needed.
-        let Some((_, oldest)) = rest.first().filter(|_| !old.is_empty()) else { return Ok(()) };
-        let needless = own.excerpts.iter().filter(|excerpt| excerpt.last <= oldest.index);
-        self.remove_all(needless.map(|excerpt| excerpt.name()))
+        let Some((_, oldest)) = retained.first().filter(|_| !obsolete.is_empty()) else { return Ok(()) };
+        let obsolete_log = generation.excerpts.iter().filter(|excerpt| excerpt.last <= oldest.index);
+        self.remove_all(obsolete_log.map(|excerpt| excerpt.name()))
     }
 
     /// Removes the files in `names`, and returns the first error. A failure does not stop the

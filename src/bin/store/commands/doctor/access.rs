@@ -11,7 +11,7 @@ const ABOUT: &str = "access";
 /// warning.
 pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let each = access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
+    let with_duplicates = access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
         Ok(warnings) => warnings.into_iter().map(hint).collect(),
         Err(error) => vec![Finding::problem(
             ABOUT,
@@ -20,7 +20,9 @@ pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
                  no node can start with this one",
         )],
     });
-    for finding in each {
+
+    // Several nodes may share a file, so report each finding only once.
+    for finding in with_duplicates {
         if !findings.contains(&finding) {
             findings.push(finding);
         }

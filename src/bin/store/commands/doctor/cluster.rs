@@ -19,12 +19,14 @@ pub(super) fn check(
     nodes: &[LocalNode],
 ) -> CommandResult<Vec<Finding>> {
     let mut findings = Vec::new();
+
+    // Report the nodes that left a note about why they last exited.
     for (node, note) in last_exit::all(data_dir)? {
         let name = node.name.clone();
         findings.push(Finding::failed(&name, last_exit::lines(&[(node, note)]).trim_end()));
     }
-    let is_named = args.lbs.typed().is_some() || client::lbs::of_environment() != Ok(None);
-    if nodes.is_empty() && !is_named {
+    let names_lb = args.lbs.typed().is_some() || client::lbs::of_environment() != Ok(None);
+    if nodes.is_empty() && !names_lb {
         let advice = "`store up` starts one here, and --lb names one elsewhere";
         findings.push(Finding::hint(ABOUT, "no cluster is known here", advice));
         return Ok(findings);
@@ -36,10 +38,13 @@ pub(super) fn check(
             return Ok(findings);
         }
     };
+
+    // Ask a load balancer for the status, or else the servers. A fixed cluster (`store run`) has no
+    // load balancer, so a missing reply is not a problem there.
     let status = match cluster.status() {
         Ok(status) => Some(status),
-        Err(why) if !is_named && nodes.iter().all(|known| known.pid.is_none()) => {
-            let is_server = |known: &LocalNode| matches!(known.settings, Some(Settings::Server(_)));
+        Err(why) if !names_lb && nodes.iter().all(|local| local.pid.is_none()) => {
+            let is_server = |local: &LocalNode| matches!(local.settings, Some(Settings::Server(_)));
             if nodes.iter().all(is_server) {
                 // The directory has only servers, so their load balancers are on other hosts and
                 // should have replied.
@@ -54,12 +59,12 @@ pub(super) fn check(
             cluster.of_servers()?
         }
     };
-    let mut judged = status.as_ref().map_or_else(Vec::new, health::findings);
+    let mut health_findings = status.as_ref().map_or_else(Vec::new, health::findings);
     if let Some(lb) = status.as_ref().and_then(|status| status.lb.as_ref()) {
-        judged.extend(of_other_balancers(&cluster, lb)?);
+        health_findings.extend(of_other_balancers(&cluster, lb)?);
     }
-    findings.extend(status.iter().flat_map(|status| listed(status, &judged)));
-    findings.extend(network::check(data_dir, nodes, status.as_ref(), &judged)?);
+    findings.extend(status.iter().flat_map(|status| listed(status, &health_findings)));
+    findings.extend(network::check(data_dir, nodes, status.as_ref(), &health_findings)?);
     Ok(findings)
 }
 
@@ -94,19 +99,19 @@ fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<
     Ok(answers.filter_map(|peer| peer.load_balancer().ok()).flat_map(own).collect())
 }
 
-/// Returns the findings of the cluster's health check (`judged`). For each of the subjects cluster,
+/// Returns the findings of the cluster's health check. For each of the subjects cluster,
 /// version and backups that has no such finding, appends a summary of its state.
-fn listed(status: &Status, judged: &[health::Finding]) -> Vec<Finding> {
-    let (live, all, _) = status.voters();
-    let leads = |leader| format!("{leader} leads, and {live} of {all} voters are live");
-    let facts = [
+fn listed(status: &Status, health_findings: &[health::Finding]) -> Vec<Finding> {
+    let (live, voter_count, _) = status.voters();
+    let leads = |leader| format!("{leader} leads, and {live} of {voter_count} voters are live");
+    let summaries = [
         status.leader.as_ref().map(|leader| Finding::ok(ABOUT, leads(leader))),
         version(status),
         backup_schedule::describe(status).map(|text| Finding::ok("backups", text)),
     ];
-    let is_open = |fact: &Finding| judged.iter().all(|finding| finding.about() != fact.about);
-    let facts = facts.into_iter().flatten().filter(is_open);
-    judged.iter().cloned().map(Finding::from).chain(facts).collect()
+    let has_no_finding = |summary: &Finding| health_findings.iter().all(|finding| finding.about() != summary.about);
+    let summaries = summaries.into_iter().flatten().filter(has_no_finding);
+    health_findings.iter().cloned().map(Finding::from).chain(summaries).collect()
 }
 
 /// Compares the version of this program with the first version that a node reports. One node is
@@ -155,10 +160,14 @@ impl Clock {
         let own_ahead_ms = number("clock_ahead_ms").unwrap_or(0);
         let cluster_ahead_ms = number("clock_behind_ms").map(|it| it.saturating_sub(own_ahead_ms));
         let ahead_ms = number("time").map_or(0, |time_s| {
-            let from = time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
-            let late = from - answered_ms.cast_signed();
-            let early = from - sent_ms.cast_signed();
-            late.max(0) + early.saturating_add(999).min(0)
+            let node_time_ms = time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
+            let offset_at_reply = node_time_ms - answered_ms.cast_signed();
+            let offset_at_request = node_time_ms - sent_ms.cast_signed();
+
+            // The node is certainly ahead if its time is later than the arrival of the reply. It is
+            // certainly behind if even the end of its second precedes the request. At most one of
+            // the two terms is nonzero.
+            offset_at_reply.max(0) + offset_at_request.saturating_add(999).min(0)
         });
         Clock { ahead_ms }
     }

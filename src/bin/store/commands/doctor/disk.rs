@@ -61,9 +61,9 @@ fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
     file.sync_all()?;
     let began = Instant::now();
     let mut times = Vec::new();
-    for place in (0..FILE_BYTES).step_by(WRITE_BYTES as usize).cycle() {
+    for offset in (0..FILE_BYTES).step_by(WRITE_BYTES as usize).cycle() {
         let start = Instant::now();
-        file.write_all_at(&[1; WRITE_BYTES as usize], place)?;
+        file.write_all_at(&[1; WRITE_BYTES as usize], offset)?;
         file.sync_data()?;
         times.push(start.elapsed());
         if began.elapsed() >= duration {
@@ -91,6 +91,7 @@ impl Times {
     }
 }
 
+/// Grades the measured sync latencies against fixed thresholds and the election timeout.
 fn judge(times: &Times, election_timeout: Duration) -> Finding {
     const ABOUT: &str = "disk";
     let shown = |time: Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
@@ -101,11 +102,11 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
         shown(p99),
         shown(longest)
     );
-    let find = "find out what else uses the disk, or choose a faster one";
+    let advice = "find out what else uses the disk, or choose a faster one";
     if median >= SLOW {
         let slow = shown(SLOW);
         let what = format!("{what}: a leader transfers leadership if its disk takes {slow}");
-        return Finding::problem(ABOUT, what, find);
+        return Finding::problem(ABOUT, what, advice);
     }
     // An election needs two syncs in sequence, because the candidate and the voter each persist the
     // vote.
@@ -114,12 +115,12 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
         return Finding::problem(
             ABOUT,
             format!("{what}: an election needs two consecutive syncs within {timeout}"),
-            format!("{find}; or set a longer --election-timeout"),
+            format!("{advice}; or set a longer --election-timeout"),
         );
     }
     if median >= MODERATE {
         let what = format!("{what}: each write waits for a sync");
-        return Finding::hint(ABOUT, what, find);
+        return Finding::hint(ABOUT, what, advice);
     }
     Finding::ok(ABOUT, what)
 }

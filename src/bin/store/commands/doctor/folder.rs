@@ -36,6 +36,7 @@ pub(super) fn existing(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
 }
 
+/// Checks that the directory is writable, and that other users cannot access the nodes' files.
 fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "folder";
     let dir = data_dir.dir();
@@ -76,6 +77,8 @@ fn open_to_others(dir: &Path, inner: impl Iterator<Item = PathBuf>) -> Option<Pa
     if is_open(dir) { inner.into_iter().find(|path| is_open(path)) } else { None }
 }
 
+/// Checks that the cluster key can be loaded and is private, or, if it is a certificate, that it
+/// does not expire soon.
 fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "key";
     let path = data_dir.key_file();
@@ -117,13 +120,14 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
                 let is_shared = mode.is_ok_and(|mode| mode & OTHERS != 0);
                 let who = if is_shared { "root and one group" } else { "its owner" };
                 let what = format!("only {who} can read the cluster key, whose fingerprint is");
-                let print = key.fingerprint();
-                Finding::ok(ABOUT, format!("{what} {print}; every host needs the same"))
+                let fingerprint = key.fingerprint();
+                Finding::ok(ABOUT, format!("{what} {fingerprint}; every host needs the same"))
             }
         },
     }
 }
 
+/// Checks that the disk has space for the next checkpoint and the log of each local server.
 fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     // The next checkpoint is written while the previous one still exists.
     let checkpoint = |known: &LocalNode| {

@@ -100,57 +100,64 @@ impl Reached {
     }
 }
 
-/// Probes all nodes that this machine must be able to reach. `judged` holds the findings about the
-/// cluster, so that they are not repeated.
+/// Probes all nodes that this machine must be able to reach. `health_findings` holds the findings
+/// about the cluster, so that they are not repeated.
 pub(super) fn check(
     data_dir: &DataDir,
     nodes: &[LocalNode],
     status: Option<&Status>,
-    judged: &[health::Finding],
+    health_findings: &[health::Finding],
 ) -> CommandResult<Vec<Finding>> {
     let key = ClusterKey::load(&data_dir.key_file()).ok();
-    let has = |name: &str, kind| {
-        judged.iter().any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
+    let has_finding = |name: &str, kind| {
+        health_findings.iter().any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
     };
+
+    // Skip the TCP probe of a node that is already reported as serving no clients.
     let mut targets = targets(nodes, status);
-    for target in targets.values_mut().filter(|target| has(&target.name, Kind::NodeClosed)) {
+    for target in targets.values_mut().filter(|target| has_finding(&target.name, Kind::NodeClosed)) {
         target.client = None;
     }
     // A node without a client address can only be probed with the cluster key. A missing key is
     // reported separately.
     targets.retain(|_, target| target.client.is_some() || key.is_some());
+
+    // Run all probes concurrently, and collect their results in the order of `targets`.
     let reached = query::wait_for(async {
-        let ask = |(&peer, target): (&SocketAddr, &Target)| {
+        let spawn_probe = |(&peer, target): (&SocketAddr, &Target)| {
             tokio::spawn(reach(peer, target.client, key.clone()))
         };
-        let asked: Vec<_> = targets.iter().map(ask).collect();
+        let probes: Vec<_> = targets.iter().map(spawn_probe).collect();
         let mut reached = Vec::new();
-        for answer in asked {
-            reached.push(answer.await);
+        for task in probes {
+            reached.push(task.await);
         }
         reached
     })?;
     let timeout = shortest_timeout(nodes);
-    let is_here = |name: &str| nodes.iter().any(|it| it.node.name == name);
+    let is_local = |name: &str| nodes.iter().any(|it| it.node.name == name);
     let mut findings = Vec::new();
     let mut clocks = Vec::new();
     for ((peer, target), reached) in targets.iter().zip(reached) {
         let reached = reached.map_err(anyhow::Error::from)?;
         let timeout = if leads_to_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
+
+        // Two failures are harmless: no reply at a load balancer's stale address, and a server on
+        // another host that replies only over UDP.
         findings.push(match reached.silence().filter(|_| target.is_lb) {
             Some(_) if is_former(*peer, data_dir, status) => Finding::ok(
                 &target.name,
                 "nothing answers, but no member has this address any more",
             ),
             Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
-            None if !target.is_lb && !is_here(&target.name) && reached.is_udp_only() => {
+            None if !target.is_lb && !is_local(&target.name) && reached.is_udp_only() => {
                 udp_only(&target.name)
             }
             None => judge(&target.name, *peer, &reached, timeout),
         });
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
     }
-    if judged.iter().all(|finding| finding.id != Kind::ClockOff) {
+    if health_findings.iter().all(|finding| finding.id != Kind::ClockOff) {
         findings.extend(compare_clocks(&clocks));
     }
     Ok(findings)
@@ -211,6 +218,8 @@ fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> boo
         && status.is_some_and(|it| it.lb.is_some() && is_unused(it))
 }
 
+/// Probes one node: over UDP if the cluster key is available, and over TCP if its client address is
+/// known.
 async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<ClusterKey>) -> Reached {
     let udp = match &key {
         None => None,
@@ -252,15 +261,15 @@ async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
 /// compared with the election timeout is a hint.
 fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Duration) -> Finding {
     let shown = |time: &Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
-    let mut ways = Vec::new();
-    for (way, result) in [("TCP", &reached.tcp), ("UDP", &reached.udp)] {
+    let mut successes = Vec::new();
+    for (protocol, result) in [("TCP", &reached.tcp), ("UDP", &reached.udp)] {
         match result {
             None => {}
-            Some(Ok(took)) => ways.push(format!("by {way} in {}", shown(took))),
-            Some(Err(miss)) => return missed(name, peer, way, miss),
+            Some(Ok(took)) => successes.push(format!("by {protocol} in {}", shown(took))),
+            Some(Err(miss)) => return missed(name, peer, protocol, miss),
         }
     }
-    let what = format!("it answers {}", ways.join(", "));
+    let what = format!("it answers {}", successes.join(", "));
     // The election timeout should cover a heartbeat's round trip, with a margin for a lost packet.
     match &reached.tcp {
         Some(Ok(took)) if 4 * *took >= election_timeout => Finding::hint(
@@ -282,24 +291,24 @@ fn udp_only(name: &str) -> Finding {
     )
 }
 
-fn missed(name: &str, peer: SocketAddr, way: &str, miss: &Miss) -> Finding {
-    match miss {
+fn missed(name: &str, peer: SocketAddr, protocol: &str, error: &Miss) -> Finding {
+    match error {
         Miss::Silence(why) => Finding::problem(
             name,
-            format!("it is not reachable by {way}: {why}"),
+            format!("it is not reachable by {protocol}: {why}"),
             format!("check whether a firewall blocks it; its UDP address is {peer}"),
         ),
         Miss::Closed(why) => Finding::problem(
             name,
-            format!("nothing listens at its {way} port: {why}"),
+            format!("nothing listens at its {protocol} port: {why}"),
             "check the end of its server.log, and the address that it was given",
         ),
         Miss::Access(why) => Finding::problem(
             name,
-            format!("it replies by {way}, but denies access to this command: {why}"),
+            format!("it replies by {protocol}, but denies access to this command: {why}"),
             diagnosis::LET_IN,
         ),
-        Miss::Refusal(why) => Finding::failed(name, format!("it is unusable by {way}: {why}")),
+        Miss::Refusal(why) => Finding::failed(name, format!("it is unusable by {protocol}: {why}")),
     }
 }
 

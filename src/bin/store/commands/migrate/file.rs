@@ -17,6 +17,8 @@ use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
 use crate::command_line::MigrateArgs;
 
+/// Copies the keys in the file at `path` into the cluster, or with `--check` only predicts the
+/// result. An AOF is first converted to an RDB snapshot.
 pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();
     let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));

@@ -22,6 +22,8 @@ use crate::command_line::MigrateArgs;
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 const SHOW_EVERY: Duration = Duration::from_secs(5);
 
+/// Replicates from the Redis at `url` until the operator switches, which they request with Enter or
+/// SIGUSR1. Succeeds only if a final comparison finds both sides equal.
 pub(super) async fn run(
     args: &MigrateArgs,
     url: &Url,
@@ -31,17 +33,19 @@ pub(super) async fn run(
     let prepared = Follower::prepare(url, source, to).await;
     let (mut follower, mut events) = prepared.map_err(|error| failure_to_open(url, error))?;
     args.renames().for_each(|[command, name]| follower.rename_command(command, name));
+
+    // Forward all signals that stop the command to one channel.
     let listen = |kind| signal(kind).context("cannot listen to signals");
-    let (sender, mut ends) = unbounded_channel();
+    let (sender, mut stop_signals) = unbounded_channel();
     // Leave SIGHUP ignored under `nohup`, so that the command survives the loss of its terminal.
-    for end in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR2]
+    for stop_signal in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR2]
         .into_iter()
-        .filter(|end| *end != SIGHUP || !state::ignores(SIGHUP))
+        .filter(|stop_signal| *stop_signal != SIGHUP || !state::ignores(SIGHUP))
     {
-        let mut signals = listen(SignalKind::from_raw(end as i32))?;
+        let mut signals = listen(SignalKind::from_raw(stop_signal as i32))?;
         let sender = sender.clone();
         tokio::spawn(
-            async move { while signals.recv().await.is_some() && sender.send(end).is_ok() {} },
+            async move { while signals.recv().await.is_some() && sender.send(stop_signal).is_ok() {} },
         );
     }
     let switch = listen(SignalKind::user_defined1())?;
@@ -49,25 +53,28 @@ pub(super) async fn run(
     let progress = Progress::new("migrate", Some(follower.keys()));
     follower.start(counter(&progress));
     let stopped = || Err(CopyError::Unfit("stopped before the switch".to_owned()));
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         biased;
         () = show_events(&mut events, &progress) => stopped(),
-        ended = guide(&mut follower, switch, args.compare_for) => ended,
-        Some(end) = ends.recv() => Err(CopyError::Unfit(format!("stopped by {end} before the switch"))),
+        outcome = guide(&mut follower, switch, args.compare_for) => outcome,
+        Some(stop_signal) = stop_signals.recv() => Err(CopyError::Unfit(format!("stopped by {stop_signal} before the switch"))),
     };
     progress.finish();
-    let Err(error) = ended.and_then(|comparison| conclude(&comparison)) else { return Ok(()) };
+    let Err(error) = outcome.and_then(|comparison| conclude(&comparison)) else { return Ok(()) };
+
+    // The migration failed or was stopped. Re-enable expiry for the copied keys, unless the
+    // operator interrupts that with Ctrl-C.
     let is_released = tokio::select! {
         released = follower.abandon() => released.is_ok(),
-        () = async { while ends.recv().await.is_some_and(|end| end != SIGINT) {} } => false,
+        () = async { while stop_signals.recv().await.is_some_and(|stop_signal| stop_signal != SIGINT) {} } => false,
     };
-    let copy = if is_released {
+    let expiry_note = if is_released {
         ""
     } else {
         ", and its keys do not expire until `store migrate --repair`"
     };
     let advice = format!(
-        "do not switch: the cluster has no accurate copy{copy}. Empty the cluster before \
+        "do not switch: the cluster has no accurate copy{expiry_note}. Empty the cluster before \
              you try again"
     );
     Err(failure(url, error, &advice))
@@ -128,6 +135,7 @@ async fn guide(
     }
 }
 
+/// Prints the replication lag periodically, and whenever the copy catches up or falls behind.
 struct LagLines {
     is_in_step: bool,
     shown: Instant,
@@ -162,6 +170,7 @@ impl LagLines {
     }
 }
 
+/// Prints the result of the final comparison, and fails if the two sides differ.
 fn conclude(comparison: &Comparison) -> Result<(), CopyError> {
     let Comparison { items, differences, .. } = comparison;
     if *differences > 0 {

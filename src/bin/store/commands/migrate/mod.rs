@@ -37,6 +37,7 @@ const ADVICE_SOURCE: &str = "--from-login names a file with its login, and --fro
 
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
+    // Only `--repair` needs no source.
     let Some(from) = &args.from else { return wait_for(follow::repair(&target(args)?))? };
     check_options(args, from)?;
     let source = source_access(args)?;
@@ -49,6 +50,8 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     if let Some(at) = args.serve {
         return serve::run(args, memcached, source, at);
     }
+
+    // The remaining case is a one-time copy from memcached.
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
     let to = target(args)?;
     let options = Options { deadline: DEADLINE, access: source, ..Options::default() };

@@ -35,6 +35,7 @@ pub(super) fn conclude(report: &Report) -> CommandResult {
     report.flaw.as_ref().map_or(Ok(()), |flaw| Err(Failure::refused(flaw)))
 }
 
+/// Prints the prediction of `--check`, and fails if it lists any problems.
 pub(super) fn show_forecast(forecast: &Forecast) -> CommandResult {
     let mebibytes = forecast.bytes.div_ceil(1024 * 1024);
     say!("{} items would take about {mebibytes} MiB at each server.", forecast.items);

@@ -37,6 +37,7 @@ async fn copy(args: &MigrateArgs, url: &Url, access: Access, to: &Cluster) -> Co
     partial.map_or(Ok(()), |why| Err(Failure::refused(why)))
 }
 
+/// Predicts the result of the migration for `--check`, without copying anything.
 async fn check(
     args: &MigrateArgs,
     url: &Url,

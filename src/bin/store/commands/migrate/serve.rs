@@ -27,6 +27,7 @@ const COPY_EVERY: Duration = Duration::from_millis(200);
 /// interval between checks that the record still exists.
 const REMEMBER_EVERY: Duration = Duration::from_secs(1);
 
+/// Runs the proxy at the address `at` until the operator stops it.
 pub(super) fn run(
     args: &MigrateArgs,
     from: &Memcached,
@@ -90,8 +91,8 @@ async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> Command
 /// Keeps copying until the operator has switched the clients.
 async fn until_switched(migration: &Migration) -> CommandResult {
     let mut enter = listen_for_enter();
-    let mut known = BTreeSet::new();
-    let mut knows_of_evictions = false;
+    let mut reported_clients = BTreeSet::new();
+    let mut reported_evictions = false;
     loop {
         match timeout(COPY_EVERY, enter.recv()).await {
             Err(_) => {
@@ -103,26 +104,28 @@ async fn until_switched(migration: &Migration) -> CommandResult {
                 ));
             }
             Ok(Some(())) => {
-                let others = migration.others().await.unwrap_or_else(|error| {
+                // The operator pressed Enter. Before switching, warn once about each way to lose
+                // data: clients that bypass the proxy, and items that the cluster has evicted.
+                let direct_clients = migration.others().await.unwrap_or_else(|error| {
                     complain!("store: cannot see who else uses the memcached: {error}");
                     BTreeSet::new()
                 });
-                if !others.is_subset(&known) {
-                    let hosts: Vec<_> = others.iter().map(ToString::to_string).collect();
+                if !direct_clients.is_subset(&reported_clients) {
+                    let hosts: Vec<_> = direct_clients.iter().map(ToString::to_string).collect();
                     say!(
                         "Some clients still use the memcached itself, and what they write \
                              would be lost: {}. Press Enter again to switch anyway.",
                         hosts.join(", ")
                     );
-                    known = others;
+                    reported_clients = direct_clients;
                     continue;
                 }
-                if !knows_of_evictions && let evicted @ 1.. = evicted(migration).await {
+                if !reported_evictions && let evicted @ 1.. = evicted(migration).await {
                     say!(
                         "The cluster has evicted {evicted} items, which would be lost: its \
                              memory limit (-m) is too low. Press Enter again to switch anyway."
                     );
-                    knows_of_evictions = true;
+                    reported_evictions = true;
                     continue;
                 }
                 match migration.switch(show_refused).await {

@@ -1,4 +1,6 @@
 //! Finds the nodes that could take over from this pod, and checks their readiness.
+//!
+//! `store pre-stop` repeats this check until the cluster can do without the pod.
 
 use std::net::IpAddr;
 
@@ -52,6 +54,8 @@ impl OwnNode {
     }
 
     fn voters(&mut self, status: &Status, presence: &mut Presence) -> Group {
+        // Measure catching up against the commit index of the previous check, because a follower's
+        // report may always trail the leader's latest one.
         let latest = status.leader().and_then(|it| it.said.as_ref()).map(|it| it.commit_index);
         let committed = std::mem::replace(&mut self.committed, latest);
         let is_voter = |server: &Server| server.vote == Some(Vote::Voter);

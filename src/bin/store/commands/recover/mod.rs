@@ -1,4 +1,8 @@
 //! `store recover`: creates a new cluster from a surviving server after the majority has been lost.
+//!
+//! The *survivor* is the stopped server whose data the new cluster starts from. Before changing
+//! anything, the command surveys the old cluster (`remains`), and refuses if a leader, a longer log
+//! or an already recovered server turns up. `--rehearse` recovers a copy instead (`rehearsal`).
 
 mod rehearsal;
 mod remains;
@@ -46,6 +50,9 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
         refuse_following_standby(&files.node)?;
         stopped_load_balancers(&data_dir)?;
     }
+
+    // Identify the lost cluster. An interrupted recovery may already have changed the survivor's
+    // identity, so prefer the id that it noted in the command lock.
     let survivor = Survivor::open(&dir)?;
     let Identity { name, folder, cluster: own, .. } = survivor.identity().clone();
     let lost = lock.interrupted_recovery(folder).or(own).expect("a survivor has a cluster");
@@ -58,6 +65,8 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
         describe(&survivor, &others, &remains);
         return rehearsal::run(survivor, &args.into);
     }
+
+    // Refuse an unsafe recovery. Otherwise show what would be recovered, and ask for confirmation.
     remains.check()?;
     refuse_incomplete(&survivor)?;
     describe(&survivor, &others, &remains);
@@ -77,18 +86,22 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
         Ok(()) => lost.successor(rand::random()),
         Err(_) => ClusterId(rand::random()),
     };
+
+    // Note the id in the command lock, so that an interrupted recovery can be repeated.
     let noted = if cluster.is_rival_of(lost) { lost } else { cluster };
     lock.note(Work::Recovers { lost: Some((folder, noted)) })?;
-    let reach = time::shown(survivor.clock_ms());
+    let last_change = time::shown(survivor.clock_ms());
     survivor.recover(lost, cluster)?;
+
+    // Record the new cluster's id for the local load balancers.
     for lb in &lbs {
         remember(&data_dir, &lb.name, cluster)?;
     }
     lock.done();
-    let act = format!("recover: it is alone in cluster {cluster}");
-    logging::note_act(&data_dir.node(&name).log_path(), &act);
+    let audit_note = format!("recover: it is alone in cluster {cluster}");
+    logging::note_act(&data_dir.node(&name).log_path(), &audit_note);
     say!("{name} is the only voter of the new cluster {cluster}.");
-    say!("Its data reach up to {reach}.");
+    say!("Its data reach up to {last_change}.");
     if !others.is_empty() {
         say!("Never start {} again; move their directories away.", others.join(" and "));
     }
@@ -123,12 +136,12 @@ fn refuse_following_standby(node: &Node) -> CommandResult {
 
 /// Prints how to start the new cluster, using the same launcher as the old one.
 fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
-    let own = Launcher::read(&data_dir.node(name).dir);
-    if let Some(host) = Launcher::read(data_dir.dir()).filter(|_| own.is_none()) {
+    let server_launcher = Launcher::read(&data_dir.node(name).dir);
+    if let Some(host) = Launcher::read(data_dir.dir()).filter(|_| server_launcher.is_none()) {
         return say!("Next, {host} starts it. {FURTHER_HOSTS}");
     }
     say!("{}", elsewhere(name));
-    if let Some(own) = own {
+    if let Some(server_launcher) = server_launcher {
         for lb in lbs {
             let by_hand = || format!("`store start {}`", lb.name);
             say!(
@@ -137,7 +150,7 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
                 Launcher::read(&lb.dir).map_or_else(by_hand, |it| it.to_string())
             );
         }
-        return say!("Start {name} by {own}. Servers that you add later copy all data from it.");
+        return say!("Start {name} by {server_launcher}. Servers that you add later copy all data from it.");
     }
     say!(
         "Type next:\n  {}\n  {}\nand for each additional server, which copies all data from \

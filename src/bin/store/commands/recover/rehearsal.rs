@@ -30,14 +30,14 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
         )));
     }
     let source = survivor.identity().name.clone();
-    let reach = time::shown(survivor.clock_ms());
+    let last_change = time::shown(survivor.clock_ms());
     let state = survivor.into_state()?;
     // If root started this command, it has so far acted as the owner of the original. Switch to the
     // user who must own the copy.
     acting_user::become_owner(into, Intent::Restore)?;
     restore::in_new_folder(into, NAME, |data_dir| {
-        let anywhere = Config::default();
-        let (client, peer) = restore::addresses(data_dir, &anywhere, NAME)?;
+        let default_options = Config::default();
+        let (client, peer) = restore::addresses(data_dir, &default_options, NAME)?;
         let founder = Founder { name: NAME.to_owned(), peer, client, keeps_revisions: false };
         let prepare = |cluster| {
             ClusterKey::load_or_create(&data_dir.own_key_file()).map_err(Failure::usage_of)?;
@@ -50,7 +50,7 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
         "\n{dir} holds a copy with {} items, as a cluster with its own id and key.",
         state.keystore.len()
     );
-    say!("Its data reach up to {reach}. {source} is unchanged.");
+    say!("Its data reach up to {last_change}. {source} is unchanged.");
     let tls = match state.keystore.settings().get(REQUIRE_TLS) {
         Some(RequiredTls::ClientCertificate) => {
             " --tls-cert FILE --tls-key FILE --tls-client-ca FILE"

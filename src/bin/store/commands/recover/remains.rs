@@ -90,6 +90,9 @@ impl<'a> Remains<'a> {
         lost: ClusterId,
     ) -> CommandResult<Self> {
         let mut remains = Remains { survivor, lost, obstacle: None, silent: BTreeMap::new() };
+
+        // Start from the other members, the other running servers of this data directory, and the
+        // known load balancers outside it.
         let mut others = survivor.members();
         others.retain(|it| it.folder != survivor.identity().folder);
         let mut known = hosts::other_lbs(data_dir);
@@ -107,10 +110,13 @@ impl<'a> Remains<'a> {
         let (claimed, reports) = std::thread::scope(|scope| {
             let reports = scope.spawn(|| query::all(&clients));
             let claimed = query::wait_for(remains.survey(known, &key));
-            (claimed, reports.join().expect("it does not panic"))
+            (claimed, reports.join().expect("the query thread should not panic"))
         });
         let claimed = claimed?;
         remains.silent.remove(&survivor.identity().peer);
+
+        // Use a report from a client port only if that server did not reply to the survey. The
+        // report has no term for the last entry, so assume the survivor's.
         for report in reports?.into_iter().filter_map(|answer| answer.ok()?.server().ok()) {
             if let Some((cluster, _)) =
                 report.member.filter(|_| !claimed.contains(&report.info.peer))
@@ -145,7 +151,7 @@ impl<'a> Remains<'a> {
                 pending.spawn(async move { (address, ask(address, key).await) });
             }
             let Some(done) = pending.join_next().await else { return claimed };
-            let (address, answer) = done.expect("it does not panic");
+            let (address, answer) = done.expect("a survey task should not panic");
             match answer {
                 Ok((_, ToServer::Meet { servers })) => next = servers,
                 Ok((_, ToServer::Claim(claim))) if self.is_related(claim.cluster) => {
@@ -218,18 +224,18 @@ async fn ask(
     key: Result<ClusterKey, String>,
 ) -> Result<(Party, ToServer), String> {
     let endpoint = Endpoint::of_operator(address, &key?).map_err(|error| error.to_string())?;
-    let within = if address.ip().is_loopback() { LOCAL_LINK_WITHIN } else { LINK_WITHIN };
+    let connect_timeout = if address.ip().is_loopback() { LOCAL_LINK_WITHIN } else { LINK_WITHIN };
     let (link, hello) =
-        endpoint.connect_with_timeout(address, within).await.map_err(|error| error.to_string())?;
-    let question = match hello.versions.newest >= RIVALS {
+        endpoint.connect_with_timeout(address, connect_timeout).await.map_err(|error| error.to_string())?;
+    let request = match hello.versions.newest >= RIVALS {
         true => ToLb::Survey,
         false => ToLb::Operate(Order::ReadSettings),
     };
-    let (sender, mut answers) = mpsc::unbounded_channel();
+    let (sender, mut replies) = mpsc::unbounded_channel();
     link.start(Arc::new(Answers(sender)));
-    let json = question.to_json().into_bytes();
+    let json = request.to_json().into_bytes();
     link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
-    let answer = timeout(ANSWER_WITHIN, answers.recv()).await.ok().flatten();
+    let reply = timeout(ANSWER_WITHIN, replies.recv()).await.ok().flatten();
     endpoint.close().await;
-    Ok((hello.from, answer.ok_or("no answer in time")??))
+    Ok((hello.from, reply.ok_or("no answer in time")??))
 }

@@ -1,4 +1,9 @@
 //! `store restore`: creates a new cluster from a backup.
+//!
+//! The data comes from a backup file or from scheduled backups (`scheduled`), and log entries may
+//! be replayed on top of it (`replay`). The command writes the directory of the cluster's first
+//! server, but starts nothing. A *launcher* is whatever starts the nodes, such as a systemd unit or
+//! a container.
 
 mod replay;
 mod scheduled;
@@ -40,6 +45,8 @@ pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first 
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
+    // `--replace` gives the file's data to a stopped `store redis-server` in its existing
+    // directory.
     if let Some(file) = args.file.as_ref().filter(|_| args.replace) {
         host::launch::redis_files::restore(file, &DataDir::at(args.data_dir.dir())?)?;
         say!("The next start serves the data of {}.", file.display());
@@ -174,12 +181,12 @@ fn clear(data_dir: &DataDir) -> CommandResult {
 /// key file, or the directory of a load balancer that has never run.
 fn is_left_over(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let only_remembers = || {
+    let has_only_saved_state = || {
         let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
         entries.all(|entry| entry.file_name().to_string_lossy().starts_with(saved_state::FILE_NAME))
     };
     match path.is_dir() {
-        true => name.ends_with(RESTORING) || (name == LB_NAME && only_remembers()),
+        true => name.ends_with(RESTORING) || (name == LB_NAME && has_only_saved_state()),
         false => name.starts_with("cluster.key.") || name.ends_with(RESTORING),
     }
 }
@@ -255,6 +262,8 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Opt
     Ok((scheduled::complete(&file, read), cluster))
 }
 
+/// Builds the state to restore from the sources on the command line. With `--keep-ttl`, postpones
+/// all expiry times by the age of that state.
 fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState> {
     let mut state = match (&args.file, &args.from) {
         (None, Some(location)) => scheduled::state(location, args)?,

@@ -39,6 +39,8 @@ impl Outcome {
             None => false,
             Some(Until::Index(index)) => state.meta.index == index,
             Some(Until::ClockMs(clock_ms)) => {
+                // If the replay stopped before the end of the log, it met an entry from after the
+                // requested time.
                 state.meta.index < last || state.keystore.stamp().unix_ms() >= clock_ms
             }
         };
@@ -56,6 +58,8 @@ impl Outcome {
             Some(Until::Index(index)) => format!("entry {index}"),
             Some(Until::ClockMs(clock_ms)) => time::shown(clock_ms),
         };
+
+        // Nothing is known to be missing, but the log ends before `--until`.
         if self.lacks.is_empty() {
             self.lacks.push(match args.until {
                 Some(Until::Index(asked)) => format!(
@@ -65,10 +69,10 @@ impl Outcome {
                 _ => format!("there is no log after entry {index}, so later writes are unknown"),
             });
         }
-        let lacks = self.lacks.join("; ");
-        let at = time::shown(state.keystore.stamp().unix_ms());
+        let reasons = self.lacks.join("; ");
+        let state_time = time::shown(state.keystore.stamp().unix_ms());
         if args.allow_older {
-            complain!("store: this is older than {wanted}, as --allow-older permits: {lacks}");
+            complain!("store: this is older than {wanted}, as --allow-older permits: {reasons}");
             return Ok(());
         }
         let advice = match args.log {
@@ -76,8 +80,8 @@ impl Outcome {
             Some(_) => "The log of another server may contain later entries".to_owned(),
         };
         Err(Failure::refused(format!(
-            "cannot restore {wanted}: {lacks}. Nothing was restored. {advice}. With --allow-older you \
-             get the state as of entry {index} ({at}), which has {} items",
+            "cannot restore {wanted}: {reasons}. Nothing was restored. {advice}. With --allow-older you \
+             get the state as of entry {index} ({state_time}), which has {} items",
             state.keystore.len()
         )))
     }
@@ -110,6 +114,7 @@ pub(super) fn of_place(
             Outcome { lacks: gap.into_iter().collect(), ..Outcome::of(state, log.last(), until) }
         }
         Err(error) => match error.downcast_ref::<KeystoreFileError>() {
+            // Keep the entries that were applied before the damage, and record the damage as a gap.
             Some(error) if repository::is_damage(error) => {
                 state.keystore.settle();
                 Outcome { lacks: vec![error.to_string()], ..Outcome::of(state, 0, until) }

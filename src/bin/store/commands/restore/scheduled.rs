@@ -5,6 +5,9 @@
 //!
 //! - If the backup cannot be read, or was written by a newer release, the restore fails.
 //! - If the backup is damaged, the restore fails unless `--allow-older` is given.
+//!
+//! A location may hold the backups of several clusters. A [`Generation`] is the set of files that
+//! one cluster wrote between its start and being wiped.
 
 use std::path::Path;
 
@@ -28,6 +31,9 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
     }
     let repository = Repository::open_patiently(location)?;
     let generation = choose(&repository, location, args.cluster.as_deref())?;
+
+    // Start from the newest usable backup, or from an empty state if there are no backups and the
+    // stored log begins at the first entry.
     let mut damaged = Vec::new();
     let (mut state, taken_ms) = match newest(&repository, &generation, args.until, &mut damaged)? {
         Some((kept, read)) => (complete(&repository.path(kept), read), kept.taken_ms),
@@ -39,6 +45,8 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
         }
         None => return Err(none_is_intact(location, &generation, args, &damaged)),
     };
+
+    // Replay a server's log if `--log` names one, or else the log stored with the backups.
     let mut outcome = match &args.log {
         Some(dir) => replay::of_server(&mut state, Some(generation.cluster), dir, args)?,
         None => {
@@ -46,6 +54,9 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
             replay::of_place(&mut state, &log, args.until)?
         }
     };
+
+    // A requested time also counts as reached if the cluster is known to have had no further entry
+    // until then.
     let index = state.meta.index;
     let unchanged_ms = generation.unchanged_until_ms(index);
     outcome.is_reached |= matches!(args.until, Some(Until::ClockMs(ms)) if ms <= unchanged_ms);
@@ -61,6 +72,8 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
         }
         skip(&mut outcome, error, is_passed);
     }
+
+    // The repository knows of a later entry, but its log does not lead there.
     if outcome.lacks.is_empty() && args.log.is_none() && index < generation.last() {
         outcome.lacks.push(format!("there is no log from entry {} to the next backup", index + 1));
     }
@@ -90,12 +103,12 @@ fn newest<'a>(
     until: Option<Until>,
     damaged: &mut Vec<(&'a BackupMeta, KeystoreFileError)>,
 ) -> CommandResult<Option<(&'a Kept, Backup)>> {
-    let is_early = |about: &BackupMeta| until.is_none_or(|until| until.covers(about));
+    let is_within_target = |about: &BackupMeta| until.is_none_or(|until| until.covers(about));
     for (kept, about) in
-        generation.by_index().into_iter().rev().filter(|(_, about)| is_early(about))
+        generation.by_index().into_iter().rev().filter(|(_, about)| is_within_target(about))
     {
         match repository.read(kept) {
-            Ok(read) => return Ok(Some((kept, read))),
+            Ok(backup) => return Ok(Some((kept, backup))),
             Err(error) if is_damage(&error) => damaged.push((about, error)),
             Err(error) => return Err(replay::unread(&error)),
         }
@@ -103,20 +116,22 @@ fn newest<'a>(
     Ok(None)
 }
 
+/// Builds the failure for a generation without a usable backup, and prints what is damaged. A
+/// backup that is merely unreadable takes precedence, because it may be intact.
 fn none_is_intact(
     location: &Location,
     generation: &Generation,
     args: &RestoreArgs,
     damaged: &[(&BackupMeta, KeystoreFileError)],
 ) -> Failure {
-    let heads = generation.backups.iter().filter_map(|listed| listed.about.as_ref().err());
-    if let Some(error) = heads.clone().rfind(|error| !is_damage(error)) {
+    let header_errors = generation.backups.iter().filter_map(|listed| listed.about.as_ref().err());
+    if let Some(error) = header_errors.clone().rfind(|error| !is_damage(error)) {
         return replay::unread(error);
     }
-    for error in heads.chain(damaged.iter().map(|(_, error)| error)) {
+    for error in header_errors.chain(damaged.iter().map(|(_, error)| error)) {
         complain!("store: {error}");
     }
-    let early = match (args.until, generation.by_index().first()) {
+    let too_late_note = match (args.until, generation.by_index().first()) {
         (Some(_), Some((_, oldest))) => format!(
             " that is early enough: the oldest is as of entry {} ({})",
             oldest.index,
@@ -124,7 +139,7 @@ fn none_is_intact(
         ),
         _ => String::new(),
     };
-    Failure::refused(format!("{location} has no intact backup{early}"))
+    Failure::refused(format!("{location} has no intact backup{too_late_note}"))
 }
 
 /// Returns the backups of the cluster that the user named, or of the only cluster at the location.
@@ -133,10 +148,11 @@ fn choose(
     location: &Location,
     named: Option<&str>,
 ) -> CommandResult<Generation> {
+    // `--cluster` is a prefix of the cluster's id, optionally followed by `.N` for a generation.
     let wanted = named.unwrap_or_default().to_ascii_lowercase();
-    let (begin, number) =
+    let (id_prefix, number) =
         wanted.split_once('.').map_or((wanted.as_str(), None), |(id, n)| (id, Some(n)));
-    let mut found = repository.generations(|cluster| cluster.to_string().starts_with(begin))?;
+    let mut found = repository.generations(|cluster| cluster.to_string().starts_with(id_prefix))?;
     found.retain(|one| number.is_none_or(|number| number == one.number.unwrap_or(1).to_string()));
     let problem = match (found.len(), named) {
         (1, _) => return Ok(found.remove(0)),

@@ -43,7 +43,7 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     if args.draws() {
         return watch::run(cluster, args.wide);
     }
-    let mut before: Option<View> = None;
+    let mut previous_view: Option<View> = None;
     loop {
         let Observation { view, trouble, ended } = look(&cluster).inspect_err(|_| {
             if !args.json && cluster.is_of_folder() {
@@ -53,12 +53,12 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
             }
         })?;
         if args.json {
-            let mut json = view.to_json(before.as_ref());
+            let mut json = view.to_json(previous_view.as_ref());
             json["ended"] = ended.iter().map(|(node, ended)| (&*node.name, json!(ended))).collect();
             emit!("{json}");
         } else {
-            let text = view.to_text(before.as_ref(), args.wide) + &last_exit::lines(&ended);
-            let gap = if before.is_some() { "\n" } else { "" };
+            let text = view.to_text(previous_view.as_ref(), args.wide) + &last_exit::lines(&ended);
+            let gap = if previous_view.is_some() { "\n" } else { "" };
             say!("{gap}{}", text.trim_end());
         }
         match trouble {
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
             None if !args.watch => return Ok(()),
             _ => {}
         }
-        before = Some(view);
+        previous_view = Some(view);
         std::thread::sleep(WATCH);
     }
 }

@@ -4,13 +4,13 @@
 //! Cluster b4b5..., leader srv-2 (pid 5679, term 1), version 1.0.0
 //! lb-1 at 127.0.0.1:5002 (pid 5672, up 16 s), dashboard http://127.0.0.1:5080
 //!
-//! reads/s      17988  ▁▂▄▆▇█▇▇    the last seconds, the newest at the right
+//! reads/s      17988  ▁▂▄▆▇█▇▇    one bar per second, the newest on the right
 //! writes/s      2310  ▁▂▄▆▇█▇▇
-//! median       0.4ms  ▁▁▁▁▂▁▁▁    times of requests
+//! median       0.4ms  ▁▁▁▁▂▁▁▁    request latencies
 //! 99 of 100    1.9ms  ▁▁▁▁█▁▁▁
 //!
-//! SERVER  ROLE      STATE ...     as many columns as there is room for
-//! warning: srv-3 is down ...      the findings
+//! SERVER  ROLE      STATE ...     as many columns as fit
+//! warning: srv-3 is down ...      the findings of the health check
 //!
 //!  12s  srv-2 leads in term 1     the newest event first
 //! ```
@@ -44,7 +44,9 @@ pub(super) struct Update {
 /// The state of the live view.
 pub(super) struct Screen {
     is_wide: bool,
+    /// The latest successful observation.
     observed: Option<Observation>,
+    /// The view of the observation before that, from which rates are computed.
     before: Option<View>,
     /// The reason why the latest poll failed, if it did.
     silence: Option<String>,
@@ -103,15 +105,17 @@ impl Screen {
         let mut lines = self.head(width);
         lines.push(blank());
         let table = [self.table(width), self.findings(width)].concat();
-        let taken = lines.len() + table.len() + 2;
-        if taken + CHARTS.len() + 1 + FEWEST_EVENTS <= height {
+
+        // Reserve one row for the blank line after the table, and one for the key help.
+        let used_rows = lines.len() + table.len() + 2;
+        if used_rows + CHARTS.len() + 1 + FEWEST_EVENTS <= height {
             lines.extend(CHARTS.iter().map(|chart| (Tone::Usual, self.chart(chart, width))));
             lines.push(blank());
         }
         lines.extend(table);
         lines.push(blank());
-        let room = height.saturating_sub(lines.len() + 1);
-        lines.extend(self.events.iter().rev().take(room).map(|event| {
+        let event_rows = height.saturating_sub(lines.len() + 1);
+        lines.extend(self.events.iter().rev().take(event_rows).map(|event| {
             let tone = if event.is_warning { Tone::Problem } else { Tone::Usual };
             (tone, format!("{:>4}  {}", age(event.ago_ms / 1000), event.text))
         }));
@@ -154,10 +158,10 @@ impl Screen {
     }
 
     fn table(&self, width: usize) -> Vec<(Tone, String)> {
-        let room = if self.is_wide { Columns::All } else { Columns::Width(width) };
+        let columns = if self.is_wide { Columns::All } else { Columns::Width(width) };
         match &self.observed {
             Some(observed) if !observed.view.status.servers.is_empty() => {
-                view::server_lines(&observed.view, self.before.as_ref(), room)
+                view::server_lines(&observed.view, self.before.as_ref(), columns)
             }
             _ => Vec::new(),
         }
@@ -174,9 +178,9 @@ impl Screen {
     /// Renders a chart: its latest value, and one bar per second for as many seconds as fit.
     fn chart(&self, chart: &Chart, width: usize) -> String {
         const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-        let room = width.saturating_sub(CHART_LABEL + 2);
+        let bar_count = width.saturating_sub(CHART_LABEL + 2);
         let samples = self.samples.list();
-        let shown = samples.iter().skip(samples.len().saturating_sub(room));
+        let shown = samples.iter().skip(samples.len().saturating_sub(bar_count));
         let values: Vec<_> = shown.map(chart.of).collect();
         let highest = values.iter().flatten().copied().fold(0.0, f64::max);
         let bar = |value: &Option<f64>| match value {
@@ -187,8 +191,8 @@ impl Screen {
         let bars: String = values.iter().map(bar).collect();
         let newest = values.last().copied().flatten();
         let newest = newest.map_or("-".to_owned(), |value| (chart.shown)(value as u64));
-        let place = CHART_LABEL - chart.name.len();
-        format!("{}{newest:>place$}  {bars:>room$}", chart.name)
+        let value_width = CHART_LABEL - chart.name.len();
+        format!("{}{newest:>value_width$}  {bars:>bar_count$}", chart.name)
     }
 }
 

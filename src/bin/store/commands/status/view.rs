@@ -1,4 +1,7 @@
 //! Renders a snapshot of the cluster's status as text or JSON.
+//!
+//! Both `store status` and its live view (`screen`) use this module. The figures for a server come
+//! from the latest report that the server sent about itself.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

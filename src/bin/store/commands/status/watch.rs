@@ -61,28 +61,29 @@ fn events(observed: &Observation) -> Vec<ClusterEvent> {
     lb.and_then(|lb| query::events(lb.client).ok()).unwrap_or_default()
 }
 
+/// Redraws the screen after each update or resize, until the user quits or a signal arrives.
 fn show(
     terminal: &Terminal,
     mut screen: Screen,
     update: &Receiver<Update>,
     stopped: &CancellationToken,
 ) -> io::Result<()> {
-    let mut is_new = true;
+    let mut needs_redraw = true;
     while !stopped.is_cancelled() {
-        if std::mem::take(&mut is_new) {
+        if std::mem::take(&mut needs_redraw) {
             terminal.draw(&screen)?;
         }
         if event::poll(KEY_POLL_INTERVAL)? {
             match event::read()? {
                 Event::Key(key) if is_quit_key(&key) => return Ok(()),
-                Event::Resize(..) => is_new = true,
+                Event::Resize(..) => needs_redraw = true,
                 _ => {}
             }
         }
         match update.try_recv() {
             Ok(update) => {
                 screen.update(update, unix_ms());
-                is_new = true;
+                needs_redraw = true;
             }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Disconnected) => {

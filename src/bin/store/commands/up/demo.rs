@@ -46,8 +46,8 @@ pub(crate) fn run(
     query::wait_for(fill(&client))?.map_err(failed)?;
     say!("Demo: {ITEMS} items are stored, demo:1 to demo:{ITEMS}. A client reads and writes them.");
     let queue = Running::start(lb);
-    let calm = query::wait_for(load(&client))?.map_err(failed)?;
-    say!("{calm}\n");
+    let before_kill = query::wait_for(load(&client))?.map_err(failed)?;
+    say!("{before_kill}\n");
 
     let status = || query::status(&[lb]).map_err(Failure::unreachable);
     let (name, pid) = victim(data_dir, &status()?)?;
@@ -57,14 +57,14 @@ pub(crate) fn run(
     kill(Pid::from_raw(pid as i32), Signal::SIGKILL).map_err(|error| {
         Failure::refused(format!("{name} (pid {pid}) could not be killed: {error}"))
     })?;
-    let rough = query::wait_for(load(&client))?.map_err(failed)?;
+    let after_kill = query::wait_for(load(&client))?.map_err(failed)?;
     let next = leader(&status()?)?;
     say!("{name} (pid {pid}) was killed, and {next} leads now. The client saw no error:");
-    say!("{rough}\n");
-    let counted = queue.finish();
+    say!("{after_kill}\n");
+    let queue_result = queue.finish();
     bring_back(&name)?;
     say!("{name} is back, and catches up from its own data.\n");
-    counted
+    queue_result
 }
 
 async fn fill(client: &Cluster) -> Result<(), Error> {
@@ -242,6 +242,7 @@ async fn produce(mut queue: Queue, first: usize, is_over: Arc<AtomicBool>) -> Jo
 async fn work(mut queue: Queue, are_all_pushed: Arc<AtomicBool>) -> Jobs {
     let mut taken = Vec::new();
     loop {
+        // Read the flag before the pop. An empty pop then proves that no job is left.
         let may_end = are_all_pushed.load(Ordering::Relaxed);
         match queue.pop(WAIT).await? {
             None if may_end => return Ok(taken),

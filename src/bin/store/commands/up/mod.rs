@@ -65,11 +65,14 @@ pub(super) fn start_cluster(
     launch::prepare(&mut config, data_dir)?;
     let (lb, mut processes) = start(&config, data_dir)?;
     let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
-    let within =
+    let timeout =
         if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
-    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, within)?;
-    let after = began.elapsed().as_secs_f64();
-    say!("{name} ({leader}) leads: the cluster serves after {after:.2} s.\n");
+    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, timeout)?;
+    let elapsed_secs = began.elapsed().as_secs_f64();
+    say!("{name} ({leader}) leads: the cluster serves after {elapsed_secs:.2} s.\n");
+
+    // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
+    // explanation of why it serves no clients.
     query::wait_for(demonstrate(lb, began))?.map_err(|error| {
         let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);
         let why = closed.unwrap_or_else(|| error.to_string());
@@ -97,6 +100,9 @@ pub(super) fn start_cluster(
 /// address and the newly started server processes.
 fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, Vec<Background>)> {
     let supervisor = Supervisor::lock(data_dir)?;
+
+    // Nothing runs in this directory, so forget the launcher, such as a systemd unit, that started
+    // it before. Suggested commands are chosen to suit the recorded launcher.
     if data_dir.nodes()?.iter().all(|it| it.running().is_none())
         && lifeline::listener(data_dir.dir()).is_none()
     {
@@ -123,30 +129,30 @@ fn load_balancer_elsewhere(data_dir: &DataDir) -> CommandResult<SocketAddr> {
 fn wait_for_leader(
     lb: SocketAddr,
     processes: &mut [Background],
-    within: Duration,
+    timeout: Duration,
 ) -> CommandResult<(String, SocketAddr, Option<SocketAddr>)> {
-    let until = Instant::now() + within;
-    let mut trouble = "but it reports no leader".to_owned();
-    while Instant::now() < until {
-        let asked = query::status(&[lb]);
+    let deadline = Instant::now() + timeout;
+    let mut last_problem = "but it reports no leader".to_owned();
+    while Instant::now() < deadline {
+        let reply = query::status(&[lb]);
         processes.iter_mut().try_for_each(Background::check)?;
-        match asked {
+        match reply {
             Ok(status) => {
                 if let (Some(name), Some(leader)) = (&status.leader, status.leader()) {
                     let dashboard = status.lb.as_ref().and_then(|lb| lb.http);
                     return Ok((name.clone(), leader.client, dashboard));
                 }
-                trouble = "but it reports no leader".to_owned();
+                last_problem = "but it reports no leader".to_owned();
             }
-            Err(why) => trouble = why,
+            Err(why) => last_problem = why,
         }
         std::thread::sleep(POLL);
     }
     Err(Failure::unreachable(format!(
-        "no leader after {} s: the load balancer at {lb} was asked, {trouble}; `store \
+        "no leader after {} s: the load balancer at {lb} was asked, {last_problem}; `store \
              status` shows what the servers are doing, and server.log in each server's \
              directory shows why",
-        within.as_secs()
+        timeout.as_secs()
     )))
 }
 

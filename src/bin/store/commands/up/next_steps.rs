@@ -23,20 +23,22 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     }
     let redis = redis_cli(lb, &files, has_users || files.users.is_some());
     let Client { options, key, writes, missing } = client;
-    let own = |line: &str| suggestions::line(line);
+    let runnable = |line: &str| suggestions::line(line);
     let steps = [
-        (own(&format!("client set{options} {key} world")), "store a value"),
+        (runnable(&format!("client set{options} {key} world")), "store a value"),
         match writes {
-            true => (own(&format!("client get{options} {key}")), "read it"),
+            true => (runnable(&format!("client get{options} {key}")), "read it"),
             false => {
-                (own(&format!("client ping{options} {key}")), "log in as a user who only reads")
+                (runnable(&format!("client ping{options} {key}")), "log in as a user who only reads")
             }
         },
         (redis, "use it as Redis"),
-        (own("store status"), "see what each server does"),
-        (own("store down"), "stop everything; the data stays"),
+        (runnable("store status"), "see what each server does"),
+        (runnable("store down"), "stop everything; the data stays"),
     ];
     let row = |(line, what): &(String, &str)| vec![format!("  {line}"), (*what).into()];
+
+    // Leave out the `set` step for a user who can only read.
     let rows: Vec<_> = steps.iter().skip(usize::from(!writes)).map(row).collect();
     let table = table::render(&["Type next:", ""], &[false, false], &rows);
     say!("{}", table.trim_end());
@@ -115,9 +117,9 @@ impl Client {
         let text = text_file::read_decoded(users).unwrap_or_default();
         let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         let first = lines.find(|line| !matches!(line.first(), None | Some(b'#')));
-        if let [_, _, prefix, rights @ ..] = &user_fields(first.unwrap_or_default())[..] {
+        if let [_, _, prefix, permissions @ ..] = &user_fields(first.unwrap_or_default())[..] {
             self.key = suggestions::quoted(&format!("{}hello", String::from_utf8_lossy(prefix)));
-            self.writes = rights.iter().all(|rights| rights.trim_ascii() != b"r");
+            self.writes = permissions.iter().all(|permissions| permissions.trim_ascii() != b"r");
         }
     }
 }

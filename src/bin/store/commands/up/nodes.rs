@@ -10,6 +10,7 @@ use host::operator::{diagnosis, query};
 use host::output::{CommandResult, Failure, say, table};
 use host::supervisor::Background;
 
+/// The rows of the node table, and the problems to report after it.
 #[derive(Default)]
 pub(super) struct Nodes {
     rows: Vec<(NodeKind, Vec<String>)>,
@@ -30,9 +31,11 @@ impl Nodes {
         nodes.find_servers(options, data_dir)?;
         let kind = NodeKind::LoadBalancer;
         let lbs = data_dir.load_balancers()?;
-        for (place, (node, lb)) in lbs.iter().enumerate() {
+        for (index, (node, lb)) in lbs.iter().enumerate() {
             let Some(pid) = node.running() else { continue };
-            if place == 0 {
+
+            // Options that only one node can have, such as ports, apply to the first load balancer.
+            if index == 0 {
                 check_address_unchanged(options, &node.name, pid, lb)?;
                 let given =
                     options.iter().map(|(it, _)| it).filter(|it| it.is_exclusive && it.is_of(kind));
@@ -40,10 +43,10 @@ impl Nodes {
                     .differing
                     .extend(differ(options, &lb.options, given).then(|| node.name.clone()));
             }
-            let asked = query::status_or_errors(&[lb.client]);
-            let what = if asked.is_ok() { "already running" } else { "does not answer" };
-            nodes.add_row(kind, &node.name, Some(pid), Some([lb.client, lb.server]), what);
-            match asked {
+            let reply = query::status_or_errors(&[lb.client]);
+            let state = if reply.is_ok() { "already running" } else { "does not answer" };
+            nodes.add_row(kind, &node.name, Some(pid), Some([lb.client, lb.server]), state);
+            match reply {
                 Ok(_) => nodes.lb = nodes.lb.or(Some(lb.client)),
                 Err(errors) => {
                     let why = diagnosis::why(data_dir, lb.server, &errors.join(", "));
@@ -51,6 +54,8 @@ impl Nodes {
                 }
             }
         }
+
+        // Fail at once if every load balancer is running but does not reply.
         match !lbs.is_empty() && nodes.failures.len() == lbs.len() {
             true => Err(Failure::unreachable(Failure::messages(&nodes.failures))),
             false => Ok(nodes),
@@ -173,17 +178,17 @@ fn check_address_unchanged(
     pid: u32,
     settings: &LbSettings,
 ) -> CommandResult {
-    let port = |asked: Option<u16>| asked.filter(|port| *port != 0).map(|port| port.to_string());
+    let port = |requested: Option<u16>| requested.filter(|port| *port != 0).map(|port| port.to_string());
     let client = settings.client;
     let server = settings.server;
-    for (asked, is, option) in [
+    for (requested, current, option) in [
         (options.given(IP).map(|ip| ip.to_string()), client.ip().to_string(), "--ip"),
         (port(options.given(CPORT)), client.port().to_string(), "--cport"),
         (port(options.given(SPORT)), server.port().to_string(), "--sport"),
     ] {
-        if asked.is_some_and(|asked| asked != is) {
+        if requested.is_some_and(|requested| requested != current) {
             return Err(Failure::usage(format!(
-                "{name} already runs with {option} {is} (pid {pid}): \
+                "{name} already runs with {option} {current} (pid {pid}): \
                  stop it first with `store stop {name}` to move it"
             )));
         }

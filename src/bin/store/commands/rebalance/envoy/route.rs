@@ -28,11 +28,16 @@ pub(super) fn route<'a>(
     wanted: Option<&str>,
 ) -> Result<(&'a str, bool), String> {
     let listeners = || resources.at("listeners").items();
+
+    // An inner listener receives commands from another Redis proxy, so no chain starts there.
     let proxies = listeners().flat_map(|listener| filters(listener, REDIS_PROXY));
     let inner = Vec::from_iter(proxies.filter_map(|proxy| next_listener(resources, proxy)));
     let is_inner = |listener: &Node<'_>| {
         inner.iter().any(|inner| inner.at("name").text() == listener.at("name").text())
     };
+
+    // Follow each chain to its last proxy, which names the ring. All selected chains must agree on
+    // the ring and on hash tags.
     let mut chosen = None;
     for first in listeners().filter(|it| !is_inner(it)).flat_map(|it| filters(it, REDIS_PROXY)) {
         let next =
@@ -77,12 +82,16 @@ fn next_listener<'a>(resources: Node<'a>, proxy: Node<'a>) -> Option<Node<'a>> {
 /// Checks that the proxies in `chain` do not alter or divert keys. A proxy may reject a key, but
 /// any other key must pass through the entire chain and come out unchanged.
 fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(), String> {
+    // The prefix that the previous proxy added to each key, which the current one must remove.
     let mut added_prefix = None;
     for proxy in chain {
         let routes = proxy.at("prefix_routes");
         check_fields(routes, &["catch_all_route", "case_insensitive", "routes"])?;
         let mut taken = routes.at("catch_all_route");
         check_fields(taken, &["cluster", "key_formatter"])?;
+
+        // Find the route that keys take. A prefix route must either remove the added prefix, or
+        // lead to a cluster without hosts.
         for route in routes.at("routes").items() {
             let cluster = route.at("cluster").text();
             let removes_added_prefix = added_prefix.is_some()
@@ -99,6 +108,8 @@ fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(
             return Err(UNSUPPORTED_FORMATTER.to_owned());
         }
         check_fields(taken, &["cluster", "prefix", "remove_prefix", "key_formatter"])?;
+
+        // Accept only a formatter of the form `PREFIX%KEY%`.
         if taken.at("key_formatter").exists() {
             let prefix = taken.at("key_formatter").text().and_then(|it| it.strip_suffix("%KEY%"));
             added_prefix =

@@ -91,6 +91,8 @@ impl Pool {
     }
 }
 
+/// Interprets the settings of one pool, and rejects those with which key ownership is
+/// unpredictable.
 fn pool(settings: &[Setting]) -> Result<Pool, String> {
     let mut placement = Placement { hash: Hash::Fnv1a64, tag: None, servers: Vec::new() };
     let mut db = 0;
@@ -182,6 +184,7 @@ struct Setting {
     line: usize,
 }
 
+/// A reader of YAML events that tracks the line number for error messages.
 struct Events<'a> {
     parser: Parser<std::str::Chars<'a>>,
     /// The line number of the most recent event.
